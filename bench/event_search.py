@@ -19,7 +19,7 @@ from pathlib import Path
 from hasys.manager.database import Database
 from hasys.manager.history.event_store import EventStore, TimeSpan
 from hasys.manager.history.search_query import parse_query
-from hasys.model.events import CATALOG
+from hasys.model.event_catalog import CATALOG
 from hasys.v1 import objects_pb2 as pb
 
 YEAR_MICROSECONDS = 365 * 86_400 * 10**6

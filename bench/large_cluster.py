@@ -33,15 +33,15 @@ from bench.leader_load import SimulatedGuard
 from bench.loopback import VOTER_NAMES, LoopbackCluster, process_usage
 from bench.store_products import Etcd
 from hasys.api.client import Client, from_node_config, load_context
-from hasys.api.schema.convert import duration
-from hasys.api.schema.convert import now as wall_clock
 from hasys.api.schema.kinds import Ref
+from hasys.api.schema.protobuf_conversion import duration
+from hasys.api.schema.protobuf_conversion import now as wall_clock
 from hasys.config import Member, NodeConfig
-from hasys.config.members import spec_of
-from hasys.config.reading import load
+from hasys.config.member_conversion import spec_of
+from hasys.config.node_yaml_parser import load
 from hasys.lease.wire import parse_secret
 from hasys.model.errors import HasysError
-from hasys.node.cluster_plan import ClusterPlan
+from hasys.node.init_validation import ClusterPlan
 from hasys.node.member_directories import write_member_dir
 from hasys.node.pki import CertificateAuthority
 from hasys.reconciler.cache import ObjectCache

@@ -31,9 +31,9 @@ from statistics import median
 
 from bench.loopback import VOTER_NAMES, LoopbackCluster
 from hasys.api.client import Client, from_node_config, load_context
-from hasys.api.schema.convert import now as wall_clock
+from hasys.api.schema.protobuf_conversion import now as wall_clock
 from hasys.config import NodeConfig
-from hasys.config.reading import load
+from hasys.config.node_yaml_parser import load
 from hasys.lease.effects import Effect, Revoke, SetBuckets
 from hasys.lease.holder import LeaseHolder
 from hasys.lease.wire import (
@@ -48,7 +48,7 @@ from hasys.lease.wire import (
 )
 from hasys.model.buckets import from_hex
 from hasys.model.errors import HasysError
-from hasys.model.farms import instance_name, is_instance
+from hasys.model.farm_names import instance_name, is_instance
 from hasys.reconciler.monitor_manager import METRICS_INTERVAL_SECONDS
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb

@@ -29,7 +29,7 @@ from bench.directories import MIB, sequential_write_rate, synced_write_rate
 from bench.failover import describe_host, format_table
 from hasys.directories import control_protocol
 from hasys.lab.shell import run, until
-from hasys.model.directory_replicas import initial_set
+from hasys.model.in_sync_set import initial_set
 from tests import ROOT
 from tests.certs import make_ca
 from tests.directories import environment as directories

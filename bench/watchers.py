@@ -17,11 +17,11 @@ import json
 import time
 from contextlib import aclosing
 
-from hasys.api.client.auth import ADMIN, Caller
+from hasys.api.client.caller_authentication import ADMIN, Caller
 from hasys.api.server.call_context import CallContext
 from hasys.api.server.status import StatusService
 from hasys.api.server.stream_limits import StreamLimiter
-from hasys.store.leader.assignments import AssignmentCache
+from hasys.store.leader.assignment_cache import AssignmentCache
 from hasys.store.leader.status import StatusBuilder
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import store_pb2

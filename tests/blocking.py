@@ -32,4 +32,4 @@ def forbid() -> None:
     for name, is_allowed in {**dict.fromkeys(BLOCKING_CALLS, lambda *_, **__: False), **socket_predicates}.items():
         call = BlockBusterFunction(None, name, scanned_modules=WATCHED_PACKAGES, can_block_predicate=is_allowed)
         # Restore is a command with no loop of its own.
-        call.can_block_in("hasys/store/restore.py", "restore").activate()
+        call.can_block_in("hasys/store/backup_restore.py", "restore").activate()

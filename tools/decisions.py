@@ -19,12 +19,20 @@ from hasys.model.cluster_view import (
     ResourceState,
 )
 from hasys.model.monitor_findings import Finding, MonitorAction
-from hasys.model.networks import LARGE_PACKETS_LOST, FaultLevel, InterfaceFault
-from hasys.model.records import Assignment, Failure, GroupRecord, NodeRecord, OperationRecord, OperationState, Phase
+from hasys.model.network_faults import LARGE_PACKETS_LOST, FaultLevel, InterfaceFault
+from hasys.model.placement_records import (
+    Assignment,
+    Failure,
+    GroupRecord,
+    NodeRecord,
+    OperationRecord,
+    OperationState,
+    Phase,
+)
 from hasys.model.timing import PROFILES
 from hasys.placement.decide import decide
 from hasys.placement.decision import RecordWrite
-from hasys.placement.policy import Situation, situation_of
+from hasys.placement.role_table import Situation, situation_of
 
 NOW, LONG_AGO = 10_000.0, 1_000.0
 APP_RESOURCE = Resource("Application", "app", "n1", 3, ResourceState.RUNNING, version=5)

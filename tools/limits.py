@@ -5,8 +5,8 @@ from __future__ import annotations
 from hasys.api.server import agent_reports
 from hasys.monitors import evaluation, interface_health, network_monitor, threads
 from hasys.node import command_files, supervisor
-from hasys.placement import backoff, moves, outcomes, redundancy
-from hasys.reconciler import common_start, monitor_manager, process_restart, remote_commands
+from hasys.placement import backoff, moves, redundancy, role_table_outcomes
+from hasys.reconciler import common_start, delegated_operations, monitor_manager, process_restart
 from hasys.resources import fence_agent
 from hasys.resources.application import output_files, supervision
 from hasys.resources.virtual_ip import announce
@@ -28,7 +28,10 @@ def format_bytes(count: int) -> str:
 
 SECTIONS: dict[str, list[tuple[str, str]]] = {
     "Groups": [
-        ("a node where the group failed is tried again after", format_seconds(outcomes.FORGET_FAILURES_SECONDS)),
+        (
+            "a node where the group failed is tried again after",
+            format_seconds(role_table_outcomes.FORGET_FAILURES_SECONDS),
+        ),
         ("a group that failed on every node is tried again after", format_seconds(backoff.MIN_RETRY_SECONDS)),
         ("doubled each time, up to", format_seconds(backoff.MAX_RETRY_SECONDS)),
         (
@@ -89,9 +92,9 @@ SECTIONS: dict[str, list[tuple[str, str]]] = {
     "Commands": [
         (
             "`hasys run`: the command is killed after, unless `--timeout` says otherwise",
-            format_seconds(remote_commands.DEFAULT_TIMEOUT_SECONDS),
+            format_seconds(delegated_operations.DEFAULT_TIMEOUT_SECONDS),
         ),
-        ("commands at once on a node", str(remote_commands.MAX_CONCURRENT)),
+        ("commands at once on a node", str(delegated_operations.MAX_CONCURRENT)),
         ("`hasys history` keeps of its output the last", format_bytes(agent_reports.MAX_OUTPUT_CHARS)),
         ("`hasys command-files` looks each", format_seconds(command_files.POLL_SECONDS)),
         (

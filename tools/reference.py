@@ -7,16 +7,16 @@ from pathlib import Path
 
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
 
-from hasys.api.schema.access import Role
+from hasys.api.schema.field_rules import FieldInfo, fields_of, shorthand_of, unions_of
 from hasys.api.schema.kinds import KINDS
-from hasys.api.schema.rules import FieldInfo, fields_of, shorthand_of, unions_of
+from hasys.api.schema.user_roles import Role
 from hasys.api.server.editor_permissions import EDITABLE_FIELDS
 from hasys.api.server.permissions import PERMISSION_TABLE as API_PERMISSIONS
 from hasys.lease.rights import EXTENSION_DESCRIPTIONS
 from hasys.lease.rights import RULES_BY_POLICY as RIGHTS
-from hasys.model.events import CATALOG
+from hasys.model.event_catalog import CATALOG
 from hasys.node.telemetry.metrics import ALL_METRICS as METRICS
-from hasys.placement.policy import ROLE_TABLE, Policy, Situation
+from hasys.placement.role_table import ROLE_TABLE, Policy, Situation
 
 ROOT = Path(__file__).resolve().parent.parent
 sys.path.insert(0, str(ROOT))  # makes the tools package importable in a script
@@ -35,7 +35,7 @@ def render_placement() -> str:
         "",
         GENERATED_NOTICE,
         "What happens to a group, given how its node stands and what the operator allows",
-        "(`hasys/placement/policy.py`). The first situation that applies counts, from the top.",
+        "(`hasys/placement/role_table.py`). The first situation that applies counts, from the top.",
         "Operators' commands act beside this table: neither Manual nor a pause holds them up.",
         "",
         "| situation | " + " | ".join(f"{policy}" for policy in Policy) + " |",

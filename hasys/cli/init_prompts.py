@@ -20,7 +20,14 @@ from hasys.config import ARBITER, POLICIES, Member
 from hasys.model.errors import ConfigRefused
 from hasys.model.timing import PROFILES
 from hasys.node import paths as node_paths
-from hasys.node.cluster_plan import ClusterPlan, check_arbiter, check_label, check_members, parse_member, plan_cluster
+from hasys.node.init_validation import (
+    ClusterPlan,
+    check_arbiter,
+    check_label,
+    check_members,
+    parse_member,
+    plan_cluster,
+)
 
 _Answer = TypeVar("_Answer")
 

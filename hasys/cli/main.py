@@ -42,7 +42,10 @@ COMMANDS = {
     ),
     "cert": LazyCommand("hasys.cli.commands.cert", "cert", "Show, renew and issue certificates.", _SET_UP),
     "demo": LazyCommand(
-        "hasys.cli.commands.misc", "demo", "Run a demo cluster on this machine and watch a failover.", _SET_UP
+        "hasys.cli.commands.version_completion_demo",
+        "demo",
+        "Run a demo cluster on this machine and watch a failover.",
+        _SET_UP,
     ),
     "import": LazyCommand(
         "hasys.cli.commands.import_config", "import_", "Convert keepalived or HA_SYS settings to manifests.", _SET_UP
@@ -151,10 +154,16 @@ COMMANDS = {
     ),
     "docs": LazyCommand("hasys.cli.commands.docs", "docs", "Print a page of the manual or an example.", _MORE),
     "completion": LazyCommand(
-        "hasys.cli.commands.misc", "completion", "Print a completion script for bash, zsh or fish.", _MORE
+        "hasys.cli.commands.version_completion_demo",
+        "completion",
+        "Print a completion script for bash, zsh or fish.",
+        _MORE,
     ),
     "version": LazyCommand(
-        "hasys.cli.commands.misc", "version", "Print the versions of hasys and the software it runs on.", _MORE
+        "hasys.cli.commands.version_completion_demo",
+        "version",
+        "Print the versions of hasys and the software it runs on.",
+        _MORE,
     ),
 }
 """All commands, in the order in which ``hasys --help`` lists them."""

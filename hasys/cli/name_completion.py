@@ -19,10 +19,10 @@ TIMEOUT_SECONDS = 2.0
 
 def fetch_object_names(ctx: click.Context, kinds: Iterable[str], group: str = "") -> list[str]:
     """Return the names of all objects of these kinds from any server, or an empty list if none answers in time."""
-    from hasys.cli import session  # Other completions do not need the client.
+    from hasys.cli import cluster_connection  # Other completions do not need the client.
 
     async def fetch() -> list[str]:
-        async with asyncio.timeout(TIMEOUT_SECONDS), session.connect() as cluster:
+        async with asyncio.timeout(TIMEOUT_SECONDS), cluster_connection.connect() as cluster:
             responses = [await cluster.list(kind, group, stale=True) for kind in kinds]
             return [metadata(obj).name for response in responses for obj in response.objects]
 

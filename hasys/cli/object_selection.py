@@ -22,10 +22,10 @@ from hasys.api.schema.kinds import (
     metadata,
     ref_of,
 )
+from hasys.cli.cluster_connection import ClusterClient
 from hasys.cli.name_completion import fetch_object_names
-from hasys.cli.session import ClusterClient
 from hasys.model.errors import NotFound, Refused
-from hasys.model.farms import is_instance
+from hasys.model.farm_names import is_instance
 from hasys.v1 import objects_pb2 as pb
 
 _KIND_ALIASES = {

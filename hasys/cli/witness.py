@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import sys
 
-from hasys.config.reading import load
+from hasys.config.node_yaml_parser import load
 from hasys.model.errors import ConfigRefused, HasysError
 
 USAGE = "usage: hasys-witness --config FILE   (node.yaml of the witness, as 'hasys init' wrote it)"

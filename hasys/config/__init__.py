@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from hasys.model.errors import Refused
-from hasys.model.telemetry import TelemetryConfig
+from hasys.model.telemetry_config import TelemetryConfig
 from hasys.model.timing import LEGACY_PROFILES, Timing
 
 API_PORT, RAFT_PORT, LEASE_PORT = 7411, 7412, 7413

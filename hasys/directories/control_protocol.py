@@ -14,7 +14,7 @@ from enum import StrEnum
 from pathlib import Path
 from typing import Any, TypeAlias
 
-from hasys.model.directory_replicas import Change, CopySet, ReplicaMetadata
+from hasys.model.in_sync_set import Change, CopySet, ReplicaMetadata
 from hasys.util import dataclass_json
 
 MAX_LINE_BYTES = 1 << 20
@@ -114,9 +114,9 @@ class Promote:
     absent: tuple[str, ...] = ()
     """The nodes that the cluster has lost. The first write does not wait for them."""
     keeps: bool = False
-    """See :attr:`hasys.model.directory_replicas.CopySet.kept`."""
+    """See :attr:`hasys.model.in_sync_set.CopySet.kept`."""
     won: bool = False
-    """See :attr:`hasys.model.directory_replicas.Begin.won`."""
+    """See :attr:`hasys.model.in_sync_set.Begin.won`."""
 
     def is_refused(self, node: str, metadata: ReplicaMetadata | None) -> bool:
         """Return whether the replica was modified outside hasys and no user has chosen it in spite of that."""

@@ -24,7 +24,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from hasys.drill import namespaces
-from hasys.drill.report import Cloned, Failure, Finished, send
+from hasys.drill.agent_messages import Cloned, Failure, Finished, send
 from hasys.linux import syscalls
 from hasys.model.errors import HasysError
 

@@ -10,28 +10,28 @@ import anyio
 from anyio.abc import TaskGroup
 
 from hasys.api.schema import kinds
-from hasys.api.schema.addresses import applies_to_node
-from hasys.api.schema.convert import seconds
 from hasys.api.schema.kinds import Resource, kind_name
-from hasys.drill.report import Outcome, Step, send
+from hasys.api.schema.protobuf_conversion import seconds
+from hasys.api.schema.virtual_ip_interfaces import applies_to_node
+from hasys.drill.agent_messages import Outcome, Step, send
 from hasys.drill.systemd import SandboxSystemctl
 from hasys.linux import netlink
-from hasys.model.error_output import best_error_line
 from hasys.model.errors import HasysError
+from hasys.model.failure_reason_extraction import best_error_line
 from hasys.monitors.agent_state import AgentState
 from hasys.monitors.base import CheckContext, CheckResult
-from hasys.monitors.commands import MonitorCommandRunner
-from hasys.monitors.registry import CheckFactory, with_defaults
+from hasys.monitors.check_factory import CheckFactory, with_defaults
+from hasys.monitors.command_runner import MonitorCommandRunner
 from hasys.monitors.single_check import InterfaceSnapshot
 from hasys.monitors.task import run_check
 from hasys.placement import start_order
 from hasys.placement.start_order import Progress
+from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application.cgroup import AGENT_DIR, GROUPS_DIR, Cgroup, node_cgroup_path
 from hasys.resources.application.output_files import OutputFiles
-from hasys.resources.application.service import ServicePaths
+from hasys.resources.application.service_interface import ServicePaths
 from hasys.resources.drill_behavior import create_drill_driver
 from hasys.resources.driver import DriverContext, ResourceCondition, ResourceInstance, State
-from hasys.resources.runtime_records import RuntimeRecords
 from hasys.resources.spec_defaults import address_of
 from hasys.resources.systemd_unit.systemctl import Systemctl
 from hasys.v1 import monitors_pb2 as mpb

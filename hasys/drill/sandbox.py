@@ -20,7 +20,7 @@ from hasys.directories.storage import standby_view
 from hasys.drill import namespaces
 from hasys.drill.clone import CLONE_SUBDIR
 from hasys.drill.namespaces import NODEV, NOEXEC, NOSUID, READONLY
-from hasys.model import mounts
+from hasys.model import mount_table
 from hasys.model.errors import Refused
 
 FRESH_DIRECTORIES = {"/run": 3, "/tmp": 0, "/var/spool": 3}  # noqa: S108  # New in each drill.
@@ -88,11 +88,11 @@ def _system_mount_points() -> Iterator[str]:
 
     Other file systems may be unmounted at any time, and a drill must not keep them busy.
     """
-    table = mounts.parse_mountinfo(Path(mounts.MOUNTINFO_PATH).read_text("utf-8", "surrogateescape"))
-    root_mount = mounts.mount_at(table, "/")
+    table = mount_table.parse_mountinfo(Path(mount_table.MOUNTINFO_PATH).read_text("utf-8", "surrogateescape"))
+    root_mount = mount_table.mount_at(table, "/")
     yield "/"
     for point in sorted({entry.point for entry in table} - {"/"}):
-        visible = mounts.mount_at(table, point)
+        visible = mount_table.mount_at(table, point)
         if (
             visible is None
             or f"{point}/".startswith(tuple(f"{private}/" for private in _PRIVATE_PATHS))

@@ -17,11 +17,11 @@ import struct
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass
 
-from hasys.guard import ruleset, table_marker
+from hasys.guard import address_filter_ruleset, table_marker
+from hasys.guard.address_filter_ruleset import Permission, permitted_set
 from hasys.guard.nft import HANDLES, STATELESS, TERSE, Nft, NftError
 from hasys.guard.nft_elements import ElementOperation, NftElements
-from hasys.guard.ruleset import Permission, permitted_set
-from hasys.model.farms import is_instance
+from hasys.model.farm_names import is_instance
 
 FUSE_SECONDS = 0.02
 """The maximum time from reading the clock to the end of the transaction that was computed from the reading.
@@ -72,8 +72,8 @@ def probe_rules(nft: Nft, table: str) -> None:
 
     Raise ``NftError`` if the kernel lacks a feature.
     """
-    script = ruleset.interface_chains(table, "lo", carries_addresses=False)
-    nft.run(f"{ruleset.base_commands(table)}\n{script}\ndelete table netdev {table}")
+    script = address_filter_ruleset.interface_chains(table, "lo", carries_addresses=False)
+    nft.run(f"{address_filter_ruleset.base_commands(table)}\n{script}\ndelete table netdev {table}")
 
 
 class AddressFilter:
@@ -119,7 +119,7 @@ class AddressFilter:
             self.found_restored = table_marker.is_restored(self._list_structure())
             if self.found_restored:
                 return {}
-            held_marks = ruleset.parse_elements(self._list_set("held"))
+            held_marks = address_filter_ruleset.parse_elements(self._list_set("held"))
             self.filtered = frozenset((*self._read_set("gated4"), *self._read_set("gated6")))
             live = {
                 permission: {**self._read_set(f"{permission}4"), **self._read_set(f"{permission}6")}
@@ -131,7 +131,7 @@ class AddressFilter:
             raise FilterError(f"gate: {e}") from None
         now = self._clock()
         for group, addresses in groups.items():
-            remaining_ms = held_marks.get(f"0x{ruleset.group_mark(group):08x}")
+            remaining_ms = held_marks.get(f"0x{address_filter_ruleset.group_mark(group):08x}")
             if remaining_ms:
                 if not is_instance(group) and any(live[Permission.ANNOUNCE].get(a) for a in addresses):
                     self._relays.add(group)
@@ -143,7 +143,7 @@ class AddressFilter:
     def _read_set(self, set_name: str) -> dict[str, int | None]:
         """Return the elements of a set, or nothing if an earlier version created the table without that set."""
         try:
-            return ruleset.parse_elements(self._list_set(set_name))
+            return address_filter_ruleset.parse_elements(self._list_set(set_name))
         except NftError as e:
             if e.missing:
                 return {}
@@ -174,21 +174,29 @@ class AddressFilter:
         )
         recreate = recreate or (self.found_restored and not self.is_installed)
         script = [f"add table netdev {self.table}\ndelete table netdev {self.table}"] if recreate else []
-        script.append(ruleset.base_commands(self.table))
-        script += [ruleset.interface_chains(self.table, i, carries_addresses=True) for i in sorted(address_interfaces)]
-        script += [ruleset.interface_chains(self.table, i, carries_addresses=False) for i in sorted(other_interfaces)]
-        script += ruleset.filter_commands(self.table, sorted(desired))
+        script.append(address_filter_ruleset.base_commands(self.table))
+        script += [
+            address_filter_ruleset.interface_chains(self.table, i, carries_addresses=True)
+            for i in sorted(address_interfaces)
+        ]
+        script += [
+            address_filter_ruleset.interface_chains(self.table, i, carries_addresses=False)
+            for i in sorted(other_interfaces)
+        ]
+        script += address_filter_ruleset.filter_commands(self.table, sorted(desired))
         self._run("\n".join(script))
         self._installed_at = self._clock()
         dropped = frozenset[str]() if recreate else self.filtered - desired
         obsolete = [
-            (a, s) for a in dropped for s in (*(permitted_set(p, a) for p in Permission), ruleset.filtered_set(a))
+            (a, s)
+            for a in dropped
+            for s in (*(permitted_set(p, a) for p in Permission), address_filter_ruleset.filtered_set(a))
         ]
         self._apply(
             [
                 operation
                 for address, name in obsolete
-                for operation in _ensure_absent(name, ruleset.address_key(address))
+                for operation in _ensure_absent(name, address_filter_ruleset.address_key(address))
             ]
         )
         self.address_interfaces, self.other_interfaces = address_interfaces, other_interfaces
@@ -206,8 +214,8 @@ class AddressFilter:
             if self._list_structure() != self._installed_listing or table_marker.is_restored(self._installed_listing):
                 return False
             filtered = {
-                *ruleset.parse_elements(self._list_set("gated4")),
-                *ruleset.parse_elements(self._list_set("gated6")),
+                *address_filter_ruleset.parse_elements(self._list_set("gated4")),
+                *address_filter_ruleset.parse_elements(self._list_set("gated6")),
             }
             return filtered == self.filtered and not self._has_foreign_permissions()
         except (NftError, OSError):
@@ -216,7 +224,7 @@ class AddressFilter:
     def _has_foreign_permissions(self) -> bool:
         """Return whether the kernel permits an address that no held group has."""
         own = {
-            (permitted_set(self._permission(g), a), ruleset.address_key(a))
+            (permitted_set(self._permission(g), a), address_filter_ruleset.address_key(a))
             for g, live in self.held.items()
             for a in live
         }
@@ -262,8 +270,15 @@ class AddressFilter:
             lambda ms: [
                 *_ensure_absent("held", mark),
                 ElementOperation(True, "held", mark, ms[group]),
-                *(o for a in desired | to_block for o in _ensure_absent(set_name_of(a), ruleset.address_key(a))),
-                *(ElementOperation(True, set_name_of(a), ruleset.address_key(a), ms[group]) for a in desired),
+                *(
+                    o
+                    for a in desired | to_block
+                    for o in _ensure_absent(set_name_of(a), address_filter_ruleset.address_key(a))
+                ),
+                *(
+                    ElementOperation(True, set_name_of(a), address_filter_ruleset.address_key(a), ms[group])
+                    for a in desired
+                ),
             ],
         )
         self.held[group] = desired
@@ -305,14 +320,22 @@ class AddressFilter:
             permission = self._permission(group)
             operations += _ensure_absent("held", _group_key(group))
             for address in self.held.pop(group, ()):
-                operations += _ensure_absent(permitted_set(permission, address), ruleset.address_key(address))
+                operations += _ensure_absent(
+                    permitted_set(permission, address), address_filter_ruleset.address_key(address)
+                )
             self._expiries.pop(group, None)
         self._apply(operations)
 
     def block(self, group: str, addresses: Iterable[str]) -> None:
         """Block these addresses of a group now, whatever their state. Raise :class:`FilterError` on failure."""
         blocked, permission = frozenset(addresses), self._permission(group)
-        self._apply([o for a in blocked for o in _ensure_absent(permitted_set(permission, a), ruleset.address_key(a))])
+        self._apply(
+            [
+                o
+                for a in blocked
+                for o in _ensure_absent(permitted_set(permission, a), address_filter_ruleset.address_key(a))
+            ]
+        )
         self.held = {g: live - blocked if self._permission(g) is permission else live for g, live in self.held.items()}
 
     # ---- Internals
@@ -359,7 +382,7 @@ class AddressFilter:
         permission = self._permission(group)
         elements = [
             ("held", _group_key(group)),
-            *((permitted_set(permission, a), ruleset.address_key(a)) for a in self.held[group]),
+            *((permitted_set(permission, a), address_filter_ruleset.address_key(a)) for a in self.held[group]),
         ]
         return [
             o
@@ -386,9 +409,9 @@ class AddressFilter:
             listing = self._list_structure()
             if record := table_marker.record_commands(self.table, listing):
                 self._run(record)
-            desired = {ruleset.chain_suffix(i) for i in self.address_interfaces | self.other_interfaces}
-            for suffix in sorted(ruleset.chain_suffixes(listing) - desired):
-                for command in ruleset.remove_chains(self.table, suffix):
+            desired = {address_filter_ruleset.chain_suffix(i) for i in self.address_interfaces | self.other_interfaces}
+            for suffix in sorted(address_filter_ruleset.chain_suffixes(listing) - desired):
+                for command in address_filter_ruleset.remove_chains(self.table, suffix):
                     self._run(command, missing_ok=True)
             self._installed_listing = self._list_structure()
         except NftError as e:  # the ruleset was flushed again in the meantime
@@ -412,14 +435,14 @@ class AddressFilter:
 
 
 def _group_key(group: str) -> bytes:
-    return _host_order(ruleset.group_mark(group))
+    return _host_order(address_filter_ruleset.group_mark(group))
 
 
 def _host_order(mark: int) -> bytes:
     return struct.pack("=I", mark)
 
 
-_FUSE_KEY = _host_order(ruleset.FUSE_MARK)
+_FUSE_KEY = _host_order(address_filter_ruleset.FUSE_MARK)
 
 
 def _ensure_absent(set_name: str, key: bytes) -> list[ElementOperation]:

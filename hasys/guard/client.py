@@ -30,7 +30,7 @@ from hasys.guard.report_journal import OverrideReport as OverrideReport
 from hasys.lease.effects import LeaseChanged as LeaseChanged
 from hasys.lease.effects import StaleEpoch as StaleEpoch
 from hasys.model.errors import Refused, TimedOut, Unavailable
-from hasys.model.networks import InterfaceFault
+from hasys.model.network_faults import InterfaceFault
 
 MAX_EVENTS = 1024
 """The maximum number of unread events. One more means that the agent has stopped reading, and ends the connection."""

@@ -17,7 +17,6 @@ from hasys.guard.address_filter import FilterError
 from hasys.guard.arbiter_disk import Arbiter
 from hasys.guard.clone_detection import CloneDetector
 from hasys.guard.crash_log import CrashLog
-from hasys.guard.dependencies import GuardDependencies
 from hasys.guard.event_loop import Timer
 from hasys.guard.fence import FenceJob, describe_leftover, present_entries
 from hasys.guard.fence_tracker import FenceTracker
@@ -29,6 +28,7 @@ from hasys.guard.quorum_override import OverrideManager
 from hasys.guard.state import GuardState
 from hasys.guard.state_file import PersistentState, StoredPlan
 from hasys.guard.store_probe import StoreProber
+from hasys.guard.system_interfaces import GuardDependencies
 from hasys.guard.two_node_takeover import TwoNodeTakeover
 from hasys.guard.watchdog import WatchdogCallbacks
 from hasys.lease import effects as lease
@@ -39,7 +39,7 @@ from hasys.lease.rights import MAJORITY
 from hasys.lease.wire import DISK_FAILURE_PREFIX, DatagramRefused, Grant, GuardHealth, LeaderHint, decode, encode
 from hasys.model import cluster_level, compat
 from hasys.model.errors import Refused
-from hasys.model.networks import InterfaceFault
+from hasys.model.network_faults import InterfaceFault
 
 RECONCILE_INTERVAL_SECONDS = 10.0
 """The interval between full checks of the kernel state. Events are only hints; the full check is authoritative."""

@@ -15,12 +15,12 @@ from pathlib import Path
 from typing import Any
 
 from hasys.guard import report_journal
-from hasys.guard.dependencies import CrashLogFile
 from hasys.guard.event_loop import EventLoop
 from hasys.guard.fence import FenceJob
 from hasys.guard.json_fields import is_number
 from hasys.guard.report_journal import FenceReport, OverrideReport
 from hasys.guard.state_file import PersistentState
+from hasys.guard.system_interfaces import CrashLogFile
 from hasys.guard.watchdog import WatchdogManager, read_sysfs_value
 
 RETRY_SECONDS = 1.0

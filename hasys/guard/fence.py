@@ -22,7 +22,6 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from hasys.directories.fuse import mount as fuse
-from hasys.guard.disks import DiskReleaser, ReleaseProgress
 from hasys.guard.plan_entries import (
     AddressEntry,
     CgroupEntry,
@@ -32,6 +31,7 @@ from hasys.guard.plan_entries import (
     RelayEntry,
     SharedEntry,
 )
+from hasys.guard.shared_disk_release import DiskReleaser, ReleaseProgress
 from hasys.guard.state_file import AgentProcess, StoredPlan
 from hasys.linux import cgroup
 from hasys.linux.disks import process_holders

@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping
 
 from hasys.guard.address_filter import FilterError, FilterModified
-from hasys.guard.dependencies import GuardDependencies
 from hasys.guard.farm.bucket_controller import BucketController
 from hasys.guard.state import GuardState
+from hasys.guard.system_interfaces import GuardDependencies
 from hasys.lease.effects import Permit, Revoke
 from hasys.model.errors import Refused
 

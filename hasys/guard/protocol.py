@@ -19,7 +19,7 @@ from hasys.guard import json_fields
 from hasys.guard.json_fields import BadMessage, is_number, parse_object
 from hasys.guard.plan_entries import Address, PlanEntry, entry_from_json, parse_address
 from hasys.model.cluster_level import BASE_LEVEL
-from hasys.model.networks import FaultLevel, InterfaceFault
+from hasys.model.network_faults import FaultLevel, InterfaceFault
 
 MAX_REPLY_BYTES = 4 * 1024 * 1024
 """The maximum length of a reply. The replies to status and hello list every group."""

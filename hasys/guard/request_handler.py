@@ -9,14 +9,14 @@ from typing import Any
 
 from hasys.guard import protocol, report_journal
 from hasys.guard.core import Guard
-from hasys.guard.ipc import Connection, RequestError
 from hasys.guard.plan_entries import CgroupEntry
 from hasys.guard.report_journal import FenceReport, OverrideReport
+from hasys.guard.socket_server import Connection, RequestError
 from hasys.guard.state_file import AgentProcess
 from hasys.lease.effects import StaleEpoch
 from hasys.linux import cgroup
 from hasys.linux.procfs import started_at
-from hasys.model import cgroups
+from hasys.model import external_cgroups
 from hasys.model.buckets import to_hex
 from hasys.model.errors import Refused
 
@@ -172,7 +172,7 @@ class RequestHandler:
         if self._node_cgroup is None:
             return False
         root = f"{self._node_cgroup.parent}/"
-        return path.startswith(root) and not cgroups.path_error(path.removeprefix(root))
+        return path.startswith(root) and not external_cgroups.path_error(path.removeprefix(root))
 
     def _check_below(self, path: str, part: str) -> None:
         if self._node_cgroup is None:

@@ -5,9 +5,9 @@ from __future__ import annotations
 import itertools
 from collections import Counter
 
-from hasys.guard.dependencies import GuardDependencies
 from hasys.guard.event_loop import Timer
 from hasys.guard.state import GuardState
+from hasys.guard.system_interfaces import GuardDependencies
 from hasys.lease.connectivity_probe import NetworkPath, ProbeReply, ProbeRequest, encode
 from hasys.model import cluster_level
 

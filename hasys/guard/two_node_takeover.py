@@ -16,7 +16,7 @@ from hasys.guard.protocol import StandbyGroup
 from hasys.guard.state import GuardState
 from hasys.lease.arbiter_locks import ArbiterLocks
 from hasys.lease.holder import LeaseHolder
-from hasys.model.networks import FaultLevel, InterfaceFault
+from hasys.model.network_faults import FaultLevel, InterfaceFault
 from hasys.model.timing import format_seconds
 
 CHECK_INTERVAL_SECONDS = 0.5

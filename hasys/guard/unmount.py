@@ -14,10 +14,10 @@ from contextlib import suppress
 
 from hasys.linux.disks import process_holders
 from hasys.linux.disks.device import Disk, disk_at
-from hasys.linux.disks.kernel import LinuxDiskOperations
+from hasys.linux.disks.disk_operations import LinuxDiskOperations
 from hasys.linux.disks.process_holders import HolderCriteria, HolderProcess
 from hasys.linux.disks.release import KILL, UNMOUNT_ONLY, ReleaseResult, release
-from hasys.model.mounts import PROCESSES_LINE
+from hasys.model.mount_table import PROCESSES_LINE
 
 KILL_WAIT_SECONDS = 1.0
 """The time within which killed processes should have closed the device."""

@@ -2,9 +2,9 @@
 
 The watchdog is optional and is configured by ``watchdog`` in node.yaml. While any group is held, the guard pets it
 right after a fresh grant and at no other time. Anything that runs on a lost node therefore ends within the watchdog
-timeout after the last grant, which is what the leader waits for (``hasys.store.leader.assignments``). While nothing is
-held, a timer pets it, because the lack of a majority is no reason for a reset. The guard never pets it during an
-unfinished fence or after waking too late. The machine is then reset, which is the purpose of the watchdog.
+timeout after the last grant, which is what the leader waits for (``hasys.store.leader.assignment_cache``). While
+nothing is held, a timer pets it, because the lack of a majority is no reason for a reset. The guard never pets it
+during an unfinished fence or after waking too late. The machine is then reset, which is the purpose of the watchdog.
 
 The kernel also pets the watchdog when its last descriptor is closed and when its timeout is set. The process that
 started the guard therefore keeps the descriptor open for the next guard (``hasys.linux.sd_notify``), which adopts it

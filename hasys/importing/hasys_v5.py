@@ -9,7 +9,7 @@ import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from hasys.api.schema import formats
+from hasys.api.schema import string_formats
 from hasys.importing import shell_variables
 from hasys.importing.result import ImportResult, parse_nodes, to_label
 from hasys.importing.shell_variables import Assignment
@@ -169,7 +169,7 @@ def _pop_address(result: ImportResult, settings: dict[str, Assignment], name: st
     setting = settings.pop(name, None)
     if setting is None:
         return "ADDRESS"
-    if formats.check_ip_address(setting.value):
+    if string_formats.check_ip_address(setting.value):
         result.skip(f"line {setting.line}: {name}={setting.value}", "is no IP address")
         return "ADDRESS"
     return setting.value

@@ -9,7 +9,7 @@ from typing import Any
 
 import yaml
 
-from hasys.api.schema.formats import check_label as label_fault
+from hasys.api.schema.string_formats import check_label as label_fault
 
 MAX_INPUT_CHARS = 256 * 1024
 """The maximum length of a configuration file. The longest real ones are a tenth of this."""

@@ -15,7 +15,7 @@ from pathlib import Path
 
 from hasys.lab.machine import Machine
 from hasys.lab.shell import run
-from hasys.model import mounts
+from hasys.model import mount_table
 
 PERIOD = 0.003
 """Seconds between two checks of the mount tables."""
@@ -84,7 +84,7 @@ class MountWatch:
         if not machine.on or not machine.init:
             return False
         try:
-            table = mounts.parse_mountinfo(Path(f"/proc/{machine.init}/mountinfo").read_text())
+            table = mount_table.parse_mountinfo(Path(f"/proc/{machine.init}/mountinfo").read_text())
         except OSError:
             return False  # the machine lost power
         return any(m.device == self._device_number for m in table)

@@ -16,7 +16,7 @@ from hasys.lease.disk_lock import ClaimBlock, DiskRound
 from hasys.lease.effects import Effect
 from hasys.lease.holder import LeaseHolder
 from hasys.lease.rights import ExtendedBy, Right
-from hasys.model.farms import farm_of, instance_name, is_instance
+from hasys.model.farm_names import farm_of, instance_name, is_instance
 
 ROUNDS_PER_LIFETIME = 8
 """The number of disk rounds within the lifetime of a lock."""

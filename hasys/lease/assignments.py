@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from hasys.model.records import Assignment
+from hasys.model.placement_records import Assignment
 
 
 @dataclass(frozen=True, slots=True)

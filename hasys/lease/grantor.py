@@ -4,8 +4,9 @@ This module does no I/O; the caller passes the time. The safety argument is in d
 hold a group") and in docs/decisions/0002. The simulation in tests/sim/grants runs this same code.
 
 The rules use three times. ``t_q`` is the send time of the heartbeat round that proves a grant. After ``silent_since``,
-the voters of this leader answered no earlier leader (both are in :class:`~hasys.lease.node_facts.LeadershipProof`).
-``over(ttl)`` is how long the local clock must run until a TTL has elapsed on every other clock.
+the voters of this leader answered no earlier leader (both are in
+:class:`~hasys.lease.guard_observations.LeadershipProof`). ``with_drift(ttl)`` is how long the local clock must run until a
+TTL has elapsed on every other clock.
 
 A grant to a node names a group at epoch E only if all of the following rules hold. :meth:`Grantor._verdict` first
 checks the conditions that only an event can change, and then those that change with time.
@@ -13,7 +14,7 @@ checks the conditions that only an event can change, and then those that change 
 1.  The applied state assigns the group to the node at E. Alternatively, the node is the previous holder at E, is not
    revoked, and reports E as held in the keep-alive being answered, which lets it stop gracefully.
 2.  No other node can hold the group by a grant of *this* leader. Every other grant that named the group has either
-   expired, counted ``over(ttl)`` from its ``t_q``, or been released by the guard that received it. While the previous
+   expired, counted ``with_drift(ttl)`` from its ``t_q``, or been released by the guard that received it. While the previous
    holder is not revoked, only its release counts and the expiry of its grant does not.
 3.  No other node can hold the group by a grant of an *earlier* leader. Either those grants have expired, at
    ``silent_since + over(ttl_max)``, or the node itself reports the group as held at E. A release proves nothing about
@@ -39,9 +40,8 @@ from collections.abc import Collection, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, field
 
 from hasys.lease.assignments import Assignments, GroupAssignment
-from hasys.lease.farms import FarmGrantor
-from hasys.lease.heartbeat_alignment import aligned_period
-from hasys.lease.node_facts import (
+from hasys.lease.farm_grants import FarmGrantor
+from hasys.lease.guard_observations import (
     LeadershipProof,
     NodeFacts,
     draining_instances,
@@ -49,6 +49,7 @@ from hasys.lease.node_facts import (
     has_relevant_change,
     ready_instances,
 )
+from hasys.lease.heartbeat_alignment import aligned_period
 from hasys.lease.rights import LOCK_LIFETIME_TTLS, MAJORITY, RULES_BY_POLICY, FreedBy, Right, policy_wire_name
 from hasys.lease.wire import UNKNOWN_HEALTH, DatagramRefused, Grant, GroupEpoch, KeepAlive
 from hasys.model.timing import Timing, with_drift

@@ -19,7 +19,6 @@ from dataclasses import replace
 
 from hasys.lease.disk_lock import ClaimTable
 from hasys.lease.effects import Effect, Extend, GrantIgnored, OverrideBounded, Permit, Revoke
-from hasys.lease.farm_instances import FarmInstances
 from hasys.lease.holder_state import (
     EpochTracker,
     HeldGroup,
@@ -31,6 +30,7 @@ from hasys.lease.holder_state import (
     restore_held_groups,
 )
 from hasys.lease.keepalive_schedule import KeepAliveSchedule
+from hasys.lease.open_buckets import FarmInstances
 from hasys.lease.rights import (
     LOCK_LIFETIME_TTLS,
     MAJORITY,

@@ -20,7 +20,7 @@ from typing import Any, NoReturn
 
 from hasys.model.buckets import from_hex, to_hex
 from hasys.model.errors import Refused
-from hasys.model.networks import FaultLevel, InterfaceFault
+from hasys.model.network_faults import FaultLevel, InterfaceFault
 
 MAX_DATAGRAM_BYTES = 60_000
 """Longer datagrams are refused before any parsing."""

@@ -1,4 +1,6 @@
-"""Read the state of a DRBD volume on this machine without changing it. :mod:`hasys.model.drbd` parses the output."""
+"""Read the state of a DRBD volume on this machine without changing it. :mod:`hasys.model.drbd_status` parses the
+output.
+"""
 
 from __future__ import annotations
 
@@ -8,8 +10,8 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from hasys.model import drbd
-from hasys.model.drbd import StatusParseError, Volume
+from hasys.model import drbd_status
+from hasys.model.drbd_status import StatusParseError, Volume
 from hasys.model.errors import HasysError
 
 RunCommand = Callable[[tuple[str, ...]], Awaitable[tuple[int | None, str]]]
@@ -63,12 +65,12 @@ async def read_volume(resource: str, device: str, run: RunCommand, paths: DrbdPa
     minor = paths.minor(device)
     if minor is None:
         raise down
-    if drbd.major_version(text) < 9:
-        volume = drbd.from_proc(text, minor, _size_kib(paths.blocks / f"{paths.major}:{minor}" / "size"))
+    if drbd_status.major_version(text) < 9:
+        volume = drbd_status.from_proc(text, minor, _size_kib(paths.blocks / f"{paths.major}:{minor}" / "size"))
     else:
-        volume = drbd.from_json(await _drbdsetup(run, paths, "status", resource, "--json"), resource, minor)
+        volume = drbd_status.from_json(await _drbdsetup(run, paths, "status", resource, "--json"), resource, minor)
         if volume is not None and any(peer.is_in_sync for peer in volume.peers):  # otherwise the protocol is irrelevant
-            volume = drbd.with_protocols(volume, await _drbdsetup(run, paths, "show", resource))
+            volume = drbd_status.with_protocols(volume, await _drbdsetup(run, paths, "show", resource))
     if volume is None:
         raise down
     return volume

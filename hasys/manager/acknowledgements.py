@@ -12,8 +12,8 @@ from contextlib import suppress
 
 import sqlalchemy as sa
 
+from hasys.manager.cluster_registry import ClusterRegistry
 from hasys.manager.cluster_state import GroupAcknowledgement
-from hasys.manager.clusters import ClusterRegistry
 from hasys.manager.database import Database
 from hasys.manager.database.tables import EVENT_ACKNOWLEDGEMENTS, EVENTS, GROUP_ACKNOWLEDGEMENTS
 from hasys.manager.services.login import timestamp_from_seconds

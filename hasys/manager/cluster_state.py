@@ -12,13 +12,13 @@ from itertools import count
 from typing import TypeVar
 
 from hasys.api.client.resumable_watch import event_position
-from hasys.api.schema.access import Permissions, Role, applies_to, compute_permissions
-from hasys.api.schema.convert import format_duration
 from hasys.api.schema.kinds import KINDS, Ref, ref_of, resource_in
+from hasys.api.schema.protobuf_conversion import format_duration
+from hasys.api.schema.user_roles import Permissions, Role, applies_to, compute_permissions
 from hasys.manager.history.search_terms import PUBLIC_REASONS, visibility_scope
 from hasys.manager.redaction import Redactor
 from hasys.manager.v1 import manager_pb2 as pb
-from hasys.model.records import NodeState
+from hasys.model.placement_records import NodeState
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as objects
 

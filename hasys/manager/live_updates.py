@@ -6,9 +6,9 @@ import asyncio
 from collections.abc import AsyncGenerator, Callable
 from functools import partial
 
-from hasys.api.schema.access import Role
+from hasys.api.schema.user_roles import Role
+from hasys.manager.cluster_registry import ClusterRegistry, WatchedCluster
 from hasys.manager.cluster_state import SentState
-from hasys.manager.clusters import ClusterRegistry, WatchedCluster
 from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.services.login import timestamp_from_seconds
 from hasys.manager.v1 import manager_pb2 as pb

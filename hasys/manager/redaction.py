@@ -9,7 +9,7 @@ import re
 from collections.abc import Callable, Iterable
 
 from hasys.manager.v1 import manager_pb2 as pb
-from hasys.model.farms import farm_of
+from hasys.model.farm_names import farm_of
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as objects
 

@@ -25,8 +25,8 @@ from starlette.websockets import WebSocket, WebSocketDisconnect
 from hasys.api.schema.errors import Denied, Invalid, TooLarge
 from hasys.manager.auth.accounts import AccountStore
 from hasys.manager.auth.sessions import NotAuthenticated, SessionStore
-from hasys.manager.clusters import ClusterRegistry
-from hasys.manager.gateway import Gateway
+from hasys.manager.cluster_api_proxy import Gateway
+from hasys.manager.cluster_registry import ClusterRegistry
 from hasys.manager.live_updates import stream_updates
 from hasys.manager.rpc_dispatch import AccessLevel, Requester, RpcMethod
 from hasys.manager.services.login import csrf_token

@@ -22,7 +22,7 @@ from hasys.manager.auth.accounts import AccountStore
 from hasys.manager.auth.sessions import SessionStore
 from hasys.manager.auth.sso import SingleSignOn
 from hasys.manager.certificate import CertificateReloader
-from hasys.manager.clusters import ClusterRegistry
+from hasys.manager.cluster_registry import ClusterRegistry
 from hasys.manager.data_directory import DataDirectory
 from hasys.manager.database import Database
 from hasys.manager.demo import GUEST_USER, Demo, create_guest_user
@@ -34,10 +34,10 @@ from hasys.manager.live_updates import group_filter
 from hasys.manager.notifications.contacts import Vault
 from hasys.manager.notifications.dispatcher import Dispatcher
 from hasys.manager.notifications.state import NotificationState
-from hasys.manager.notifier.coordinator import MANAGER_SENDER, Coordinator
+from hasys.manager.notifier.manager_endpoint import Notifiers
 from hasys.manager.notifier.registry import NotifierRegistry
-from hasys.manager.notifier.service import Notifiers
-from hasys.manager.outages.log import OutageLog
+from hasys.manager.notifier.sender_selection import MANAGER_SENDER, Coordinator
+from hasys.manager.outages.outage_store import OutageLog
 from hasys.manager.routes import Routes
 from hasys.manager.rpc_dispatch import AccessLevel, Requester, build_method_table, service_methods
 from hasys.manager.services import clusters as services

@@ -10,12 +10,12 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
-from hasys.model.directory_replicas import ReplicaMetadata
+from hasys.model.in_sync_set import ReplicaMetadata
 from hasys.model.monitor_findings import Finding, MonitorAction
-from hasys.model.networks import InterfaceFault, LostNetworks
+from hasys.model.network_faults import InterfaceFault, LostNetworks
 from hasys.model.operation_requests import Operation as Operation
 from hasys.model.operation_requests import OperationType as OperationType
-from hasys.model.records import Assignment, FencingRecord, GroupRecord, NodeRecord, Phase
+from hasys.model.placement_records import Assignment, FencingRecord, GroupRecord, NodeRecord, Phase
 from hasys.model.timing import Timing
 
 

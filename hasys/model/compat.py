@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import re
 
-from hasys.model.codes import DIFFERENT, SAME, Code
+from hasys.model.message_codes import DIFFERENT, SAME, Code
 
 MOVE_BLOCKED = "a move would fail: "
 NO_MULTICAST = "deaf: "

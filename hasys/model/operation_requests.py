@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from enum import StrEnum
 
-from hasys.model.records import OperationRecord
+from hasys.model.placement_records import OperationRecord
 
 
 class OperationType(StrEnum):

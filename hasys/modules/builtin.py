@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from functools import cache
 from pathlib import Path
 
-from hasys.api.schema.formats import check_label
+from hasys.api.schema.string_formats import check_label
 from hasys.modules import signed_archive
 from hasys.modules.definition import Module, parse_module
 

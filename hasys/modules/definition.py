@@ -12,9 +12,9 @@ from typing import Any
 
 import yaml
 
-from hasys.api.schema.formats import check_label
 from hasys.api.schema.manifest_hints import suggest_name
-from hasys.config.reading import read_yaml
+from hasys.api.schema.string_formats import check_label
+from hasys.config.node_yaml_parser import read_yaml
 from hasys.model.errors import Refused
 from hasys.modules.parameter_types import PARSERS, Value
 

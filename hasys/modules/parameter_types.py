@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import TypeAlias
 
-from hasys.api.schema import formats
-from hasys.api.schema.convert import parse_duration
+from hasys.api.schema import string_formats
+from hasys.api.schema.protobuf_conversion import parse_duration
 from hasys.model.errors import Refused
 
 Value: TypeAlias = str | int | bool
@@ -65,12 +65,12 @@ PARSERS: Mapping[str, Callable[[str], Value]] = {
     "port": _parse_port,
     "flag": _parse_flag,
     "duration": _parse_duration,
-    "address": _from_validator(formats.check_ip_prefix),
-    "network": _from_validator(formats.check_network),
-    "directory": _from_validator(formats.check_mount_point),
-    "path": _from_validator(formats.check_absolute_path),
-    "unit": _from_validator(formats.check_service_unit),
-    "interface": _from_validator(formats.check_interface),
-    "name": _from_validator(formats.check_label),
+    "address": _from_validator(string_formats.check_ip_prefix),
+    "network": _from_validator(string_formats.check_network),
+    "directory": _from_validator(string_formats.check_mount_point),
+    "path": _from_validator(string_formats.check_absolute_path),
+    "unit": _from_validator(string_formats.check_service_unit),
+    "interface": _from_validator(string_formats.check_interface),
+    "name": _from_validator(string_formats.check_label),
 }
 """The parser of each type. A parser raises ``Refused`` with the problem and the expected format."""

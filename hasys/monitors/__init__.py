@@ -3,7 +3,7 @@
 - ``hasys/monitors/base.py`` defines the check interface, its context and its result.
 - ``hasys/monitors/evaluation.py`` turns check results into states and actions, without I/O.
 - ``hasys/monitors/task.py`` runs one monitor's check periodically, with a timeout and without overlap.
-- ``hasys/monitors/registry.py`` creates the check for a monitor spec.
+- ``hasys/monitors/check_factory.py`` creates the check for a monitor spec.
 - Each type of check has its own module. A check runs once per call and returns a result.
 
 A check may hang. It is then cancelled at its timeout and counts as failed. Only checks that cannot block run in the

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from hasys.monitors.agent_state import AgentState
-from hasys.monitors.commands import MonitorCommandRunner
+from hasys.monitors.command_runner import MonitorCommandRunner
 from hasys.v1 import monitors_pb2 as mpb
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from hasys.api.schema.convert import seconds
+from hasys.api.schema.protobuf_conversion import seconds
 from hasys.monitors.agent_state import AgentState
 from hasys.monitors.base import Check, CheckResult
 from hasys.resources.postgresql.interfaces import ReplicaState

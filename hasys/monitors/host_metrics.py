@@ -10,9 +10,9 @@ from pathlib import Path
 import psutil
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from hasys.api.schema.convert import duration
+from hasys.api.schema.protobuf_conversion import duration
 from hasys.linux.procfs import read_value
-from hasys.monitors.load import CpuSampler, memory_percent
+from hasys.monitors.cpu_memory_check import CpuSampler, memory_percent
 from hasys.monitors.traffic import RateMeter
 from hasys.v1 import monitors_pb2 as mpb
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
-from hasys.model.networks import FaultLevel, InterfaceFault
+from hasys.model.network_faults import FaultLevel, InterfaceFault
 
 MAX_MISSED_PROBES = 4
 """The number of consecutive unanswered probes after which a neighbor counts as unreachable."""

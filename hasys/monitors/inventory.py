@@ -22,7 +22,7 @@ import psutil
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from hasys.linux.disks.stable_names import stable_name
-from hasys.model import mounts
+from hasys.model import mount_table
 from hasys.v1 import api_pb2 as api
 
 COMMAND_TIMEOUT_SECONDS = 4.0
@@ -61,7 +61,7 @@ def collect_inventory(node: str, paths: Iterable[str] = (), run: RunCommand = ru
     response = api.InventoryResponse(node=node, time=Timestamp(seconds=int(time.time())))
     response.interfaces.extend(_list_interfaces())
     response.file_systems.extend(
-        _list_file_systems(mounts.parse_mountinfo(Path(mounts.MOUNTINFO_PATH).read_text("utf-8", "replace")))
+        _list_file_systems(mount_table.parse_mountinfo(Path(mount_table.MOUNTINFO_PATH).read_text("utf-8", "replace")))
     )
     response.users.extend(sorted({user.pw_name for user in pwd.getpwall()}))
     response.paths.extend(map(inspect_path, paths))
@@ -140,7 +140,7 @@ def _list_drbd_resources(run: RunCommand) -> list[str]:
     return run(["drbdadm", "sh-resources"]).split()
 
 
-def _list_file_systems(table: Iterable[mounts.Mount]) -> list[api.FileSystemFacts]:
+def _list_file_systems(table: Iterable[mount_table.Mount]) -> list[api.FileSystemFacts]:
     """Return one entry for each mounted device, with its size and free space if they can be read in time."""
     by_device = {}
     for mount in table:

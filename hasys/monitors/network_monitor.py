@@ -25,12 +25,12 @@ from anyio.lowlevel import checkpoint
 from hasys.linux.neighbor_discovery import ArpListener, NdpListener, NeighborListener
 from hasys.model import compat
 from hasys.model.arp import ArpClaim
-from hasys.model.networks import FaultLevel, InterfaceFault
-from hasys.monitors import routes
+from hasys.model.network_faults import FaultLevel, InterfaceFault
+from hasys.monitors import default_gateways
 from hasys.monitors.interface_health import InterfaceHealth, Neighbor
 from hasys.resources.virtual_ip.addresses import AddressTable
 from hasys.resources.virtual_ip.driver import AddressProbe
-from hasys.resources.virtual_ip.links import alternative_name_fault
+from hasys.resources.virtual_ip.network_interfaces import alternative_name_fault
 
 log = logging.getLogger(__name__)
 
@@ -137,7 +137,7 @@ class NetworkMonitor:
 
     async def run(self) -> None:
         """Monitor the interfaces until cancelled."""
-        self._gateways = await to_thread.run_sync(routes.read_gateways)
+        self._gateways = await to_thread.run_sync(default_gateways.read_gateways)
         async with anyio.create_task_group() as tasks:
             for loop in (self._watch_links, self._watch_routes, self._refresh_loop, self._report_loop):
                 tasks.start_soon(loop)
@@ -185,7 +185,9 @@ class NetworkMonitor:
         executor = ThreadPoolExecutor(1)
         try:
             while True:
-                self._gateways = await loop.run_in_executor(executor, routes.wait_for_change, self._gateways, stop)
+                self._gateways = await loop.run_in_executor(
+                    executor, default_gateways.wait_for_change, self._gateways, stop
+                )
                 self.request_refresh()
         finally:
             stop.set()

@@ -12,7 +12,7 @@ import anyio
 
 from hasys.model.errors import HasysError
 from hasys.model.icmp import build_echo_request
-from hasys.monitors import routes
+from hasys.monitors import default_gateways
 from hasys.monitors.base import Check, CheckResult, combine_errors
 from hasys.v1 import monitors_pb2 as mpb
 
@@ -32,7 +32,9 @@ class PingCheck(Check):
     async def run(self) -> CheckResult:
         addresses = [str(ipaddress.ip_address(text)) for text in self._spec.addresses]
         if self._spec.gateway:
-            gateways = {a for per_interface in routes.read_gateways().values() for a in per_interface if ":" not in a}
+            gateways = {
+                a for per_interface in default_gateways.read_gateways().values() for a in per_interface if ":" not in a
+            }
             if not gateways:
                 return CheckResult("this node has no default gateway")
             addresses += sorted(gateways)

@@ -9,10 +9,10 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 
-from hasys.model.error_output import best_error_line
-from hasys.model.readiness import is_not_ready
+from hasys.model.failure_reason_extraction import best_error_line
+from hasys.model.not_ready_detection import is_not_ready
 from hasys.monitors.base import Check, CheckResult, bounds_violation
-from hasys.monitors.commands import MonitorCommandRunner
+from hasys.monitors.command_runner import MonitorCommandRunner
 from hasys.v1 import monitors_pb2 as mpb
 
 _NUMBER = re.compile(r"([+-]?\d{1,15}(?:\.\d{1,15})?)\s*(%?)")

@@ -12,20 +12,20 @@ from collections.abc import Iterable
 import anyio
 from google.protobuf.duration_pb2 import Duration
 
-from hasys.api.schema.convert import duration, seconds
 from hasys.api.schema.kinds import Resource, resource_in
+from hasys.api.schema.protobuf_conversion import duration, seconds
 from hasys.config import NodeConfig
 from hasys.linux.netlink import Link, RouteNetlink
 from hasys.model.errors import HasysError
-from hasys.model.farms import farm_of
+from hasys.model.farm_names import farm_of
 from hasys.monitors.agent_state import AgentState
 from hasys.monitors.base import CheckContext, CheckResult
-from hasys.monitors.commands import MonitorCommandRunner
-from hasys.monitors.registry import CheckFactory, with_defaults
+from hasys.monitors.check_factory import CheckFactory, with_defaults
+from hasys.monitors.command_runner import MonitorCommandRunner
 from hasys.monitors.task import run_check
 from hasys.resources.application.cgroup import AGENT_DIR, Cgroup, node_cgroup_path
 from hasys.resources.virtual_ip.addresses import AssignedAddress
-from hasys.resources.virtual_ip.links import list_interfaces
+from hasys.resources.virtual_ip.network_interfaces import list_interfaces
 from hasys.util.role_lock import RoleLock
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb

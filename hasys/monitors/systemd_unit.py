@@ -6,7 +6,7 @@ import anyio
 
 from hasys.model.errors import HasysError
 from hasys.monitors.base import Check, CheckResult
-from hasys.monitors.commands import MonitorCommandRunner
+from hasys.monitors.command_runner import MonitorCommandRunner
 from hasys.v1 import monitors_pb2 as mpb
 
 UNIT_PROPERTIES = "LoadState,ActiveState,SubState,Result,ConsistsOf"

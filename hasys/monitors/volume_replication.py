@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from hasys.linux import drbd
 from hasys.linux.drbd import DrbdPaths
-from hasys.model.drbd import UP_TO_DATE, StatusParseError, Volume
+from hasys.model.drbd_status import UP_TO_DATE, StatusParseError, Volume
 from hasys.monitors.agent_state import AgentState
 from hasys.monitors.base import Check, CheckResult
-from hasys.monitors.commands import MonitorCommandRunner
+from hasys.monitors.command_runner import MonitorCommandRunner
 from hasys.v1 import monitors_pb2 as mpb
 
 SYNCING_DISK_STATE = "Inconsistent"

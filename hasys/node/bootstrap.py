@@ -8,8 +8,8 @@ from hasys.api.join.token import JoinToken
 from hasys.config import Member, endpoint
 from hasys.model.errors import HasysError, Refused
 from hasys.node import systemd
-from hasys.node.cluster_plan import ClusterPlan
 from hasys.node.doctor.host_checks import is_port_in_use
+from hasys.node.init_validation import ClusterPlan
 from hasys.node.installer import install_service
 from hasys.node.join_server_launcher import invite_members
 from hasys.node.machine_identity import filter_local_addresses

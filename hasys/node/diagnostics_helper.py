@@ -15,7 +15,7 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 from hasys.config import NodeConfig
-from hasys.config.reading import load
+from hasys.config.node_yaml_parser import load
 from hasys.util.role_lock import RoleLock
 
 POLL_SECONDS = 0.25

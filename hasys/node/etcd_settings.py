@@ -13,7 +13,7 @@ from cryptography.hazmat.primitives.serialization import load_pem_private_key
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from hasys.config import EtcdConfig
-from hasys.config.reading import HOST_PORT
+from hasys.config.node_yaml_parser import HOST_PORT
 from hasys.model.errors import ConfigRefused, Refused
 from hasys.node.pki import read_certificate
 from hasys.util.files import PUBLIC_MODE, write_new

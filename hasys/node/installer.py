@@ -11,13 +11,13 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from hasys.config import NodeConfig
-from hasys.config.reading import load
+from hasys.config.node_yaml_parser import load
 from hasys.model.errors import Refused
 from hasys.node import runtime_cleanup, systemd, unit_files
 from hasys.node.doctor.firewall import check_firewall
 from hasys.node.doctor.host_checks import find_blocking_problems
 from hasys.node.process_entry import hasys_command
-from hasys.node.roles import member_roles
+from hasys.node.process_roles import member_roles
 from hasys.workflows.progress import ProgressCallback
 
 UNIT_DIR = Path("/etc/systemd/system")

@@ -18,11 +18,11 @@ import yaml
 from hasys.api.join.client import JoinHandler, JoinOffer, TokenUsed, fetch_files
 from hasys.api.join.token import JoinToken
 from hasys.config import NodeConfig, endpoint
-from hasys.config.reading import load
+from hasys.config.node_yaml_parser import load
 from hasys.model.errors import Refused
 from hasys.node import paths as node_paths
-from hasys.node.cluster_plan import api_endpoints
 from hasys.node.doctor.host_checks import is_port_in_use
+from hasys.node.init_validation import api_endpoints
 from hasys.node.machine_identity import filter_local_addresses
 from hasys.util.files import PUBLIC_MODE, exclusive_lock, replace_file, sync_directory, write_new
 from hasys.workflows.progress import ProgressCallback

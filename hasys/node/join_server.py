@@ -31,7 +31,7 @@ from hasys.api.join.protocol import (
     receive_message,
     send_message,
 )
-from hasys.config.reading import load, read_yaml
+from hasys.config.node_yaml_parser import load, read_yaml
 from hasys.linux import syscalls
 from hasys.model.errors import HasysError
 from hasys.node import invitations

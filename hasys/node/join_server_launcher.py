@@ -15,11 +15,11 @@ from pathlib import Path
 from hasys.api.join import token as join_token
 from hasys.api.join.token import JoinToken
 from hasys.config import NodeConfig, endpoint
-from hasys.config.reading import load
+from hasys.config.node_yaml_parser import load
 from hasys.linux import syscalls
 from hasys.model.errors import ConfigRefused, Refused
 from hasys.node import invitations
-from hasys.node.cluster_plan import api_endpoints
+from hasys.node.init_validation import api_endpoints
 from hasys.node.machine_identity import filter_local_addresses, load_local_members
 from hasys.node.member_directories import write_client_dir
 from hasys.node.pki import CertificateAuthority

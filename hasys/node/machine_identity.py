@@ -19,7 +19,7 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 
 from hasys.config import NodeConfig
-from hasys.config.reading import load
+from hasys.config.node_yaml_parser import load
 from hasys.linux.netlink import RouteNetlink
 from hasys.linux.procfs import boot_id
 from hasys.util.files import replace_file

@@ -14,7 +14,7 @@ from hasys.config import SMALL_CLUSTER_MEMBERS, Member
 from hasys.lease.wire import derive_key
 from hasys.model.errors import ConfigRefused
 from hasys.model.timing import PROFILES, format_seconds, timing_settings
-from hasys.node.cluster_plan import ClusterPlan, api_endpoints
+from hasys.node.init_validation import ClusterPlan, api_endpoints
 from hasys.node.pki import CertificateAuthority, IssuedCertificate
 from hasys.util.files import PUBLIC_MODE, write_new
 

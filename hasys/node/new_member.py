@@ -9,12 +9,12 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from hasys.config import Member
-from hasys.config.members import member_from
-from hasys.config.reading import load
+from hasys.config.member_conversion import member_from
+from hasys.config.node_yaml_parser import load
 from hasys.lease.wire import parse_secret
 from hasys.model.errors import ConfigRefused
-from hasys.node.cluster_plan import ClusterPlan
 from hasys.node.etcd_settings import ETCD_PROFILE, access_from_config
+from hasys.node.init_validation import ClusterPlan
 from hasys.node.machine_identity import load_local_members
 from hasys.node.member_directories import write_member_dir
 from hasys.node.pki import CertificateAuthority

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from hasys.config import NodeConfig
-from hasys.config.reading import load
+from hasys.config.node_yaml_parser import load
 from hasys.model.errors import HasysError
 from hasys.util.role_lock import RoleLock
 

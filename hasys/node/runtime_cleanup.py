@@ -12,9 +12,9 @@ from contextlib import suppress
 from pathlib import Path
 
 from hasys.config import NodeConfig
-from hasys.directories.storage import removal
+from hasys.directories.storage import uninstall_cleanup
+from hasys.guard.address_filter_ruleset import table_name
 from hasys.guard.nft import Nft, NftError, NftUnavailable
-from hasys.guard.ruleset import table_name
 from hasys.guard.state_file import StateFile, StateFileCorrupt
 from hasys.linux import cgroup
 from hasys.util.role_lock import RoleLock
@@ -42,7 +42,7 @@ def clean_up(config: NodeConfig) -> bool:
         return False
     if node_cgroup:
         _kill_workers(node_cgroup)
-    removal.unmount_all(config.run_dir)
+    uninstall_cleanup.unmount_all(config.run_dir)
     if config.me.runs_groups:
         table = table_name(config.instance)
         with suppress(NftUnavailable, NftError):  # The table was never created.

@@ -6,7 +6,7 @@ import asyncio
 import subprocess
 from typing import TYPE_CHECKING
 
-from hasys.api.schema.convert import seconds, seconds_of
+from hasys.api.schema.protobuf_conversion import seconds, seconds_of
 from hasys.config import NodeCommand, NodeConfig
 from hasys.guard import client as guard
 from hasys.model.errors import HasysError, Unavailable

@@ -11,9 +11,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from hasys.api.schema.convert import seconds
+from hasys.api.schema.protobuf_conversion import seconds
 from hasys.config import NodeConfig
-from hasys.config.reading import load
+from hasys.config.node_yaml_parser import load
 from hasys.model.errors import Refused
 from hasys.model.timing import format_seconds
 from hasys.node import paths as node_paths
@@ -55,7 +55,7 @@ def load_recovering_member(path: Path | None) -> NodeConfig:
 
 def plan_takeover(context_path: Path, config: NodeConfig, *, others_are_off: bool) -> TakeoverPlan:
     """Plan the takeover without changing anything. Raises :class:`Refused` when something prevents it."""
-    from hasys.store.log.files import LogDirectory
+    from hasys.store.log.file_operations import LogDirectory
     from hasys.store.raft.competing_sites import CHECK_VALID_SECONDS, voting_sites
     from hasys.store.sites.generations import replay_log
 
@@ -85,7 +85,7 @@ def execute_takeover(context_path: Path, config: NodeConfig, unusable_groups: se
 
     ``unusable_groups`` are the groups that cannot start from the replicas on this node.
     """
-    from hasys.store.log.files import LogDirectory
+    from hasys.store.log.file_operations import LogDirectory
     from hasys.store.sites.generations import schedule_takeover
 
     with _refuse_on_os_error(config):

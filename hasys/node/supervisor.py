@@ -23,8 +23,8 @@ from typing import Any
 from hasys.config import LogConfig
 from hasys.linux import syscalls
 from hasys.linux.sd_notify import ALIVE, LISTEN_FDS_START, READY, STOPPING, Notifier
-from hasys.node.log_tail import LogTail, NonBlockingOutput
-from hasys.node.notify_listener import NotifyListener
+from hasys.node.child_output_capture import LogTail, NonBlockingOutput
+from hasys.node.sd_notify_listener import NotifyListener
 from hasys.util.role_lock import AlreadyRunning, ProcessIdentity, RoleLock
 
 _POLL_SECONDS, _IDLE_POLL_SECONDS = 0.25, 1.0
@@ -247,7 +247,7 @@ class Supervisor:
 
     def _forward_notifications(self, now: float) -> None:
         """Forward the children's readiness and keep-alives to the service manager. See
-        :mod:`hasys.node.notify_listener`.
+        :mod:`hasys.node.sd_notify_listener`.
         """
         for child in self._children:
             child.listener.receive(now, is_running=child.is_running)

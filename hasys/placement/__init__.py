@@ -2,14 +2,14 @@
 
 The entry point is :func:`hasys.placement.decide.decide`. The modules, in a good reading order:
 
-- :mod:`hasys.placement.policy`: the role table, which maps a situation and a policy to an outcome.
-- :mod:`hasys.placement.outcomes`: one function for each outcome.
-- :mod:`hasys.placement.groups`: the reconcile pass for one group.
+- :mod:`hasys.placement.role_table`: the role table, which maps a situation and a policy to an outcome.
+- :mod:`hasys.placement.role_table_outcomes`: one function for each outcome.
+- :mod:`hasys.placement.group_decisions`: the reconcile pass for one group.
 - :mod:`hasys.placement.moves`: planned moves in progress.
 - :mod:`hasys.placement.previous_holders`: other nodes that may still hold a group.
 - :mod:`hasys.placement.group_dependencies`: groups that start after other groups.
 - :mod:`hasys.placement.operations`: validating, starting and finishing operators' commands.
-- :mod:`hasys.placement.members`: the recorded state of nodes.
+- :mod:`hasys.placement.node_decisions`: the recorded state of nodes.
 - :mod:`hasys.placement.node_conditions`: when a node counts as Ready or lost.
 - :mod:`hasys.placement.node_selection`: which node is selected for a group.
 - :mod:`hasys.placement.phase` and :mod:`hasys.placement.roles`: the status that users see.
@@ -17,6 +17,6 @@ The entry point is :func:`hasys.placement.decide.decide`. The modules, in a good
 - :mod:`hasys.placement.decision` and :mod:`hasys.placement.decision_builder`: the result, a set of changed records.
 
 The input is the cluster view of :mod:`hasys.model.cluster_view`, and the records are defined in
-``hasys/model/records.py``. ``hasys/store/leader/controllers.py`` builds the view and writes the records. Every rule has
-a scenario in ``tests/scenarios/data``.
+``hasys/model/placement_records.py``. ``hasys/store/leader/controllers.py`` builds the view and writes the records.
+Every rule has a scenario in ``tests/scenarios/data``.
 """

@@ -6,8 +6,8 @@ causes only a short delay.
 The decision never grants authority. It says which node *should* act, and the lease layer decides when that node *may*.
 A wrong guess here, such as declaring a live node lost, causes an unnecessary move but never two Actives.
 
-Read next: :mod:`hasys.placement.policy` for the role table, :mod:`hasys.placement.outcomes` for its outcomes, and
-:mod:`hasys.placement.operations` for operators' commands.
+Read next: :mod:`hasys.placement.role_table` for the role table, :mod:`hasys.placement.role_table_outcomes` for its
+outcomes, and :mod:`hasys.placement.operations` for operators' commands.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from hasys.model.cluster_view import ClusterView
-from hasys.placement import farms, fencing, group_dependencies, groups, members, operations, redundancy
+from hasys.placement import farms, fencing, group_decisions, group_dependencies, node_decisions, operations, redundancy
 from hasys.placement.decision import Decision
 from hasys.placement.decision_builder import DecisionBuilder
 
@@ -40,7 +40,7 @@ def evaluate_in_steps(builder: DecisionBuilder) -> Iterator[None]:
     """Fill the builder, yielding periodically so that a large cluster does not block the caller's other work."""
     view, order = builder.view, group_dependencies.sort_by_dependencies(builder.groups)
     for number, name in enumerate(sorted(view.nodes), 1):
-        members.reconcile(builder, name)
+        node_decisions.reconcile(builder, name)
         fencing.reconcile(builder, name)
         if number % OBJECTS_PER_STEP == 0:
             yield
@@ -48,7 +48,7 @@ def evaluate_in_steps(builder: DecisionBuilder) -> Iterator[None]:
         if not op.record.is_running:
             operations.begin(builder, op)
     for number, name in enumerate(order, 1):
-        groups.reconcile(builder, name)
+        group_decisions.reconcile(builder, name)
         if number % OBJECTS_PER_STEP == 0:
             yield
     farms.reconcile(builder)

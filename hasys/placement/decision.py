@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from hasys.model.records import Record
+from hasys.model.placement_records import Record
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,7 +33,7 @@ class FenceRequest:
 
 @dataclass(frozen=True, slots=True)
 class Event:
-    """Records an event that is defined in hasys/model/events.py."""
+    """Records an event that is defined in hasys/model/event_catalog.py."""
 
     reason: str
     message: str
@@ -42,7 +42,7 @@ class Event:
     epoch: int = 0
     actor: str = "controller"
     duration: float | None = None
-    """A duration in seconds. hasys/model/events.py says what it measures for each reason."""
+    """A duration in seconds. hasys/model/event_catalog.py says what it measures for each reason."""
     cause: str = ""
 
 

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from hasys.model import events, records
+from hasys.model import event_catalog, placement_records
 from hasys.model.cluster_view import ClusterView, Group, Node, Operation
 from hasys.placement.decision import Change, Decision, DecisionStep, Event, FenceRequest, RecordWrite
-from hasys.placement.failover_timing import fault_duration
+from hasys.placement.failover_timing_breakdown import fault_duration
 from hasys.placement.node_conditions import NodeCondition, condition_of, timeout_start
 
 FUTURE_INDEX = 2**63
@@ -55,7 +55,7 @@ class DecisionBuilder:
         return group in self._cause_durations
 
     # ------------------------------------------------------------ records
-    def set_group(self, name: str, record: records.GroupRecord) -> None:
+    def set_group(self, name: str, record: placement_records.GroupRecord) -> None:
         """Replace the record of a group."""
         before = self.groups[name]
         group = replace(before, record=record).with_change_times(before, self.now, FUTURE_INDEX)
@@ -67,7 +67,7 @@ class DecisionBuilder:
         self.groups[name] = group
         self._add("Group", name, RecordWrite("Group", name, record))
 
-    def assign(self, name: str, assignment: records.Assignment) -> None:
+    def assign(self, name: str, assignment: placement_records.Assignment) -> None:
         """Replace the assignment of a group."""
         self.set_group(name, replace(self.groups[name].record, assignment=assignment))
 
@@ -89,11 +89,11 @@ class DecisionBuilder:
         self.groups.pop(name)
         self._add("Group", name, RecordWrite("Group", name, None))
 
-    def set_node(self, name: str, record: records.NodeRecord) -> None:
+    def set_node(self, name: str, record: placement_records.NodeRecord) -> None:
         """Replace the record of a node."""
         node = self.nodes[name]
         if record.state is not node.record.state:
-            is_lost = record.state is records.NodeState.LOST
+            is_lost = record.state is placement_records.NodeState.LOST
             began = timeout_start(node, self.view) if is_lost else self.wait_start(node.seen.state_since)
             self._state_durations[name] = self.now - began
         self.nodes[name] = replace(node, record=record).with_change_times(node, self.now)
@@ -101,15 +101,15 @@ class DecisionBuilder:
 
     def request_fence(self, name: str, executor: str, cause: str) -> None:
         """Create an operation in which the node ``executor`` powers off the node ``name``."""
-        self._set_fencing(name, records.FencingRecord("just asked for"))
+        self._set_fencing(name, placement_records.FencingRecord("just asked for"))
         self._add("Node", name, FenceRequest(name, executor, cause))
 
     def end_fence(self, name: str, error: str = "") -> None:
         """Record the end of a fence operation. ``error`` says why it failed, and is "" if it succeeded."""
-        self._set_fencing(name, record := records.FencingRecord(failed=error))
+        self._set_fencing(name, record := placement_records.FencingRecord(failed=error))
         self._add("Node", name, RecordWrite("Fencing", name, record))
 
-    def _set_fencing(self, name: str, record: records.FencingRecord) -> None:
+    def _set_fencing(self, name: str, record: placement_records.FencingRecord) -> None:
         fencing = self.nodes[name].fencing
         if fencing is not None:
             self.nodes[name] = replace(self.nodes[name], fencing=replace(fencing, record=record))
@@ -117,7 +117,7 @@ class DecisionBuilder:
     # ------------------------------------------------------------ operations
     def start_operation(self, operation: Operation, epoch: int = 0) -> None:
         """Mark an operation as running. ``epoch`` is the group's epoch for which it waits."""
-        record = records.OperationRecord(records.OperationState.RUNNING, epoch)
+        record = placement_records.OperationRecord(placement_records.OperationState.RUNNING, epoch)
         self._add(*transaction_key(operation, self.view), RecordWrite("Operation", operation.name, record))
 
     def set_progress(self, operation: Operation, message: str) -> None:
@@ -132,11 +132,11 @@ class DecisionBuilder:
         Every operation ends through this method.
         """
         duration = self.now - self.wait_start(operation.since)
-        state = records.OperationState.SUCCEEDED if succeeded else records.OperationState.FAILED
+        state = placement_records.OperationState.SUCCEEDED if succeeded else placement_records.OperationState.FAILED
         reason = "OperationSucceeded" if succeeded else "OperationFailed"
         event = Event(
             reason,
-            events.format_message(reason, operation=operation.name, cause=message),
+            event_catalog.format_message(reason, operation=operation.name, cause=message),
             group=operation.group,
             node=operation.node,
             epoch=epoch,
@@ -144,7 +144,7 @@ class DecisionBuilder:
             duration=duration,
             cause=message,
         )
-        record = records.OperationRecord(state, epoch, message, duration)
+        record = placement_records.OperationRecord(state, epoch, message, duration)
         self._add(*transaction_key(operation, self.view), RecordWrite("Operation", operation.name, record), event)
 
     # ------------------------------------------------------------ events
@@ -162,12 +162,12 @@ class DecisionBuilder:
         )
         event = Event(
             reason,
-            events.format_message(reason, group=name, **fields),
+            event_catalog.format_message(reason, group=name, **fields),
             group=name,
             node=str(fields.get("node", group.assignment.node)),
             epoch=group.assignment.epoch,
             actor=actor,
-            duration=duration if events.get_reason(reason).timed else None,
+            duration=duration if event_catalog.get_reason(reason).timed else None,
             cause=str(fields.get("cause", "")),
         )
         self._add("Group", name, event)
@@ -175,15 +175,19 @@ class DecisionBuilder:
     def add_deleted_event(self, name: str) -> None:
         epoch = self.groups[name].assignment.epoch
         self._add(
-            "Group", name, Event("GroupDeleted", events.format_message("GroupDeleted", group=name), name, epoch=epoch)
+            "Group",
+            name,
+            Event("GroupDeleted", event_catalog.format_message("GroupDeleted", group=name), name, epoch=epoch),
         )
 
     def add_node_event(self, name: str, reason: str, *, actor: str = "controller", **fields: object) -> None:
         duration = (
-            self._state_durations[name] if name in self._state_durations and events.get_reason(reason).timed else None
+            self._state_durations[name]
+            if name in self._state_durations and event_catalog.get_reason(reason).timed
+            else None
         )
         cause = str(fields.get("cause", ""))
-        message = events.format_message(reason, node=name, **fields)
+        message = event_catalog.format_message(reason, node=name, **fields)
         self._add("Node", name, Event(reason, message, node=name, actor=actor, duration=duration, cause=cause))
 
     # ------------------------------------------------------------ result

@@ -7,7 +7,7 @@ from dataclasses import replace
 from hasys.model.cluster_view import Group, Operation
 from hasys.placement import farms, node_selection
 from hasys.placement.decision_builder import DecisionBuilder
-from hasys.placement.failover_timing import START_TIMEOUT_SECONDS
+from hasys.placement.failover_timing_breakdown import START_TIMEOUT_SECONDS
 
 
 def begin(builder: DecisionBuilder, op: Operation) -> str:

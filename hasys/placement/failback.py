@@ -7,11 +7,11 @@ node of higher priority once both have been stable for the configured time.
 from __future__ import annotations
 
 from hasys.model.monitor_findings import MonitorAction
-from hasys.model.records import Phase
+from hasys.model.placement_records import Phase
 from hasys.model.timing import format_seconds
-from hasys.placement import networks, node_selection
+from hasys.placement import network_fault_failover, node_selection
 from hasys.placement.decision_builder import DecisionBuilder
-from hasys.placement.policy import Policy, policy_of
+from hasys.placement.role_table import Policy, policy_of
 
 SETTLE_SECONDS = 3.0
 """The time for which a monitor must have preferred another node, in case other nodes report the same result."""
@@ -58,7 +58,11 @@ def find_target(builder: DecisionBuilder, name: str) -> str | None:
             or group.monitor_failures(node, MonitorAction.PREFER)
             or node_selection.find_preflight_problem(node, group, builder.view)
         )
-        if node not in group.record.failures and not objection and not networks.fault_level(group, node, builder.view):
+        if (
+            node not in group.record.failures
+            and not objection
+            and not network_fault_failover.fault_level(group, node, builder.view)
+        ):
             return node
     return None
 

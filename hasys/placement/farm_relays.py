@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from hasys.model.cluster_view import ClusterView, Group
-from hasys.model.records import Phase
+from hasys.model.placement_records import Phase
 from hasys.placement import group_dependencies, node_selection
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.farms import (

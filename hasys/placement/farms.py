@@ -10,11 +10,11 @@ import math
 from dataclasses import replace
 
 from hasys.model.cluster_view import ClusterView, Group, Operation, OperationType, ResourceState
-from hasys.model.farms import instance_name
+from hasys.model.farm_names import instance_name
 from hasys.model.monitor_findings import MonitorAction
-from hasys.model.records import NodeState, Phase
+from hasys.model.placement_records import NodeState, Phase
 from hasys.model.timing import format_seconds
-from hasys.placement import networks
+from hasys.placement import network_fault_failover
 from hasys.placement.backoff import backoff_delay
 from hasys.placement.bucket_distribution import distribute_buckets
 from hasys.placement.decision_builder import DecisionBuilder
@@ -63,7 +63,7 @@ def explain_not_ready(instance: Group, view: ClusterView) -> str:
             state = resource.state if instance.is_current(resource) else ResourceState.STARTING
             if state is not ResourceState.RUNNING:
                 return f"{resource.name} is {state.value}" + (f": {resource.message}" if resource.message else "")
-    fault = networks.severe_fault(instance, node, view)
+    fault = network_fault_failover.severe_fault(instance, node, view)
     return fault.text if fault is not None else ""
 
 

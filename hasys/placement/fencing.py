@@ -10,7 +10,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from hasys.model.cluster_view import Node, Operation
-from hasys.model.records import FencingRecord
+from hasys.model.placement_records import FencingRecord
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.node_conditions import is_in_contact, lost_at
 

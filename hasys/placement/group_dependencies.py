@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from hasys.model.cluster_view import ClusterView, Group, ResourceState
-from hasys.model.records import Phase
+from hasys.model.placement_records import Phase
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.phase import PhaseOverride, phase_of
 

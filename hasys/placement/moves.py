@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from hasys.model.cluster_view import Group, OperationType, Resource, ResourceState
-from hasys.placement import networks
+from hasys.placement import network_fault_failover
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.node_conditions import lost_at
 
@@ -24,7 +24,7 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
             builder.assign(name, assignment.drop_released(group.seen.may_hold))
         return
     previous = builder.nodes.get(assignment.previous_node)
-    is_cut_off = networks.severe_fault(group, assignment.previous_node, builder.view) is not None
+    is_cut_off = network_fault_failover.severe_fault(group, assignment.previous_node, builder.view) is not None
     deadline = builder.wait_start(group.seen.epoch_since) + (
         min(group.stop_timeout, CUT_OFF_STOP_SECONDS) if is_cut_off else group.stop_timeout
     )

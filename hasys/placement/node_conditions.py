@@ -10,9 +10,9 @@ from dataclasses import dataclass
 
 from hasys.model import compat
 from hasys.model.cluster_view import ClusterView, Group, Node
-from hasys.model.codes import Code
-from hasys.model.networks import LARGE_PACKETS_LOST
-from hasys.model.records import NodeState
+from hasys.model.message_codes import Code
+from hasys.model.network_faults import LARGE_PACKETS_LOST
+from hasys.model.placement_records import NodeState
 from hasys.model.timing import with_drift
 
 

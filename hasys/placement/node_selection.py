@@ -9,9 +9,9 @@ from collections.abc import Iterable
 
 from hasys.model.cluster_view import ClusterView, Group
 from hasys.model.monitor_findings import MonitorAction
-from hasys.model.networks import FaultLevel
-from hasys.model.records import Phase
-from hasys.placement import directories, farms, networks
+from hasys.model.network_faults import FaultLevel
+from hasys.model.placement_records import Phase
+from hasys.placement import directory_replica_eligibility, farms, network_fault_failover
 from hasys.placement.node_conditions import condition_of, is_manual
 
 
@@ -33,12 +33,12 @@ def find_obstacle(node: str, group: Group, view: ClusterView) -> str:
     condition = condition_of(info, view)
     if not condition.is_ready:
         return f"{condition.state.value}, {condition.reason}"
-    fault = networks.severe_fault(group, node, view)
+    fault = network_fault_failover.severe_fault(group, node, view)
     if fault is not None:
         return fault.text
     return (
         group.outdated_reason(node)
-        or directories.find_obstacle(node, group, view)
+        or directory_replica_eligibility.find_obstacle(node, group, view)
         or find_unmet_precondition(node, group)
         or _explain_lost_dependency(group, view)
     )
@@ -121,7 +121,7 @@ def select_node(group: Group, view: ClusterView, *, without: Iterable[str] = ())
 
     def rank(node: str) -> tuple[bool, bool, bool, bool, bool, bool, int]:
         fault, is_preferred = (
-            networks.fault_level(group, node, view),
+            network_fault_failover.fault_level(group, node, view),
             not group.monitor_failures(node, MonitorAction.PREFER),
         )
         has_failed, has_problem = node in group.record.failures, bool(find_preflight_problem(node, group, view))
@@ -146,7 +146,9 @@ def select_by_monitors(group: Group, view: ClusterView) -> str | None:
         return None
     nodes = eligible_nodes(group, view, without=[holder])
     healthy = (
-        node for node in nodes if node not in group.record.failures and not networks.fault_level(group, node, view)
+        node
+        for node in nodes
+        if node not in group.record.failures and not network_fault_failover.fault_level(group, node, view)
     )
     healthy = (node for node in healthy if not find_preflight_problem(node, group, view))
     return next(
@@ -190,7 +192,7 @@ def describe_drawbacks(group: Group, view: ClusterView, *, without: Iterable[str
     excluded = set(without)
     parts = []
     for node in rank_nodes(group):
-        fault = networks.group_fault(group, node, view)
+        fault = network_fault_failover.group_fault(group, node, view)
         reason = (
             find_obstacle(node, group, view)
             or explain_manual_only(node, group, view)

@@ -12,22 +12,22 @@ from dataclasses import replace
 from datetime import UTC, datetime
 
 from hasys.model.cluster_view import Group, Operation, OperationType
-from hasys.model.records import NodeState, Phase
+from hasys.model.placement_records import NodeState, Phase
 from hasys.placement import (
-    destinations,
-    directories,
+    destination_sync,
+    directory_replica_eligibility,
     drains,
     fencing,
     group_dependencies,
-    networks,
+    network_fault_failover,
     node_selection,
     rolling_restart,
     scheduled_operations,
 )
 from hasys.placement.decision_builder import DecisionBuilder
-from hasys.placement.failover_timing import START_TIMEOUT_SECONDS
+from hasys.placement.failover_timing_breakdown import START_TIMEOUT_SECONDS
 from hasys.placement.node_conditions import NOT_SEEN_YET, discovery_deadline, earlier_grants_expiry
-from hasys.placement.policy import Policy, policy_of
+from hasys.placement.role_table import Policy, policy_of
 
 DRILL_COMMAND_PREFIX = "hasys drill "
 """The prefix of the command line that drills groups."""
@@ -157,7 +157,7 @@ def _switchover(builder: DecisionBuilder, op: Operation) -> str:
         if group.candidate(op.node) is None:
             return f"{op.node} is not one of the nodes of {op.group}: {', '.join(node_selection.rank_nodes(group))}"
         reason = node_selection.find_obstacle(
-            op.node, destinations.assume_prepared(group, op.node, builder.view), builder.view
+            op.node, destination_sync.assume_prepared(group, op.node, builder.view), builder.view
         )
         if reason:
             return f"{op.node} cannot take {op.group}: {reason}"
@@ -176,7 +176,7 @@ def _switchover(builder: DecisionBuilder, op: Operation) -> str:
             f"or hasys failover {op.group} --force --to {target}"
         )
     if group.outdated_reason(target):
-        return destinations.prepare(builder, op) or _KEEP_PENDING
+        return destination_sync.prepare(builder, op) or _KEEP_PENDING
     return (
         _KEEP_PENDING
         if not is_lost and _must_keep_serving(builder, [group])
@@ -249,14 +249,14 @@ def _force_failover(builder: DecisionBuilder, op: Operation) -> str:
     node = builder.nodes[op.node]
     if builder.condition(op.node).is_lost or node.is_leaving or not node.runs_groups:
         return f"{op.node} cannot take {op.group}: {node_selection.find_obstacle(op.node, group, builder.view)}"
-    incomplete = directories.explain_incomplete(op.node, group, builder.view)
+    incomplete = directory_replica_eligibility.explain_incomplete(op.node, group, builder.view)
     outdated = "; ".join(filter(None, (group.outdated_reason(op.node), incomplete)))
     if outdated and not op.accept_loss:
         return f"{op.node} cannot take {op.group}: {outdated}; to give up what {op.node} lacks: --accept-loss"
-    if directories.is_inconsistent(op.node, group) and not op.accept_inconsistent:
+    if directory_replica_eligibility.is_inconsistent(op.node, group) and not op.accept_inconsistent:
         mixed = f"in its copy old and new files are mixed, and {op.group} may not start from them"
         return f"{op.node} cannot take {op.group}: {mixed}; to try it all the same: --accept-mixture"
-    fault = networks.severe_fault(group, op.node, builder.view)
+    fault = network_fault_failover.severe_fault(group, op.node, builder.view)
     others = node_selection.eligible_nodes(group, builder.view, without=[op.node])
     if fault is not None and others and policy_of(group, builder.view) is Policy.AUTO:
         return f"{op.node} would give {op.group} away again, {fault.text}: hasys pause {op.group} first"
@@ -288,7 +288,7 @@ def _resolve(builder: DecisionBuilder, op: Operation) -> str:
             group, builder.view, without=[op.node]
         )
     # A revoked primary sends no final batch.
-    if incomplete := directories.explain_incomplete(target, group, builder.view):
+    if incomplete := directory_replica_eligibility.explain_incomplete(target, group, builder.view):
         return f"{target} cannot take {op.group}: {incomplete}"
     return _move(builder, op, target, revoke=True)
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from hasys.model.cluster_view import ClusterView, Group, Resource, ResourceState
-from hasys.model.records import Phase, boot_hash
+from hasys.model.placement_records import Phase, boot_hash
 
 PhaseOverride = tuple[Phase, str] | None
 """The phase and reason of a group that is waiting for something, or None to derive them from its resources."""
@@ -13,7 +13,7 @@ def phase_of(group: Group, *, moved: bool) -> tuple[Phase, str]:
     """Return the phase and reason of a group that has no phase override.
 
     ``moved`` says that the recorded phase belongs to an older epoch. For the overrides, such as waiting for a node, an
-    operator or a retry, see :mod:`hasys.placement.outcomes` and :mod:`hasys.placement.previous_holders`.
+    operator or a retry, see :mod:`hasys.placement.role_table_outcomes` and :mod:`hasys.placement.previous_holders`.
     """
     assignment = group.assignment
     waiting_for = (

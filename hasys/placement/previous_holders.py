@@ -6,7 +6,7 @@ Such a node may hold the group under a quorum override, may be lost, or may be u
 from __future__ import annotations
 
 from hasys.model.cluster_view import Group
-from hasys.model.records import Phase
+from hasys.model.placement_records import Phase
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.node_conditions import NOT_SEEN_YET, discovery_deadline
 from hasys.placement.phase import PhaseOverride, phase_of

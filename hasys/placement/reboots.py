@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from hasys.model.records import Assignment, Reboot
+from hasys.model.placement_records import Assignment, Reboot
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.node_conditions import is_in_contact
 

@@ -13,8 +13,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 from hasys.model.cluster_view import ClusterView, Group, Node, Role
-from hasys.model.records import Phase
-from hasys.placement import directories, farm_relays, node_selection
+from hasys.model.placement_records import Phase
+from hasys.placement import directory_replica_eligibility, farm_relays, node_selection
 from hasys.placement.decision_builder import DecisionBuilder
 
 STABLE_SECONDS = 5.0
@@ -76,8 +76,10 @@ def _find_takeover_obstacle(node: str, group: Group, view: ClusterView) -> str:
         return ""
     if not info.seen.agent_current:
         return "its agent has not heard yet that it is back"
-    if directories.can_receive_final_batch(node, group, view):  # Enough for a planned move, but not for a failover.
-        return directories.explain_incomplete(node, group, view)
+    if directory_replica_eligibility.can_receive_final_batch(
+        node, group, view
+    ):  # Enough for a planned move, but not for a failover.
+        return directory_replica_eligibility.explain_incomplete(node, group, view)
     return node_selection.find_preflight_problem(node, group, view) or (
         info.seen.message if view.two_node_takeover else ""
     )

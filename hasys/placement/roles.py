@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from hasys.model.cluster_view import ClusterView, Group
-from hasys.model.records import NodeState, Phase
-from hasys.placement import farms, group_dependencies, networks, node_selection
+from hasys.model.placement_records import NodeState, Phase
+from hasys.placement import farms, group_dependencies, network_fault_failover, node_selection
 from hasys.placement.node_conditions import condition_of
-from hasys.placement.outcomes import FORGET_FAILURES_SECONDS
+from hasys.placement.role_table_outcomes import FORGET_FAILURES_SECONDS
 
 ACTIVE, STANDBY, STARTING, STOPPING, FAILED = "Active", "Standby", "Starting", "Stopping", "Failed"
 
@@ -30,7 +30,9 @@ def role_of(node: str, group: Group, view: ClusterView) -> str:
         return STOPPING
     if state is not NodeState.READY:
         return state.value
-    if networks.severe_fault(group, node, view) is not None or node_selection.find_preflight_problem(node, group, view):
+    if network_fault_failover.severe_fault(group, node, view) is not None or node_selection.find_preflight_problem(
+        node, group, view
+    ):
         return NodeState.NOT_READY.value
     return FAILED if node in group.record.failures else STANDBY
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 from dataclasses import replace
 
 from hasys.model.cluster_view import Operation, OperationType
-from hasys.model.records import Phase
+from hasys.model.placement_records import Phase
 from hasys.placement.decision_builder import DecisionBuilder
-from hasys.placement.failover_timing import START_TIMEOUT_SECONDS
+from hasys.placement.failover_timing_breakdown import START_TIMEOUT_SECONDS
 from hasys.placement.farms import instances_by_node, is_excused, is_serving
 
 

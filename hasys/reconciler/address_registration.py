@@ -11,7 +11,7 @@ from collections.abc import Callable
 
 import anyio
 
-from hasys.api.schema.addresses import interface_on
+from hasys.api.schema.virtual_ip_interfaces import interface_on
 from hasys.config import NodeConfig
 from hasys.guard.plan_entries import Address, AnyAddress
 from hasys.monitors.network_monitor import MonitoredNetworks, NetworkMonitor

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from hasys.api.schema import kinds
-from hasys.api.schema.farms import runs_directly
+from hasys.api.schema.farm_expansion import runs_directly
 from hasys.api.schema.kinds import Ref, Resource
 from hasys.model.cluster_level import BASE_LEVEL, common_level
 from hasys.reconciler.store_client import WatchBatch

@@ -13,11 +13,11 @@ import anyio
 
 from hasys.config import CommonStart
 from hasys.model.errors import HasysError
+from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application import output_files, script_runner
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.output_files import OutputFiles
 from hasys.resources.application.process import CommandSpec
-from hasys.resources.runtime_records import RuntimeRecords
 
 log = logging.getLogger(__name__)
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from hasys.api.schema.addresses import applies_to_node
+from hasys.api.schema.virtual_ip_interfaces import applies_to_node
 from hasys.reconciler.cache import ObjectCache
 from hasys.resources import spec_defaults
 from hasys.resources.dns_name.driver import DnsTarget

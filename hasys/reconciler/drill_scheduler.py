@@ -12,10 +12,10 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 
 import anyio
 
-from hasys.api.schema.convert import event_time, seconds, seconds_of
 from hasys.api.schema.kinds import Ref
+from hasys.api.schema.protobuf_conversion import event_time, seconds, seconds_of
 from hasys.model.errors import HasysError
-from hasys.model.records import NodeState, Phase
+from hasys.model.placement_records import NodeState, Phase
 from hasys.reconciler.cache import ObjectCache
 from hasys.reconciler.store_client import AgentReport
 from hasys.v1 import objects_pb2 as pb
@@ -31,8 +31,8 @@ RETRY_SECONDS = 3600.0
 class DrillScheduler:
     """Runs the scheduled drills of the groups for which this node is the preferred Standby.
 
-    For ``drill`` and ``report``, see :class:`hasys.reconciler.remote_commands.CommandExecutor`. For ``record_event``,
-    see :class:`hasys.reconciler.reporter.Reporter`.
+    For ``drill`` and ``report``, see :class:`hasys.reconciler.delegated_operations.CommandExecutor`. For
+    ``record_event``, see :class:`hasys.reconciler.reporter.Reporter`.
     """
 
     def __init__(

@@ -21,18 +21,18 @@ import anyio
 from anyio import to_thread
 from anyio.abc import Process
 
-from hasys.api.schema.convert import duration, event_time
 from hasys.api.schema.kinds import kind_name, wrap
-from hasys.drill import report
+from hasys.api.schema.protobuf_conversion import duration, event_time
+from hasys.drill import agent_messages
 from hasys.drill.clone import CLONE_SUBDIR
 from hasys.model import cluster_level
 from hasys.model.errors import HasysError, Refused
 from hasys.reconciler.cache import ObjectCache
-from hasys.reconciler.replicas.directory.worker import ReplicaChanged
+from hasys.reconciler.replicas.directory.worker_supervisor import ReplicaChanged
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.drill_behavior import drill_obstacle
-from hasys.resources.postgresql import backup
-from hasys.resources.postgresql.backup import BaseBackup
+from hasys.resources.postgresql import backup_mode
+from hasys.resources.postgresql.backup_mode import BaseBackup
 from hasys.resources.postgresql.replica import PostgresReplica
 from hasys.util import dataclass_json
 from hasys.util.files import ensure_private_directory, replace_file
@@ -252,9 +252,9 @@ class DrillCoordinator:
             assert process.stdin is not None
             await process.stdin.send(b"%d\n%s" % (len(objects), objects))
             async for message in _read_messages(process):
-                if isinstance(message, report.Step):
+                if isinstance(message, agent_messages.Step):
                     drill.report.steps.append(_to_proto_step(message))
-                elif isinstance(message, report.Finished):
+                elif isinstance(message, agent_messages.Finished):
                     drill.report.took.CopyFrom(duration(round(message.took, 3)))
         if not drill.report.HasField("took"):
             raise Refused(self._interrupted_message)
@@ -289,7 +289,7 @@ class DrillCoordinator:
 
         No freeze is needed, because WAL replay repairs whatever changes during the copy.
         """
-        async with self._spawn("clone", paths, "--last", ",".join(backup.COPY_LAST)) as process:
+        async with self._spawn("clone", paths, "--last", ",".join(backup_mode.COPY_LAST)) as process:
             run_pass = _make_pass_runner(process)
             await run_pass()
             async with database.backup_mode(f"{paths[0]}/{CLONE_SUBDIR}") as age:
@@ -331,26 +331,26 @@ def _make_pass_runner(process: Process) -> Callable[[], Awaitable[None]]:
     async def run_pass() -> None:
         assert process.stdin is not None
         await process.stdin.send(b"\n")
-        if not isinstance(await anext(messages, None), report.Cloned):
+        if not isinstance(await anext(messages, None), agent_messages.Cloned):
             raise Refused("its directories could not be cloned")
 
     return run_pass
 
 
-async def _read_messages(process: Process) -> AsyncIterator[report.DrillMessage]:
+async def _read_messages(process: Process) -> AsyncIterator[agent_messages.DrillMessage]:
     """Yield a drill process's messages until it exits. Raises ``Refused`` if the process reports an error."""
     assert process.stdout is not None
     rest = b""
     async for data in process.stdout:
         *lines, rest = (rest + data).split(b"\n")
         for line in lines:
-            message: report.DrillMessage = dataclass_json.decode(report.DrillMessage, line)
-            if isinstance(message, report.Failure):
+            message: agent_messages.DrillMessage = dataclass_json.decode(agent_messages.DrillMessage, line)
+            if isinstance(message, agent_messages.Failure):
                 raise Refused(message.text)
             yield message
 
 
-def _to_proto_step(step: report.Step) -> pb.DrillStep:
+def _to_proto_step(step: agent_messages.Step) -> pb.DrillStep:
     return pb.DrillStep(
         group=step.group, kind=step.kind, name=step.name, outcome=step.outcome, took=duration(step.seconds),
         message=step.message,
@@ -359,7 +359,7 @@ def _to_proto_step(step: report.Step) -> pb.DrillStep:
 
 def _describe_failure(result: pb.DrillReport) -> str:
     """Describe the first step of the drill that failed, or return "" if none did."""
-    failed = next((step for step in result.steps if step.outcome == report.Outcome.FAILED), None)
+    failed = next((step for step in result.steps if step.outcome == agent_messages.Outcome.FAILED), None)
     if failed is not None:
         return f"{failed.group}/{failed.name}: {failed.message or 'it did not come up'}"
     return ""

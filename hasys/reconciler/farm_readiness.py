@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Protocol
 
-from hasys.model.farms import is_instance
+from hasys.model.farm_names import is_instance
 from hasys.placement.start_order import Progress
 from hasys.reconciler.resource_runner import ResourceRunner
 from hasys.resources.virtual_ip.farm_driver import FarmInstanceIP

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from hasys.api.schema.kinds import Ref, Resource
 from hasys.model import cluster_level
-from hasys.model.records import Phase, boot_hash
+from hasys.model.placement_records import Phase, boot_hash
 from hasys.placement import start_order
 from hasys.placement.start_order import Progress, Step
 from hasys.reconciler.node_context import NodeContext

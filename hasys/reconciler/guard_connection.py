@@ -30,7 +30,7 @@ from hasys.guard.client import (
 from hasys.guard.plan_entries import Address
 from hasys.guard.protocol import Plan, StandbyGroup, StoreEndpoint
 from hasys.model.errors import HasysError
-from hasys.model.networks import InterfaceFault
+from hasys.model.network_faults import InterfaceFault
 
 log = logging.getLogger(__name__)
 

@@ -14,7 +14,7 @@ from google.protobuf.timestamp_pb2 import Timestamp
 
 from hasys.api.schema.kinds import Ref
 from hasys.guard.client import FenceReport, OverrideReport
-from hasys.model import compat, events
+from hasys.model import compat, event_catalog
 from hasys.reconciler.change_sender import ChangeSender
 from hasys.reconciler.guard_connection import GuardConnection
 from hasys.reconciler.split_brain_record import SplitBrainRecorder
@@ -74,9 +74,9 @@ class GuardReporter(ChangeSender):
     def _override_event(self, report: OverrideReport) -> pb.Event:
         reason = "OathSworn" if report.begun else "OathEnded"
         return pb.Event(
-            type=events.get_reason(reason).severity.value,
+            type=event_catalog.get_reason(reason).severity.value,
             reason=reason,
-            message=events.format_message(reason, group=report.group, node=self._node, cause=report.cause),
+            message=event_catalog.format_message(reason, group=report.group, node=self._node, cause=report.cause),
             actor=f"agent/{self._node}",
             node=self._node,
             regarding=Ref("Group", "", report.group).key(),
@@ -88,11 +88,11 @@ class GuardReporter(ChangeSender):
 def note_to_event(note: FenceReport, node: str) -> pb.Event:
     """Convert a note from the guard of ``node`` to an event."""
     # A newer guard may have more reasons.
-    definition = events.CATALOG.get(note.reason, events.get_reason("GuardFenced"))
+    definition = event_catalog.CATALOG.get(note.reason, event_catalog.get_reason("GuardFenced"))
     return pb.Event(
         type=definition.severity.value,
         reason=definition.name,
-        message=events.format_message(definition.name, group=note.groups, node=node, cause=note.cause),
+        message=event_catalog.format_message(definition.name, group=note.groups, node=node, cause=note.cause),
         actor=f"guard/{node}",
         node=node,
         regarding=Ref("Node", "", node).key(),

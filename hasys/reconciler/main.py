@@ -25,30 +25,28 @@ from hasys.linux import memory_lock, procfs
 from hasys.linux.sd_notify import Notifier
 from hasys.model.log_format import log_to_stderr
 from hasys.monitors.agent_state import AgentState
-from hasys.monitors.backend_checks import BackendChecker
 from hasys.monitors.hasys_processes import list_own_processes
-from hasys.reconciler import common_start, disk_cache
-from hasys.reconciler.address_groups import AddressIndex
+from hasys.monitors.load_balancer_checks import BackendChecker
+from hasys.reconciler import common_start, persistent_object_cache
 from hasys.reconciler.address_registration import AddressRegistrar, NetworkWatcher
 from hasys.reconciler.cache import ObjectCache
 from hasys.reconciler.common_start import run_common_start
-from hasys.reconciler.disk_cache import DiskCache
+from hasys.reconciler.delegated_operations import CommandExecutor
 from hasys.reconciler.dns_targets import find_dns_target
 from hasys.reconciler.drill_scheduler import DrillScheduler
 from hasys.reconciler.drills import DrillCoordinator
-from hasys.reconciler.farms import find_farm
-from hasys.reconciler.group import GroupReconciler
+from hasys.reconciler.farm_address_info import find_farm
+from hasys.reconciler.group_reconciler import GroupReconciler
 from hasys.reconciler.guard_connection import GuardConnection
 from hasys.reconciler.guard_reports import GuardReporter
-from hasys.reconciler.members import MemberSender
+from hasys.reconciler.membership_sender import MemberSender
 from hasys.reconciler.monitor_manager import MonitorDependencies, MonitorManager
 from hasys.reconciler.node_context import NodeContext
+from hasys.reconciler.persistent_object_cache import DiskCache
 from hasys.reconciler.plan_builder import ref_of
 from hasys.reconciler.process_restart import ProcessRestarter
-from hasys.reconciler.quarantine import QuarantineReporter
-from hasys.reconciler.readiness import StandbyReadiness
+from hasys.reconciler.quarantine_events import QuarantineReporter
 from hasys.reconciler.reboot import RebootHandler
-from hasys.reconciler.remote_commands import CommandExecutor
 from hasys.reconciler.replicas import postgresql as postgres_replicas
 from hasys.reconciler.replicas.directory.conversion import MIN_PEER_TIMEOUT_SECONDS, DirectoryContext, LocalNode
 from hasys.reconciler.replicas.directory.manager import DirectoryReplicaManager
@@ -57,16 +55,18 @@ from hasys.reconciler.replicas.postgresql import PostgresReplicaManager, make_re
 from hasys.reconciler.replicas.replica_record import ReplicaRecordClient
 from hasys.reconciler.reporter import Reporter
 from hasys.reconciler.split_brain_record import SplitBrainRecorder
-from hasys.reconciler.standby import StandbySender
+from hasys.reconciler.standby_readiness import StandbyReadiness
 from hasys.reconciler.store_client import StoreClient, merge_initial_listing
+from hasys.reconciler.two_node_standby import StandbySender
+from hasys.reconciler.virtual_ip_index import AddressIndex
 from hasys.reconciler.work_queue import FORGET, WorkQueue
+from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application.cgroup import AGENT_DIR, GROUPS_DIR, Cgroup, node_cgroup_path
 from hasys.resources.application.output_files import OutputFiles
 from hasys.resources.driver import TemporaryError
 from hasys.resources.orphan_cleanup import OrphanCleaner
 from hasys.resources.preflight import Preflight
 from hasys.resources.registry import DriverFactory
-from hasys.resources.runtime_records import RuntimeRecords
 from hasys.resources.systemd_unit.systemctl import Systemctl, node_unit_name
 from hasys.resources.virtual_ip.addresses import AddressTable
 from hasys.resources.volume.mounts import MountManager
@@ -146,7 +146,7 @@ class Agent:
             self.addresses.wait_for_native_change,
         )
         self.monitors = MonitorManager(monitor_dependencies, agent_state, tasks)
-        self._cache_path = disk_cache.cache_path(config)
+        self._cache_path = persistent_object_cache.cache_path(config)
         self.disk_cache = DiskCache(self._cache_path, self.cache)
         self.guard_reporter = GuardReporter(
             self.guard,
@@ -342,7 +342,7 @@ class Agent:
     async def _watch_store(self) -> None:
         """Keep the cache in sync with the store, and wake the components that each change affects."""
         previous = ObjectCache()  # A previous agent may have run replicas of groups that were deleted since.
-        if cached := await to_thread.run_sync(disk_cache.read, self._cache_path):
+        if cached := await to_thread.run_sync(persistent_object_cache.read, self._cache_path):
             previous.apply(cached)
         async for batch in merge_initial_listing(self._store.watch()):
             if self.cache.stale:

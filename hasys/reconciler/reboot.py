@@ -13,7 +13,7 @@ from hasys.config import NodeCommand
 from hasys.model.errors import HasysError
 from hasys.reconciler.cache import ObjectCache
 from hasys.reconciler.change_sender import ChangeSender
-from hasys.resources.runtime_records import RuntimeRecords
+from hasys.resources.adoption_records import RuntimeRecords
 
 log = logging.getLogger(__name__)
 

@@ -10,7 +10,7 @@ from anyio import to_thread
 
 from hasys.guard.client import ReleaseBlocked
 from hasys.guard.plan_entries import AnyAddress, CgroupEntry, FuseEntry
-from hasys.model.farms import node_of
+from hasys.model.farm_names import node_of
 from hasys.reconciler.node_context import NodeContext
 from hasys.reconciler.plan_builder import planned_mounts, ref_of
 from hasys.resources.driver import MountTarget

@@ -10,9 +10,9 @@ from collections.abc import Callable
 import anyio
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from hasys.api.schema.convert import duration
 from hasys.api.schema.kinds import Ref
-from hasys.model import events
+from hasys.api.schema.protobuf_conversion import duration
+from hasys.model import event_catalog
 from hasys.model.errors import HasysError, Refused
 from hasys.reconciler.change_sender import ChangeSender
 from hasys.reconciler.store_client import AgentReport, StoreClient
@@ -88,14 +88,14 @@ class Reporter(ChangeSender):
     def record_event(self, reason: str, ref: Ref, epoch: int, cause: str, took: float | None = None) -> None:
         """Record an event about a resource or a group.
 
-        ``reason`` is defined in hasys/model/events.py, which also says what the duration ``took``, in seconds,
+        ``reason`` is defined in hasys/model/event_catalog.py, which also says what the duration ``took``, in seconds,
         measures.
         """
         if reason in RATE_LIMITED_REASONS and not self._admit_event(reason, ref):
             return
-        definition = events.get_reason(reason)
+        definition = event_catalog.get_reason(reason)
         group = ref.group or ref.name
-        message = events.format_message(reason, resource=ref.name, group=group, node=self._node, cause=cause)
+        message = event_catalog.format_message(reason, resource=ref.name, group=group, node=self._node, cause=cause)
         event = pb.Event(
             type=definition.severity.value,
             reason=reason,

@@ -15,7 +15,7 @@ from typing import Any
 from hasys.api.schema import kinds
 from hasys.api.schema.render import dump_yaml, to_json
 from hasys.guard.client import OverrideReport
-from hasys.reconciler import disk_cache
+from hasys.reconciler import persistent_object_cache
 from hasys.util.files import replace_file
 from hasys.v1 import objects_pb2 as pb
 
@@ -48,7 +48,7 @@ class SplitBrainRecorder:
 
     def _build_record(self, ended: OverrideReport) -> Mapping[str, Any]:
         since = {"from": _format_time(ended.since), "cause": ended.why} if ended.since else {}
-        cached = disk_cache.read(self._cache_path)
+        cached = persistent_object_cache.read(self._cache_path)
         objects = [obj for obj, _ in cached.changes if _belongs_to(obj, ended.group)] if cached else []
         return {
             "group": ended.group,

@@ -15,15 +15,15 @@ from dataclasses import replace
 import anyio
 
 from hasys.api.schema.kinds.command import KIND
-from hasys.model.error_output import best_error_line
 from hasys.model.errors import HasysError
+from hasys.model.failure_reason_extraction import best_error_line
 from hasys.resources import spec_defaults
 from hasys.resources.application import output_files, script_runner
 from hasys.resources.application.cgroup import KILL_TIMEOUT_SECONDS, Cgroup
 from hasys.resources.application.graceful_stop import DEFAULT_GRACE_SECONDS, terminate
 from hasys.resources.application.preflight import check_program
 from hasys.resources.application.script_runner import ScriptResult
-from hasys.resources.application.service import ServicePaths, build_command
+from hasys.resources.application.service_interface import ServicePaths, build_command
 from hasys.resources.application.supervision import command_fingerprint
 from hasys.resources.driver import CgroupTarget, Driver, DriverContext, FenceTarget, State, TemporaryError
 from hasys.resources.implementation import Implementation

@@ -6,9 +6,9 @@ import anyio
 
 from hasys.api.schema.kinds.delay import KIND
 from hasys.resources import spec_defaults
+from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.driver import Driver, DriverContext, FenceTarget, State
 from hasys.resources.implementation import Implementation
-from hasys.resources.runtime_records import RuntimeRecords
 from hasys.v1 import objects_pb2
 
 

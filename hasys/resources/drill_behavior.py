@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from hasys.api.schema.kinds import Resource
-from hasys.resources.application.service import ServicePaths
+from hasys.resources.application.service_interface import ServicePaths
 from hasys.resources.driver import Driver, DriverContext
 from hasys.resources.implementation import DrillSandbox
 from hasys.resources.registry import implementation_of

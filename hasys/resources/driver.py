@@ -135,7 +135,7 @@ class DriverContext:
     on_change: Callable[[], None]
     """Notify the reconciler that the condition has changed."""
     record_event: Callable[..., None]
-    """Record an event, given its reason (hasys/model/events.py) and a one-line cause.
+    """Record an event, given its reason (hasys/model/event_catalog.py) and a one-line cause.
 
     The optional ``took`` argument is the duration in seconds that the event measures.
     """

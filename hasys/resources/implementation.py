@@ -12,7 +12,7 @@ from hasys.api.schema.kinds.base import ResourceKind, ResourceT
 from hasys.resources.driver import Driver, DriverContext, FenceTarget, State
 
 if TYPE_CHECKING:
-    from hasys.resources.application.service import ServicePaths
+    from hasys.resources.application.service_interface import ServicePaths
     from hasys.resources.preflight import Preflight
     from hasys.resources.registry import DriverFactory
     from hasys.resources.systemd_unit.systemctl import Systemctl

@@ -8,12 +8,12 @@ from pathlib import Path
 
 from hasys.linux.disks.device import Disk, number_of
 from hasys.linux.disks.related_mounts import is_mount_of
+from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application.cgroup import GROUPS_DIR, HUNG_AFTER_SECONDS, Cgroup
 from hasys.resources.application.output_files import OutputFiles
 from hasys.resources.driver import MountTarget, TemporaryError
 from hasys.resources.load_balancer import driver as load_balancer
 from hasys.resources.load_balancer.ipvs import Ipvs, KernelIpvs
-from hasys.resources.runtime_records import RuntimeRecords
 from hasys.resources.systemd_unit.driver import clean_up_after_fence
 from hasys.resources.systemd_unit.systemctl import Systemctl
 from hasys.resources.virtual_ip.addresses import AddressTable, AssignedAddress

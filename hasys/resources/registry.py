@@ -7,10 +7,11 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from hasys.api.schema.kinds import Resource, kind_name
+from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application.cgroup import AGENT_DIR, GROUPS_DIR, Cgroup, CompositeCgroup
 from hasys.resources.application.implementation import APPLICATION, DATABASE
 from hasys.resources.application.output_files import OutputFiles
-from hasys.resources.application.service import ServicePaths
+from hasys.resources.application.service_interface import ServicePaths
 from hasys.resources.command import COMMAND
 from hasys.resources.config_file.implementation import CONFIG_FILE
 from hasys.resources.delay import DELAY
@@ -25,7 +26,6 @@ from hasys.resources.postgresql.driver import ReplicaHandle
 from hasys.resources.postgresql.implementation import POSTGRESQL
 from hasys.resources.replicated_directory.driver import WorkerHandle as Worker
 from hasys.resources.replicated_directory.implementation import REPLICATED_DIRECTORY
-from hasys.resources.runtime_records import RuntimeRecords
 from hasys.resources.share import SHARE
 from hasys.resources.systemd_unit.implementation import SYSTEMD_UNIT
 from hasys.resources.systemd_unit.systemctl import Systemctl

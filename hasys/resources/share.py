@@ -20,9 +20,9 @@ from anyio import to_thread
 from hasys.api.schema.kinds.share import KIND
 from hasys.linux.disks.mount_namespaces import mount_table
 from hasys.linux.disks.related_mounts import is_below
-from hasys.model.error_output import best_error_line
 from hasys.model.errors import HasysError
-from hasys.model.mounts import Mount
+from hasys.model.failure_reason_extraction import best_error_line
+from hasys.model.mount_table import Mount
 from hasys.resources.driver import Driver, DriverContext, FenceTarget, PermanentError, State, TemporaryError
 from hasys.resources.implementation import Implementation
 from hasys.resources.system_commands import CommandHung, CommandRunner

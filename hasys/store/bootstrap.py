@@ -7,14 +7,14 @@ from collections.abc import Mapping
 from types import MappingProxyType
 from typing import Any
 
-from hasys.api.schema.convert import duration, now, seconds, timing_message, timing_of
 from hasys.api.schema.kinds import Ref, copy_object, wrap
+from hasys.api.schema.protobuf_conversion import duration, now, seconds, timing_message, timing_of
 from hasys.config import Member, NodeConfig
-from hasys.config.members import member_from, spec_of
+from hasys.config.member_conversion import member_from, spec_of
 from hasys.model import cluster_level
 from hasys.model.timing import Timing
 from hasys.store.leader.decision_writer import cluster_event
-from hasys.store.records import set_fields
+from hasys.store.record_conversion import set_fields
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2

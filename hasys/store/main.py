@@ -18,7 +18,7 @@ from pathlib import Path
 
 from hasys.api.server import ApiServer
 from hasys.api.server.call_context import CommandWriter, RpcMethod, service_methods
-from hasys.api.server.maintenance import MaintenanceService
+from hasys.api.server.maintenance_service import MaintenanceService
 from hasys.api.server.what_if import WhatIfService
 from hasys.config import NodeConfig
 from hasys.lease.wire import DISK_FAILURE_PREFIX
@@ -31,19 +31,19 @@ from hasys.model.timing import Timing, format_seconds
 from hasys.store import bootstrap
 from hasys.store.etcd.engine import EtcdEngine
 from hasys.store.interfaces import EngineCallbacks
-from hasys.store.leader.assignments import AssignmentCache
+from hasys.store.leader.assignment_cache import AssignmentCache
 from hasys.store.leader.controllers import Controllers
+from hasys.store.leader.leader_preference import is_stranded
 from hasys.store.leader.lease_server import LeaseServer
-from hasys.store.leader.link_preference import is_stranded
 from hasys.store.leader.reachability import ReachabilityMonitor
 from hasys.store.leader.status import StatusBuilder
-from hasys.store.log.files import LogDirectory
+from hasys.store.log.file_operations import LogDirectory
 from hasys.store.log.shutdown_reasons import DiskFailed, TakeOverAsSite, YieldToSite
-from hasys.store.member_directory import MemberDirectory
+from hasys.store.member_discovery import MemberDirectory
 from hasys.store.metrics import StoreMetrics
 from hasys.store.raft.engine import RaftEngine
 from hasys.store.sites import generations
-from hasys.store.sites.takeover_check import TakeoverCheck
+from hasys.store.sites.takeover_check_time import TakeoverCheck
 from hasys.store.state_machine import ClusterStateMachine, ObjectChange
 from hasys.store.watch import WatchHub
 from hasys.util.cancellation import run_until_cancelled

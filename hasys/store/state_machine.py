@@ -15,7 +15,7 @@ from typing import NamedTuple
 from google.protobuf.message import DecodeError
 
 from hasys.api.schema.kinds import Ref, copy_object, group_of, ref_of, unwrap
-from hasys.store.indexes import ObjectIndex
+from hasys.store.indexed_objects import ObjectIndex
 from hasys.store.transaction import FINISHED_STATES, CommandRefused, Transaction
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2

@@ -8,15 +8,15 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from hasys.api.schema.convert import duration, seconds, timing_of
-from hasys.api.schema.farms import forbidden_change, runs_directly
+from hasys.api.schema.cycle_detection import find_cycle
+from hasys.api.schema.farm_expansion import forbidden_change, runs_directly
 from hasys.api.schema.kinds import KINDS, Ref, Resource, copy_object, has_same_labels, ref_of, resource_in, unwrap
+from hasys.api.schema.protobuf_conversion import duration, seconds, timing_of
 from hasys.api.schema.resource_claims import are_both_farms
-from hasys.api.schema.start_order import find_cycle
 from hasys.model import cluster_level
-from hasys.model.farms import farm_of
+from hasys.model.farm_names import farm_of
 from hasys.model.timing import InvalidTiming
-from hasys.store.indexes import ObjectIndex, bare_address
+from hasys.store.indexed_objects import ObjectIndex, bare_address
 from hasys.store.limits import MAX_EVENT_BYTES, MAX_GROUP_MEMBERS, MAX_MUTATIONS, MAX_OBJECT_BYTES, MAX_STATE_BYTES
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2

@@ -765,7 +765,7 @@ Global___ReportResponse: _TypeAlias = ReportResponse  # noqa: Y015
 
 @_typing.final
 class ChangeCopiesRequest(_message.Message):
-    """Requests a change of a database's replica record. The response is the updated record. See hasys/model/database_replicas.py."""
+    """Requests a change of a database's replica record. The response is the updated record. See hasys/model/database_replica_record.py."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -881,7 +881,7 @@ Global___ChangeCopiesRequest: _TypeAlias = ChangeCopiesRequest  # noqa: Y015
 
 @_typing.final
 class ChangeCopySetRequest(_message.Message):
-    """Requests a change of the in-sync set of a group's directories. See hasys/model/directory_replicas.py."""
+    """Requests a change of the in-sync set of a group's directories. See hasys/model/in_sync_set.py."""
 
     DESCRIPTOR: _descriptor.Descriptor
 

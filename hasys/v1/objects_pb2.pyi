@@ -1009,7 +1009,7 @@ Global___FarmStatus: _TypeAlias = FarmStatus  # noqa: Y015
 @_typing.final
 class CopySet(_message.Message):
     """Records the in-sync set of a group's directories: the replicas that have every acknowledged change. See
-    hasys/model/directory_replicas.py.
+    hasys/model/in_sync_set.py.
     """
 
     DESCRIPTOR: _descriptor.Descriptor
@@ -1088,7 +1088,7 @@ Global___CopySet: _TypeAlias = CopySet  # noqa: Y015
 
 @_typing.final
 class Copies(_message.Message):
-    """Records which replicas of a database may take over. Every node of the group has a replica. See hasys/model/database_replicas.py."""
+    """Records which replicas of a database may take over. Every node of the group has a replica. See hasys/model/database_replica_record.py."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -4394,7 +4394,7 @@ Global___OperationSpec: _TypeAlias = OperationSpec  # noqa: Y015
 
 @_typing.final
 class Author(_message.Message):
-    """Identifies the user on whose behalf a call was made. See hasys/api/client/auth.py."""
+    """Identifies the user on whose behalf a call was made. See hasys/api/client/caller_authentication.py."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -4532,7 +4532,7 @@ class Event(_message.Message):
     type: _builtins.str
     """Normal | Warning | Critical"""
     reason: _builtins.str
-    """A CamelCase name from the catalog in hasys/model/events.py."""
+    """A CamelCase name from the catalog in hasys/model/event_catalog.py."""
     message: _builtins.str
     actor: _builtins.str
     """The originator, such as admin, controller or agent/n1."""

@@ -18,8 +18,8 @@ from hasys.workflows.apply import apply_manifests
 from hasys.workflows.group_addresses import GroupAddresses, parse_virtual_address, resolve_addresses
 from hasys.workflows.manifest_warnings import find_warnings
 from hasys.workflows.progress import ProgressCallback, ignore_progress
-from hasys.workflows.servers import check_servers, eligible_nodes
-from hasys.workflows.volumes import migration
+from hasys.workflows.server_selection import check_servers, eligible_nodes
+from hasys.workflows.volumes import module_volume_setup
 from hasys.workflows.wait import wait_until_running
 
 if TYPE_CHECKING:
@@ -53,7 +53,7 @@ class InstallPlan:
     """The parameter values that are saved with the group."""
     manifest: str
     addresses: GroupAddresses | None
-    volume: migration.PendingVolume | None
+    volume: module_volume_setup.PendingVolume | None
     steps: Sequence[str]
     """The commands that prepare each server. An upgrade has none."""
     is_upgrade: bool
@@ -120,7 +120,7 @@ async def plan_install(
     if templates.needs_new_volume(values):
         if is_upgrade or manifest_only:
             raise Refused(f"{values['device']} is no volume of DRBD yet: 'hasys module install' without --out makes it")
-        volume = await migration.plan_volume(cluster, group, values, nodes, on_progress)
+        volume = await module_volume_setup.plan_volume(cluster, group, values, nodes, on_progress)
         values["device"] = volume.plan.device
     text = templates.render_manifest(definition, values, group, nodes)
     if addresses is not None and addresses.remote_nodes:
@@ -153,10 +153,10 @@ async def execute_install(
         async for _ in apply_manifests(cluster, manifests, timeout, dry_run=True, prune=plan.is_upgrade):
             pass
     if plan.volume is not None:
-        await migration.create_volume(cluster, plan.volume, on_progress)
+        await module_volume_setup.create_volume(cluster, plan.volume, on_progress)
     await check_servers(cluster, plan.nodes, {step: f"failed: {step}" for step in plan.steps}, PREPARE_TIMEOUT_SECONDS)
     if plan.volume is not None:
-        await migration.copy_data(cluster, plan.volume, on_progress)
+        await module_volume_setup.copy_data(cluster, plan.volume, on_progress)
     async for ref, action in apply_manifests(cluster, manifests, timeout, prune=plan.is_upgrade):
         on_applied(f"{ref} {action}")
     for line in find_warnings(manifests.objects):

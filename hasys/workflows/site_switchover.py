@@ -8,7 +8,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from hasys.api.schema.convert import duration
+from hasys.api.schema.protobuf_conversion import duration
 from hasys.model.errors import Conflict, HasysError, Refused, Unavailable, Unknown
 from hasys.model.timing import SYNC_TIMEOUT_SECONDS
 from hasys.v1 import api_pb2 as api

@@ -8,10 +8,10 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, NamedTuple
 
-from hasys.api.schema.farms import has_same_config
+from hasys.api.schema.farm_expansion import has_same_config
 from hasys.api.schema.kinds import MEMBER_KINDS, Ref, ref_of, resource_in
 from hasys.model.errors import Refused, TimedOut, Unavailable, Unknown
-from hasys.model.farms import instance_name
+from hasys.model.farm_names import instance_name
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.progress import with_timeout

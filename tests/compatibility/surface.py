@@ -21,7 +21,7 @@ from google.protobuf.descriptor_pb2 import (
 )
 
 from hasys.cli.main import app
-from hasys.model.events import CATALOG
+from hasys.model.event_catalog import CATALOG
 from hasys.node.telemetry.metrics import ALL_METRICS
 
 Properties = dict[str, Any]

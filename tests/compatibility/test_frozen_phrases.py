@@ -18,15 +18,15 @@ import anyio
 import grpc
 import pytest
 
-from hasys.api.client.auth import Authenticator
-from hasys.api.schema import convert
-from hasys.api.schema.access import Permissions
+from hasys.api.client.caller_authentication import Authenticator
+from hasys.api.schema import protobuf_conversion
 from hasys.api.schema.errors import REASON, Fault, Invalid, NotAMember, UnknownKind, from_status, to_status
 from hasys.api.schema.kinds import Ref
 from hasys.api.schema.render import to_json
+from hasys.api.schema.user_roles import Permissions
 from hasys.api.server.editor_permissions import editor_faults
 from hasys.api.server.forwarding import _relay_error
-from hasys.api.server.resources import _unknown_kind
+from hasys.api.server.resources_service import _unknown_kind
 from hasys.cli.commands.check import find_problems
 from hasys.directories.control_protocol import Event
 from hasys.directories.protocol.replica_set import ReplicaEvent, ReplicaSet
@@ -34,16 +34,16 @@ from hasys.guard import report_journal, state_file, unmount
 from hasys.guard.report_journal import OverrideReport
 from hasys.linux.disks import process_holders
 from hasys.linux.disks.device import Disk
-from hasys.linux.disks.kernel import LinuxDiskOperations
+from hasys.linux.disks.disk_operations import LinuxDiskOperations
 from hasys.manager.routes import error_response
 from hasys.model import compat
 from hasys.model.cluster_view import ClusterView
 from hasys.model.errors import HasysError
-from hasys.model.networks import LARGE_PACKETS_LOST
+from hasys.model.network_faults import LARGE_PACKETS_LOST
 from hasys.model.timing import PROFILES
 from hasys.monitors.network_monitor import NetworkMonitor
 from hasys.node.doctor.connectivity import has_path_fault
-from hasys.reconciler.replicas.directory.worker import Verification
+from hasys.reconciler.replicas.directory.worker_supervisor import Verification
 from hasys.resources.driver import DriverContext, ResourceInstance, State
 from hasys.resources.virtual_ip import farm_driver
 from hasys.resources.virtual_ip.farm_driver import is_sending_probes
@@ -262,7 +262,7 @@ def node_view(*, cut: tuple[str, ...] = (), expires_in: int = 10**9) -> api.Node
         PROFILES["default"], 0.0, 0.0, now=100.0, nodes={"n1": make_node("n1", 100.0, unreachable_addresses=cut)}
     )
     node = pb.Node(metadata=pb.Metadata(name="n1"))
-    node.status.certificate_ends.seconds = convert.now().seconds + expires_in
+    node.status.certificate_ends.seconds = protobuf_conversion.now().seconds + expires_in
     return StatusBuilder._node_status(builder, node, view, {})
 
 

@@ -10,7 +10,7 @@ from typing import get_args
 
 from hasys.guard import json_fields, protocol
 from hasys.guard.plan_entries import Address, AddressEntry, CgroupEntry, FuseEntry, MountEntry, RelayEntry, SharedEntry
-from hasys.model.networks import FaultLevel, InterfaceFault
+from hasys.model.network_faults import FaultLevel, InterfaceFault
 from tests import ROOT
 
 GOLDEN = (ROOT / "tests/data" / "guard" / "requests.jsonl").read_bytes().splitlines(keepends=True)

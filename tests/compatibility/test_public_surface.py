@@ -10,7 +10,7 @@ import pytest
 
 from hasys.api.client import Client
 from hasys.cli.main import COMMANDS
-from hasys.model.events import CATALOG
+from hasys.model.event_catalog import CATALOG
 from tests.compatibility.changes import breaking_changes
 from tests.compatibility.record import load, record
 from tests.compatibility.surface import Properties, current_surface, parameters

@@ -11,7 +11,7 @@ from typing import Any, cast
 
 import pytest
 
-from hasys.api.client.auth import MANAGER, NODE, Caller
+from hasys.api.client.caller_authentication import MANAGER, NODE, Caller
 from hasys.api.client.impersonation import UserIdentity
 from hasys.api.schema.errors import NO_ROLE, REASON
 from hasys.cli.lazy_group import _exit
@@ -24,10 +24,10 @@ from hasys.manager.history.interruptions import _is_user_action
 from hasys.manager.notifications.advice import fill_placeholders
 from hasys.manager.notifications.outbox import SILENCED
 from hasys.manager.outages.tracker import NOT_OBSERVED
-from hasys.model import codes, compat, volume_plan
-from hasys.model.directory_replicas import RESYNCING
-from hasys.model.mounts import PROCESSES_LINE
-from hasys.model.networks import LARGE_PACKETS_LOST, LostTraffic, PathFault
+from hasys.model import compat, message_codes, volume_plan
+from hasys.model.in_sync_set import RESYNCING
+from hasys.model.mount_table import PROCESSES_LINE
+from hasys.model.network_faults import LARGE_PACKETS_LOST, LostTraffic, PathFault
 from hasys.node import unit_files
 from hasys.node.shutdown_handover import DRAIN_REASON
 from hasys.placement.decision import Event
@@ -67,8 +67,14 @@ def test_token_is_unchanged(token: str, expected: str) -> None:
 
 
 def test_codes_are_unchanged() -> None:
-    assert {*codes.Code} >= {"CertificateExpiring", "PathFault", "AdministratorOnly", "NotAMember", "UnknownKind"}
-    assert (codes.SAME, codes.DIFFERENT) == ("same", "different")
+    assert {*message_codes.Code} >= {
+        "CertificateExpiring",
+        "PathFault",
+        "AdministratorOnly",
+        "NotAMember",
+        "UnknownKind",
+    }
+    assert (message_codes.SAME, message_codes.DIFFERENT) == ("same", "different")
     assert (REASON, PROCESSES_LINE) == ("hasys-reason", '{"processes": true}')
 
 

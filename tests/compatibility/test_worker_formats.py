@@ -19,8 +19,8 @@ import pytest
 from hasys.directories import control_protocol
 from hasys.directories.storage import incarnation, local_replica
 from hasys.directories.storage.metadata_file import MetadataFile
-from hasys.drill import report
-from hasys.model.directory_replicas import ReplicaMetadata
+from hasys.drill import agent_messages
+from hasys.model.in_sync_set import ReplicaMetadata
 from hasys.util import dataclass_json
 from tests import ROOT
 
@@ -32,7 +32,7 @@ FORMATS = {
     "known": local_replica.ReplicaMarker,
     "at-site": local_replica.ReplicaLag,
     "life": incarnation._IncarnationState,
-    "drill": report.DrillMessage,
+    "drill": agent_messages.DrillMessage,
 }
 
 

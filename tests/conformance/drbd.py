@@ -17,7 +17,7 @@ from typing import Any, Protocol
 import anyio
 
 from hasys.linux import drbd
-from hasys.model.drbd import Volume
+from hasys.model.drbd_status import Volume
 from hasys.resources.volume.drbd import DrbdAdmin
 
 STATE_TIMEOUT_SECONDS = 20.0

@@ -22,7 +22,7 @@ from google.protobuf.message import Message
 
 from hasys.api.schema.kinds import KINDS
 from hasys.store.log.file_format import SnapshotFile
-from hasys.store.log.files import LogDirectory
+from hasys.store.log.file_operations import LogDirectory
 from hasys.store.raft.journal import open_journal
 from hasys.v1 import api_pb2, monitors_pb2, objects_pb2, raft_pb2, rules_pb2, store_pb2
 from tests import ROOT

@@ -9,7 +9,7 @@ from pathlib import Path
 import anyio
 import pytest
 
-from hasys.model.drbd import Volume
+from hasys.model.drbd_status import Volume
 from hasys.resources.volume.drbd import DrbdAdmin
 from tests.conformance.drbd import CHECKS, DrbdHarness
 from tests.lab.fake_drbd import FakeDrbd

@@ -13,11 +13,11 @@ from types import SimpleNamespace
 import pytest
 
 from hasys.model.errors import Refused, Unavailable, Unknown
-from hasys.model.records import RECOVERY_JUMP
+from hasys.model.placement_records import RECOVERY_JUMP
 from hasys.node.doctor.etcd import check_etcd_latency, check_etcd_versions, refuses_reads_when_full
 from hasys.node.doctor.host_checks import BAD
 from hasys.store.etcd import client as etcd_client
-from hasys.store.etcd import maintenance, snapshots
+from hasys.store.etcd import maintenance_warnings, snapshots
 from hasys.store.etcd.appender import Appender
 from hasys.store.etcd.client import EtcdClient, QuotaExceeded, TlsFiles
 from hasys.store.etcd.election import NO_LEADER, ElectionTxn, LeaderRecord, TxnKind
@@ -296,11 +296,11 @@ async def test_writes_succeed_while_etcd_accounts_change(harness: EtcdHarness) -
 async def test_missing_compaction_and_expiring_certificate_are_reported(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(maintenance, "CHECK_INTERVAL_SECONDS", 0.05)
-    monkeypatch.setattr(maintenance, "COMPACTION_CHECKS", 3)
+    monkeypatch.setattr(maintenance_warnings, "CHECK_INTERVAL_SECONDS", 0.05)
+    monkeypatch.setattr(maintenance_warnings, "COMPACTION_CHECKS", 3)
     async with running_etcd(tmp_path) as (server, etcd):
         certificate = server.issue("n1").certificate
-        monitor = maintenance.MaintenanceMonitor(etcd, b"x", certificate, lambda: 1)
+        monitor = maintenance_warnings.MaintenanceMonitor(etcd, b"x", certificate, lambda: 1)
         task = asyncio.create_task(monitor.run())
         await waiting.until(lambda: "--auto-compaction-retention" in monitor.message, lambda: monitor.message)
         await etcd.txn(pb.TxnRequest(success=[put_key(b"x", b"1")]), timeout=TIMEOUT)

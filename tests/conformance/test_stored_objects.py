@@ -19,7 +19,7 @@ from google.protobuf.descriptor_pb2 import (
 )
 
 from hasys.api.schema.kinds import KINDS
-from hasys.store.log.files import LogDirectory
+from hasys.store.log.file_operations import LogDirectory
 from hasys.store.raft.journal import open_journal
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import store_pb2

@@ -27,8 +27,8 @@ from hasys.directories import control_protocol
 from hasys.directories.fuse import mount
 from hasys.directories.listener import ReplicationListener
 from hasys.directories.storage import standby_view
-from hasys.model.directory_replicas import CopySet, apply_change, initial_set
 from hasys.model.errors import Refused
+from hasys.model.in_sync_set import CopySet, apply_change, initial_set
 from tests.certs import ClusterCa, issue, make_ca
 from tests.directories.proxy import FaultProxy
 from tests.ports import free_port

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from hasys.directories import control_protocol
-from hasys.model.directory_replicas import SITE_GENERATION_STEP
+from hasys.model.in_sync_set import SITE_GENERATION_STEP
 from tests.directories.environment import Environment, create_environment, fsync_files, snapshot_tree, wait_until
 from tests.directories.remote_replica import make_last_node_remote
 from tests.proofs import proves

@@ -10,7 +10,7 @@ import pytest
 
 from hasys.directories.storage import standby_view
 from hasys.directories.storage.local_replica import release_replica
-from hasys.model.directory_replicas import CopySet
+from hasys.model.in_sync_set import CopySet
 from tests.directories.environment import GROUP, create_environment
 from tests.proofs import proves
 

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from hasys.directories import control_protocol
-from hasys.directories.storage import local_replica, standby_view, watermark
+from hasys.directories.storage import ctime_watermark, local_replica, standby_view
 from hasys.directories.storage.external_changes import HEARTBEAT_LAG_NS
 from hasys.util.quarantine import Quarantine
 from tests.directories.environment import GROUP, Environment, Node, create_environment, wait_until
@@ -160,7 +160,7 @@ def test_external_change_after_power_loss_is_detected_but_worker_writes_are_not(
 def is_past_the_watermark(node: Node) -> bool:
     metadata = os.open(node.path / ".hasys", os.O_RDONLY)
     try:
-        recorded = watermark.read(metadata)
+        recorded = ctime_watermark.read(metadata)
     finally:
         os.close(metadata)
     assert recorded is not None

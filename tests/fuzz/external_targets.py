@@ -13,20 +13,21 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, TypeVar, cast
 
-from hasys.api.client.auth import Authenticator
+from hasys.api.client.caller_authentication import Authenticator
 from hasys.api.schema import manifest
 from hasys.api.schema.errors import Denied, decode_faults
 from hasys.guard import arbiter_disk, crash_log
 from hasys.guard.client import parse_fence_reports
-from hasys.guard.dependencies import CrashLogFile
 from hasys.guard.report_journal import FenceReport
+from hasys.guard.system_interfaces import CrashLogFile
 from hasys.importing import hasys_v5, keepalived
 from hasys.lease.disk_lock import ClaimBlock, ClaimTable, DiskRound, LockClaim
 from hasys.lease.wire import parse_secret
-from hasys.model import drbd, mounts
+from hasys.model import drbd_status as model_drbd_status
+from hasys.model import mount_table
 from hasys.model.errors import ConfigRefused, Refused
 from hasys.node import command_files
-from hasys.node.cluster_plan import parse_member
+from hasys.node.init_validation import parse_member
 from hasys.node.telemetry.endpoint import MetricsEndpoint
 from hasys.reconciler.guard_reports import note_to_event
 from hasys.resources import fence_agent
@@ -118,15 +119,15 @@ def imported_config(data: bytes) -> None:
 def drbd_status(data: bytes) -> None:
     """Parse both DRBD status formats, and check that an accepted status can be evaluated and printed."""
     text = data.decode("utf-8", "replace")
-    with suppress(drbd.StatusParseError):
-        drbd.major_version(text)
-    with suppress(drbd.StatusParseError):
-        _check_volume(drbd.from_proc(text, 0, 65536))
-    with suppress(drbd.StatusParseError):
-        _check_volume(drbd.from_json(text, "r0", 0))
+    with suppress(model_drbd_status.StatusParseError):
+        model_drbd_status.major_version(text)
+    with suppress(model_drbd_status.StatusParseError):
+        _check_volume(model_drbd_status.from_proc(text, 0, 65536))
+    with suppress(model_drbd_status.StatusParseError):
+        _check_volume(model_drbd_status.from_json(text, "r0", 0))
 
 
-def _check_volume(volume: drbd.Volume | None) -> None:
+def _check_volume(volume: model_drbd_status.Volume | None) -> None:
     if volume is not None:
         assert 0.0 <= volume.percent_in_sync <= 100.0
         messages = f"{volume.start_blocker()}{volume.replication_problems()}"
@@ -193,8 +194,8 @@ def _member(data: bytes) -> None:
 
 def _mounts(data: bytes) -> None:
     """Parse the mount table, in which any user who can mount chooses the names of mount points."""
-    table = mounts.parse_mountinfo(data.decode("utf-8", "surrogateescape"))
-    mounts.mounts_under(table, "/srv")
+    table = mount_table.parse_mountinfo(data.decode("utf-8", "surrogateescape"))
+    mount_table.mounts_under(table, "/srv")
 
 
 _SMALL_DECODERS = (_metrics_request, _caller, _faults, _command_file, _secrets, _member, _mounts)

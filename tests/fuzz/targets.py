@@ -21,12 +21,12 @@ import yaml
 from google.protobuf.message import DecodeError
 
 from hasys.api import client
-from hasys.api.client.auth import Caller
-from hasys.api.schema import manifest, rules
+from hasys.api.client.caller_authentication import Caller
+from hasys.api.schema import field_rules, manifest
 from hasys.api.schema.errors import TooLarge
 from hasys.api.schema.validation import check_objects
 from hasys.api.server.agent_reports import plan_report
-from hasys.config import reading as config
+from hasys.config import node_yaml_parser as config
 from hasys.guard import crash_log, json_fields, ownership_tokens, protocol
 from hasys.guard import state_file as guard_plan
 from hasys.lease import connectivity_probe, wire
@@ -35,14 +35,14 @@ from hasys.model import arp
 from hasys.model.errors import ConfigRefused, Refused
 from hasys.model.timing import PROFILES
 from hasys.monitors import ping
-from hasys.reconciler import disk_cache
-from hasys.resources.runtime_records import RuntimeRecords
+from hasys.reconciler import persistent_object_cache
+from hasys.resources.adoption_records import RuntimeRecords
+from hasys.store.backup_restore import Backup, decode_backup, encode_backup, prepare_state
 from hasys.store.log import file_format
 from hasys.store.log.connections import FrameReader, PeerRejected, Receiver, ReceiverOwner, encode_frame
 from hasys.store.raft import journal
 from hasys.store.raft.core import RaftCore
 from hasys.store.raft.log import SafetyViolation
-from hasys.store.restore import Backup, decode_backup, encode_backup, prepare_state
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.util.role_lock import RoleLock
 from hasys.v1 import api_pb2, raft_pb2, store_pb2
@@ -242,7 +242,7 @@ def manifests(data: bytes) -> None:
     except Refused:
         return
     for obj in objects:
-        rules.fill_defaults(obj)  # Defaults are printed too.
+        field_rules.fill_defaults(obj)  # Defaults are printed too.
     printed = "---\n".join(manifest.to_yaml(obj) for obj in objects)
     assert manifest.load([("g.yaml", printed)]).objects == objects, printed
 
@@ -257,7 +257,7 @@ def apply_or_report(data: bytes) -> None:
         else:
             objects = api_pb2.ApplyRequest.FromString(data[1:]).objects
             for obj in objects:
-                rules.fill_defaults(obj)
+                field_rules.fill_defaults(obj)
             if check_objects(objects, machine):
                 return
             mutations = [store_pb2.Mutation(put_spec=obj) for obj in objects]
@@ -317,7 +317,7 @@ def runtime_files(data: bytes) -> None:
     """Read the input as each of the files that the processes of a node store outside the log."""
     path = _scratch_path("r/kept.json")
     path.write_bytes(data)
-    disk_cache.read(path)
+    persistent_object_cache.read(path)
     crash_log.read(path)
     path.with_suffix(".pid").write_bytes(data)
     RoleLock(path.parent, "kept").recorded_holder()

@@ -25,7 +25,7 @@ from hasys.lease.grantor import Grantor
 from hasys.model.timing import PROFILES
 from hasys.resources.application.cgroup import Cgroup, node_cgroup_path
 from hasys.store.interfaces import LeadershipProof
-from hasys.store.leader.assignments import AssignmentCache
+from hasys.store.leader.assignment_cache import AssignmentCache
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2
 from tests.fork_server import ForkedProcess, shared_fork_server

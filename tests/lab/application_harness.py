@@ -11,13 +11,13 @@ from pathlib import Path
 import anyio
 import anyio.lowlevel
 
+from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application import output_files
 from hasys.resources.application.cgroup import Cgroup, node_cgroup_path
 from hasys.resources.application.driver import create_application_driver
 from hasys.resources.application.output_files import OutputFiles
-from hasys.resources.application.service import ServicePaths
+from hasys.resources.application.service_interface import ServicePaths
 from hasys.resources.driver import DriverContext, ResourceInstance, State
-from hasys.resources.runtime_records import RuntimeRecords
 from hasys.v1 import objects_pb2 as pb
 
 FAST_RESTART = pb.Restart(retries=2)

@@ -258,7 +258,7 @@ class GuardRig:
         return self.connect_agent()
 
     def spawn_guard(self, *, periodic_check: bool = True) -> subprocess.Popen[bytes]:
-        code = "import sys; from hasys.config.reading import load; from hasys.guard.main import run; "
+        code = "import sys; from hasys.config.node_yaml_parser import load; from hasys.guard.main import run; "
         code += "run(load(sys.argv[1]))"
         if not periodic_check:
             # The value is read first, so that a wrong name fails instead of leaving the check enabled.

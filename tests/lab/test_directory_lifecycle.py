@@ -26,7 +26,7 @@ pathlib.Path("/srv/state").write_text("saved")
 """A program that, like a database, takes time to shut down and opens a file while doing so."""
 CLEANUP_SCRIPT = """
 import pathlib, sys
-from hasys.config.reading import load
+from hasys.config.node_yaml_parser import load
 from hasys.node import runtime_cleanup
 assert runtime_cleanup.clean_up(load(pathlib.Path(sys.argv[1])))
 """

@@ -10,15 +10,15 @@ from typing import Any
 import anyio
 import pytest
 
+from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.output_files import OutputFiles
-from hasys.resources.application.service import ServicePaths
+from hasys.resources.application.service_interface import ServicePaths
 from hasys.resources.dns_name import driver as dns_name
 from hasys.resources.dns_name import nameserver
 from hasys.resources.dns_name.driver import DnsNameDriver, DnsTarget, preflight_error
 from hasys.resources.dns_name.nameserver import OwnerStamp
 from hasys.resources.driver import DriverContext, ResourceInstance, State
-from hasys.resources.runtime_records import RuntimeRecords
 from hasys.v1 import objects_pb2 as pb
 from tests.bind import ZONE, NameServer
 from tests.lab.network import ip, private_network

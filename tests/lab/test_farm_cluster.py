@@ -12,7 +12,7 @@ import pytest
 from hasys.lab.cluster import address_manifest, application_manifest
 from hasys.lab.shell import run, until
 from hasys.lab.switch import port_name
-from hasys.model.farms import multicast_mac
+from hasys.model.farm_names import multicast_mac
 from tests.lab.instrumented import Cluster, Lab
 from tests.proofs import proves
 

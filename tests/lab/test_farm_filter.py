@@ -13,7 +13,7 @@ import pytest
 
 from hasys.guard.plan_entries import SharedEntry
 from hasys.model.buckets import ALL_BUCKETS
-from hasys.model.farms import multicast_mac
+from hasys.model.farm_names import multicast_mac
 from hasys.model.icmp import build_echo_request
 from hasys.resources.virtual_ip.multicast_probe import MulticastProbe
 from tests.lab.farm import (

@@ -12,7 +12,7 @@ import pytest
 from hasys.lab.lab import missing
 from hasys.linux import cgroup
 from hasys.linux.procfs import stat
-from hasys.resources.application import process, service
+from hasys.resources.application import process, service_interface
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.driver import TemporaryError
 from tests.lab.application_harness import ApplicationHarness, create_harness, until
@@ -51,7 +51,7 @@ def thaw(mount_point: Path) -> None:
 async def test_program_stuck_on_disk_is_abandoned_and_blocks_second_instance(
     harness: ApplicationHarness, frozen_disk: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(service, "KILL_TIMEOUT_SECONDS", 0.2)
+    monkeypatch.setattr(service_interface, "KILL_TIMEOUT_SECONDS", 0.2)
     spec = harness.shell_spec(f"exec touch {frozen_disk}/file")
     app = harness.new_agent(spec)
     async with app.running():

@@ -13,7 +13,7 @@ import pytest
 from hasys.lab.cluster import CommandFailed, address_manifest, application_manifest, group_manifest, group_of, runs
 from hasys.lab.instruments import Probe, Watch
 from hasys.lab.shell import until
-from hasys.reconciler import disk_cache
+from hasys.reconciler import persistent_object_cache
 from tests.lab.environment import GROUP, PORT, VIP, WEB_SERVER, lab_or_skip, pause
 from tests.lab.instrumented import Cluster, Lab
 from tests.proofs import proves
@@ -64,7 +64,7 @@ class Scenario:
         status = self.cluster.wait(lambda s: runs(s, GROUP) and group_of(s, GROUP)["redundant"], 30, "redundancy")
         self.lost, self.epoch = group_of(status, GROUP)["active"], group_of(status, GROUP)["epoch"]
         self.survivor = next(name for name in self.cluster.nodes if name != self.lost)
-        last_known = disk_cache.read(self.cluster.folder / self.survivor / "data" / "last-known")
+        last_known = persistent_object_cache.read(self.cluster.folder / self.survivor / "data" / "last-known")
         groups = [
             obj.group for obj, _ in (last_known.changes if last_known else ()) if obj.WhichOneof("kind") == "group"
         ]

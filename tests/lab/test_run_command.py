@@ -11,11 +11,11 @@ import pytest
 
 from hasys import __version__
 from hasys.model.errors import Refused, Unavailable
-from hasys.reconciler.remote_commands import RECORD_GROUP, CommandExecutor
+from hasys.reconciler.delegated_operations import RECORD_GROUP, CommandExecutor
 from hasys.reconciler.store_client import AgentReport
+from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application.cgroup import Cgroup, node_cgroup_path
 from hasys.resources.application.output_files import OutputFiles
-from hasys.resources.runtime_records import RuntimeRecords
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 

@@ -17,14 +17,14 @@ from pathlib import Path
 import anyio
 import pytest
 
+from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application import driver as application
 from hasys.resources.application.cgroup import Cgroup, node_cgroup_path
 from hasys.resources.application.output_files import OutputFiles
-from hasys.resources.application.service import ServicePaths
+from hasys.resources.application.service_interface import ServicePaths
 from hasys.resources.application.supervision import SupervisedDriver
 from hasys.resources.command import CommandDriver
 from hasys.resources.driver import CgroupTarget, Driver, DriverContext, ResourceInstance, State, TemporaryError
-from hasys.resources.runtime_records import RuntimeRecords
 from hasys.resources.systemd_unit.driver import START_LINK, clean_up_after_fence, create_systemd_unit_driver
 from hasys.resources.systemd_unit.systemctl import Systemctl
 from hasys.v1 import objects_pb2 as pb

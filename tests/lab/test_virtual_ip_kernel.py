@@ -16,7 +16,7 @@ from hasys.linux.netlink import RouteNetlink, add_address_request
 from hasys.resources.driver import DriverContext, PermanentError, ResourceInstance, State, TemporaryError
 from hasys.resources.virtual_ip.addresses import AddressTable, AssignedAddress
 from hasys.resources.virtual_ip.driver import VirtualIPDriver
-from hasys.resources.virtual_ip.routes import CORRELATION_SECONDS, RouteTracker
+from hasys.resources.virtual_ip.route_restoration import CORRELATION_SECONDS, RouteTracker
 from hasys.v1 import objects_pb2 as pb
 from tests.lab.network import ip, private_network
 from tests.proofs import proves

@@ -26,18 +26,18 @@ import asyncpg
 from anyio import to_thread
 from anyio.abc import TaskGroup
 
-from hasys.model.database_replicas import Change, Lead, ReplicaRecord, apply_change
+from hasys.model.database_replica_record import Change, Lead, ReplicaRecord, apply_change
 from hasys.model.errors import HasysError, Refused, Unavailable, Unknown
+from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application.cgroup import Cgroup, find_mount
 from hasys.resources.application.output_files import OutputFiles
-from hasys.resources.application.service import ServiceExit, ServicePaths
+from hasys.resources.application.service_interface import ServiceExit, ServicePaths
 from hasys.resources.driver import ResourceInstance
-from hasys.resources.postgresql import control_data, installation
-from hasys.resources.postgresql.installation import PostgresCluster, find_cluster
+from hasys.resources.postgresql import cluster_discovery, control_data
+from hasys.resources.postgresql.cluster_discovery import PostgresCluster, find_cluster
 from hasys.resources.postgresql.interfaces import Peer, ReplicaState, ReplicaStatus
 from hasys.resources.postgresql.replica import PostgresReplica
-from hasys.resources.postgresql.sql import QueryFailed, Session
-from hasys.resources.runtime_records import RuntimeRecords
+from hasys.resources.postgresql.sql_session import QueryFailed, Session
 from hasys.util.quarantine import Quarantine
 
 BIN_DIR = Path(
@@ -534,7 +534,7 @@ async def create_environment(
     every node has a plain data directory instead of Debian's layout.
     """
     directory = _create_temp_dir("hasys-postgresql-")
-    installation.BIN_DIR_PATTERNS = (str(BIN_DIR),)
+    cluster_discovery.BIN_DIR_PATTERNS = (str(BIN_DIR),)
     try:
         async with anyio.create_task_group() as tasks:
             env = Environment(directory, tasks, verbose=verbose)

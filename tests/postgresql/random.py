@@ -20,12 +20,12 @@ from dataclasses import dataclass, field
 import anyio
 import asyncpg
 
-from hasys.model.database_replicas import Change, Pair, ReplicaRecord
+from hasys.model.database_replica_record import Change, Pair, ReplicaRecord
 from hasys.model.errors import Refused
 from hasys.resources.postgresql.interfaces import ReplicaState
-from hasys.resources.postgresql.primary import PrimaryRole
+from hasys.resources.postgresql.promotion import PrimaryRole
 from hasys.resources.postgresql.synchronous_replication import SyncReplication
-from hasys.resources.postgresql.synchronous_standbys import SyncStandbyNames
+from hasys.resources.postgresql.synchronous_standby_names import SyncStandbyNames
 from tests.postgresql.environment import PORT, Environment, FakeStore, Node, create_environment
 
 CLIENT_COUNT = 6

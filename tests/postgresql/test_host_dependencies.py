@@ -7,7 +7,7 @@ import json
 import pytest
 
 from hasys.resources.postgresql import standby, upstream
-from hasys.resources.postgresql.installation import PostgresCluster
+from hasys.resources.postgresql.cluster_discovery import PostgresCluster
 from hasys.resources.postgresql.interfaces import Peer, ReplicaState
 from hasys.resources.postgresql.locales import find_missing_locale
 from tests.postgresql.environment import Environment

@@ -10,7 +10,7 @@ import pytest
 
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql.interfaces import ReplicaState
-from hasys.resources.postgresql.sql import Session
+from hasys.resources.postgresql.sql_session import Session
 from hasys.resources.postgresql.torn_wal import is_torn
 from tests.postgresql.environment import BackgroundWrite, Environment, Node
 

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import anyio
 import pytest
 
-from hasys.resources.postgresql import control_data, divergence, standby, synchronous_standbys
+from hasys.resources.postgresql import control_data, divergence, standby, synchronous_standby_names
 from hasys.resources.postgresql.interfaces import ReplicaState
 from tests.postgresql.divergence import ROWS_QUERY, fail_over_after, rejoin
 from tests.postgresql.environment import BIN_DIR, PORT, Environment, Node, create_environment
@@ -118,7 +118,7 @@ async def _first_confirmed_position(primary: Node) -> int:
         begin
           loop
             perform pg_stat_clear_snapshot();
-            select max(flushed) into confirmed from ({synchronous_standbys._STANDBYS_QUERY}) standbys;
+            select max(flushed) into confirmed from ({synchronous_standby_names._STANDBYS_QUERY}) standbys;
             if confirmed > 0 then return confirmed; end if;
           end loop;
         end $$"""

@@ -12,7 +12,7 @@ from dataclasses import replace
 import anyio
 import pytest
 
-from hasys.model.database_replicas import ReplicaRecord
+from hasys.model.database_replica_record import ReplicaRecord
 from hasys.resources.postgresql import synchronous_replication
 from hasys.resources.postgresql.interfaces import ReplicaState
 from hasys.resources.postgresql.settings import SYNCFS_VERSION

@@ -35,9 +35,9 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from hasys.model.cluster_view import Candidate, FailoverLimit, Group, Operation, OperationType, Resource, Role
-from hasys.model.database_replicas import ReplicaRecord
-from hasys.model.networks import FaultLevel, InterfaceFault, LostNetworks
-from hasys.model.records import Assignment, GroupRecord, Phase
+from hasys.model.database_replica_record import ReplicaRecord
+from hasys.model.network_faults import FaultLevel, InterfaceFault, LostNetworks
+from hasys.model.placement_records import Assignment, GroupRecord, Phase
 from hasys.placement import what_if
 from hasys.placement.farms import to_percent
 from hasys.placement.node_conditions import condition_of

@@ -9,7 +9,7 @@ import random
 
 import pytest
 
-from hasys.model.records import Phase
+from hasys.model.placement_records import Phase
 from tests.proofs import proves
 from tests.scenarios.language import Interpreter
 from tests.sim.seeds import seed_range

@@ -15,10 +15,10 @@ from hasys.api.schema.lease_overrun import watchdog_deadline
 from hasys.lease.assignments import Assignments, GroupAssignment
 from hasys.lease.effects import Permit, Revoke, SetBuckets, TokenAcquired, TokenDropped
 from hasys.lease.grantor import Grantor
+from hasys.lease.guard_observations import NodeFacts
 from hasys.lease.holder import LeaseHolder
-from hasys.lease.node_facts import NodeFacts
 from hasys.lease.wire import GuardHealth
-from hasys.model import events
+from hasys.model import event_catalog
 from hasys.model.cluster_view import (
     ClusterView,
     Group,
@@ -29,9 +29,16 @@ from hasys.model.cluster_view import (
     ResourceState,
     Role,
 )
-from hasys.model.farms import instance_name
-from hasys.model.networks import InterfaceFault
-from hasys.model.records import Assignment, GroupRecord, NodeRecord, OperationRecord, OperationState, boot_hash
+from hasys.model.farm_names import instance_name
+from hasys.model.network_faults import InterfaceFault
+from hasys.model.placement_records import (
+    Assignment,
+    GroupRecord,
+    NodeRecord,
+    OperationRecord,
+    OperationState,
+    boot_hash,
+)
 from hasys.model.timing import PROFILES, Timing
 from hasys.placement.decide import decide
 from hasys.placement.decision import DecisionStep, Event, RecordWrite
@@ -444,7 +451,7 @@ class World:
 
     def _check_event(self, event: Event) -> None:
         """Check that an event names its cause, its actor, its epoch and, where applicable, its duration."""
-        definition = events.get_reason(event.reason)
+        definition = event_catalog.get_reason(event.reason)
         assert event.actor, event
         assert event.cause or "{cause}" not in definition.template, f"no cause: {event}"
         assert not definition.timed or (event.duration is not None and event.duration >= 0), f"no duration: {event}"

@@ -9,11 +9,11 @@ from pathlib import Path
 import pytest
 
 from hasys.api.client import load_context
-from hasys.config.reading import load
+from hasys.config.node_yaml_parser import load
 from hasys.guard.state_file import PersistentState, StateFile
 from hasys.model.errors import ConfigRefused
 from hasys.node.pki import CertificateAuthority
-from hasys.store.log.files import LogDirectory
+from hasys.store.log.file_operations import LogDirectory
 from hasys.util.files import ensure_private_directory
 from tests.proofs import proves
 from tests.unit.cli.conftest import Run, cluster_dir, hasys  # noqa: F401  (fixtures)

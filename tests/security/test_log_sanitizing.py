@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from hasys.api.client.auth import Caller
+from hasys.api.client.caller_authentication import Caller
 from hasys.api.server.agent_reports import plan_report
-from hasys.config.reading import load
+from hasys.config.node_yaml_parser import load
 from hasys.lease.wire import parse_secret
 from hasys.model.errors import Refused
 from hasys.model.log_format import OneLineFormatter

@@ -9,7 +9,7 @@ import pytest
 
 from hasys.api.schema.errors import Denied
 from hasys.api.schema.kinds import Ref
-from hasys.api.server import maintenance
+from hasys.api.server import maintenance_service
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.unit.api.cluster import Cluster
@@ -46,7 +46,7 @@ async def test_member_certificate_cannot_create_operation_for_another_node(api_c
 
 @proves("T5")
 def test_every_maintenance_rpc_except_list_members_requires_administrator() -> None:
-    for name, method in inspect.getmembers(maintenance.MaintenanceService, inspect.iscoroutinefunction):
+    for name, method in inspect.getmembers(maintenance_service.MaintenanceService, inspect.iscoroutinefunction):
         if not name.startswith("_") and name != "list_members":  # Any caller may list the members.
             assert re.search(r"require_admin\(", inspect.getsource(method)), name
 

@@ -19,7 +19,7 @@ class _File:
 
 
 class SimulatedDisk:
-    """A stand-in for ``hasys.store.log.files.LogDirectory``.
+    """A stand-in for ``hasys.store.log.file_operations.LogDirectory``.
 
     ``operations_until_crash`` is the number of operations that succeed before the machine loses power.
     """

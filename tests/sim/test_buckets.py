@@ -8,7 +8,7 @@ from dataclasses import dataclass, fields, replace
 
 import pytest
 
-from hasys.lease.buckets import BucketTracker
+from hasys.lease.bucket_ownership import BucketTracker
 from hasys.model.buckets import ALL_BUCKETS
 from hasys.model.timing import with_drift
 from hasys.placement.bucket_distribution import distribute_buckets

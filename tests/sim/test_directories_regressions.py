@@ -10,10 +10,10 @@ from dataclasses import replace
 import pytest
 
 from hasys.directories.protocol.changes import Written
-from hasys.directories.protocol.interfaces import TouchedRange
 from hasys.directories.protocol.peer import PeerState
-from hasys.model.directory_replicas import Drop, apply_change, initial_set
+from hasys.directories.protocol.storage_interfaces import TouchedRange
 from hasys.model.errors import Refused
+from hasys.model.in_sync_set import Drop, apply_change, initial_set
 from tests.proofs import proves
 from tests.sim.directories.mutations import MUTATIONS
 from tests.sim.directories.scripted import ScriptedWorld

@@ -12,7 +12,7 @@ from functools import partial
 import pytest
 
 from hasys.lease.arbiter_locks import ArbiterLocks
-from hasys.lease.buckets import BucketTracker
+from hasys.lease.bucket_ownership import BucketTracker
 from hasys.lease.grantor import Grantor
 from hasys.lease.holder import LeaseHolder
 from hasys.model.buckets import ALL_BUCKETS

@@ -10,9 +10,9 @@ import pytest
 
 from hasys.lease.effects import Effect
 from hasys.lease.grantor import Grantor
+from hasys.lease.guard_observations import LeadershipProof
 from hasys.lease.holder import LeaseHolder
 from hasys.lease.holder_state import QuorumOverride
-from hasys.lease.node_facts import LeadershipProof
 from hasys.lease.wire import KeepAlive
 from tests.proofs import proves
 from tests.sim.grants.overrides import CleanReturnSimulation, OverrideSimulation, UnjustifiedOverrideSimulation

@@ -9,12 +9,12 @@ from typing import cast
 import pytest
 
 from hasys.api.server.call_context import CallContext, CommandWriter
-from hasys.api.server.maintenance import MaintenanceService
+from hasys.api.server.maintenance_service import MaintenanceService
 from hasys.config import Member, NodeConfig
 from hasys.model.errors import NotFound, Refused, Unavailable
 from hasys.store.interfaces import ReconfigurableEngine
 from hasys.store.log.membership import Membership, pack_snapshot, unpack_snapshot
-from hasys.store.member_directory import MemberDirectory
+from hasys.store.member_discovery import MemberDirectory
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import api_pb2
 from tests.proofs import proves

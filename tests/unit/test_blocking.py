@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from blockbuster import BlockingError
 
-from hasys.store.log.files import LogDirectory
+from hasys.store.log.file_operations import LogDirectory
 
 
 @pytest.mark.anyio

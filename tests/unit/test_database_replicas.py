@@ -2,7 +2,7 @@
 
 import pytest
 
-from hasys.model.database_replicas import Begin, Lead, Pair, ReplicaRecord, apply_change
+from hasys.model.database_replica_record import Begin, Lead, Pair, ReplicaRecord, apply_change
 from hasys.model.errors import Refused
 from tests.proofs import proves
 

@@ -6,7 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from hasys.model.directory_replicas import (
+from hasys.model.errors import Refused
+from hasys.model.in_sync_set import (
     Add,
     Begin,
     Change,
@@ -21,7 +22,6 @@ from hasys.model.directory_replicas import (
     merge_offline_changes,
     resolve_divergence,
 )
-from hasys.model.errors import Refused
 
 RECORD = CopySet({"n1": "a", "n2": "b"}, writer="n1", epoch=4, begun=7, generation=9, line="old")
 

@@ -12,7 +12,7 @@ import click
 import pytest
 
 from hasys.cli.main import app
-from hasys.config.reading import load
+from hasys.config.node_yaml_parser import load
 from hasys.model.errors import ConfigRefused
 from tests import ROOT
 from tests.proofs import PROOFS_PAGE, proofs, render_page

@@ -14,8 +14,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from hasys.linux import drbd as drbd_status
-from hasys.model import drbd
-from hasys.model.drbd import Peer, StatusParseError, Volume
+from hasys.model import drbd_status as model_drbd_status
+from hasys.model.drbd_status import Peer, StatusParseError, Volume
 from hasys.model.errors import HasysError
 from hasys.resources.volume.drbd import DrbdAdmin
 from tests.lab.fake_drbd import FakeDrbd
@@ -64,27 +64,27 @@ def status_json(volume: Volume, minor: int) -> str:
 @proves("C6")
 def test_b2_drbd_8_status_is_parsed_for_each_device() -> None:
     peer = Peer("", "SyncTarget", "Primary", "UpToDate", 32768)
-    assert drbd.from_proc(PROC_DRBD, 0, 131072) == Volume("Secondary", "Inconsistent", 131072, (peer,))
-    assert drbd.from_proc(PROC_DRBD, 1, 0) is None
-    disconnected = drbd.from_proc(PROC_DRBD, 2, 0)
+    assert model_drbd_status.from_proc(PROC_DRBD, 0, 131072) == Volume("Secondary", "Inconsistent", 131072, (peer,))
+    assert model_drbd_status.from_proc(PROC_DRBD, 1, 0) is None
+    disconnected = model_drbd_status.from_proc(PROC_DRBD, 2, 0)
     assert disconnected is not None
     assert (disconnected.is_primary, disconnected.peers[0].is_connected, disconnected.out_of_sync) == (True, False, 4)
-    assert drbd.from_proc(PROC_DRBD, 3, 0) is None
-    assert drbd.major_version(PROC_DRBD) == 8
+    assert model_drbd_status.from_proc(PROC_DRBD, 3, 0) is None
+    assert model_drbd_status.major_version(PROC_DRBD) == 8
 
 
 @given(VOLUMES, st.integers(0, 1000))
 def test_b2_drbd_9_status_is_parsed_in_every_state(volume: Volume, minor: int) -> None:
-    assert drbd.from_json(status_json(volume, minor), "r0", minor) == volume
-    assert drbd.from_json(status_json(volume, minor), "r0", minor + 2) is None
-    assert drbd.from_json(status_json(volume, minor), "r1", minor) is None
+    assert model_drbd_status.from_json(status_json(volume, minor), "r0", minor) == volume
+    assert model_drbd_status.from_json(status_json(volume, minor), "r0", minor + 2) is None
+    assert model_drbd_status.from_json(status_json(volume, minor), "r1", minor) is None
 
 
 def test_connection_that_was_never_established_has_unknown_peer_disk() -> None:
     connection = {"name": "n2", "connection-state": "Connecting", "peer-role": "Unknown", "peer_devices": []}
     resource = {"name": "r0", "role": "Secondary", "connections": [connection]}
     resource["devices"] = [{"volume": 0, "minor": 0, "disk-state": "UpToDate"}]
-    volume = drbd.from_json(json.dumps([resource]), "r0", 0)
+    volume = model_drbd_status.from_json(json.dumps([resource]), "r0", 0)
     assert volume is not None
     assert volume.peers == (Peer("n2", "Connecting", "Unknown", "DUnknown", 0),)
     assert volume.start_blocker() == ""
@@ -93,9 +93,9 @@ def test_connection_that_was_never_established_has_unknown_peer_disk() -> None:
 @given(st.text(max_size=300))
 def test_malformed_status_raises_only_status_parse_error(text: str) -> None:
     for parse in (
-        lambda: drbd.major_version(text),
-        lambda: drbd.from_proc(f" 0: cs:{text}", 0, 1),
-        lambda: drbd.from_json(text, "r0", 0),
+        lambda: model_drbd_status.major_version(text),
+        lambda: model_drbd_status.from_proc(f" 0: cs:{text}", 0, 1),
+        lambda: model_drbd_status.from_json(text, "r0", 0),
     ):
         try:
             parse()
@@ -253,7 +253,9 @@ def test_asynchronous_protocol_replica_is_not_in_sync(protocol: str) -> None:
     it.
     """
     template = " 0: cs:Connected ro:Primary/Secondary ds:UpToDate/UpToDate {} r-----\n    ns:0 oos:0\n"
-    asynchronous, synchronous = (drbd.from_proc(template.format(letter), 0, 4) for letter in (protocol, "C"))
+    asynchronous, synchronous = (
+        model_drbd_status.from_proc(template.format(letter), 0, 4) for letter in (protocol, "C")
+    )
     assert asynchronous is not None
     assert synchronous is not None
     assert (asynchronous.peers[0].is_in_sync, synchronous.peers[0].is_in_sync) == (False, True)
@@ -276,7 +278,7 @@ def test_drbd_9_protocol_is_parsed_per_connection() -> None:
         connection { _peer_node_id 2; net { protocol A; shared-secret "protocol B;"; _name "dr1"; } }
     }""".replace("; ", ";\n").replace("{ ", "{\n")
     peers = tuple(Peer(name, "Established", "Secondary", "UpToDate", 0) for name in ("n2", "dr1", "unlisted"))
-    parsed = drbd.with_protocols(Volume("Primary", "UpToDate", 1, peers), config)
+    parsed = model_drbd_status.with_protocols(Volume("Primary", "UpToDate", 1, peers), config)
     assert [(peer.protocol, peer.is_in_sync) for peer in parsed.peers] == [
         ("C", True),
         ("A", False),
@@ -297,9 +299,9 @@ def test_drbd_9_blocked_writes_are_reported(resource: dict[str, bool], device: d
     status = json.loads(status_json(Volume("Primary", "UpToDate", 1, ()), 0))
     status[1].update(resource)
     status[1]["devices"][1].update(device)
-    assert drbd.from_json(json.dumps(status), "r0", 0).replication_problems() == problem
+    assert model_drbd_status.from_json(json.dumps(status), "r0", 0).replication_problems() == problem
 
 
 def test_drbd_8_suspended_io_is_reported() -> None:
-    volume = drbd.from_proc(PROC_DRBD.replace("DUnknown C r-----", "DUnknown C s-----"), 2, 0)
+    volume = model_drbd_status.from_proc(PROC_DRBD.replace("DUnknown C r-----", "DUnknown C s-----"), 2, 0)
     assert volume.replication_problems().startswith("writes are blocked because DRBD has suspended I/O; not connected")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from hasys.model.error_output import MAX_LINE_CHARS, best_error_line
+from hasys.model.failure_reason_extraction import MAX_LINE_CHARS, best_error_line
 
 NGINX = """\
 nginx: [emerg] bind() to 0.0.0.0:80 failed (98: Address already in use)

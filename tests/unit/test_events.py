@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 import hasys
-from hasys.model import events
-from hasys.model.events import CATALOG
+from hasys.model import event_catalog
+from hasys.model.event_catalog import CATALOG
 
 PACKAGE = Path(hasys.__file__).parent
 REASON_ARGUMENT_INDEX = {
@@ -80,12 +80,12 @@ def test_every_declared_reason_is_recorded() -> None:
 
 def test_undeclared_reason_raises_error_that_names_catalog_module() -> None:
     with pytest.raises(KeyError, match=r"hasys/model/events\.py"):
-        events.format_message("Surprise")
+        event_catalog.format_message("Surprise")
 
 
 def test_every_reason_has_meaning_and_action() -> None:
-    assert len(CATALOG) == len(events._REASONS), "no reason twice"
+    assert len(CATALOG) == len(event_catalog._REASONS), "no reason twice"
     actions = {name: reason.advice or reason.no_advice for name, reason in CATALOG.items()}
     assert [name for name in CATALOG if not (CATALOG[name].meaning.endswith(".") and actions[name].endswith("."))] == []
-    abnormal = [name for name, reason in CATALOG.items() if reason.severity is not events.Severity.NORMAL]
+    abnormal = [name for name, reason in CATALOG.items() if reason.severity is not event_catalog.Severity.NORMAL]
     assert {name for name in abnormal if actions[name] == "Nothing."} == {"OathEnded", "OathAdopted"}

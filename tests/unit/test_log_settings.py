@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from hasys.config import LogConfig
-from hasys.config.reading import load
+from hasys.config.node_yaml_parser import load
 from hasys.model.errors import ConfigRefused
 
 BASE_CONFIG = "cluster: c\nclusterId: c1\nnode: n1\nmembers:\n- {name: n1, addresses: [127.0.0.1]}\n"

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from hasys.model.mounts import Mount, is_mount_of, mount_at, mounts_under, parse_mountinfo
+from hasys.model.mount_table import Mount, is_mount_of, mount_at, mounts_under, parse_mountinfo
 
 MOUNTINFO = """\
 22 1 254:0 / / rw,relatime shared:1 - ext4 /dev/vda rw

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from hasys.api.client.context import load_context
-from hasys.config.reading import load
+from hasys.config.node_yaml_parser import load
 from hasys.model.errors import ConfigRefused
 from tests.unit.cli.conftest import Run, cluster_dir, hasys  # noqa: F401  (fixtures)
 

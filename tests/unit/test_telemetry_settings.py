@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from hasys.model.telemetry import PROMETHEUS_PORT, TelemetryConfig, parse_telemetry
+from hasys.model.telemetry_config import PROMETHEUS_PORT, TelemetryConfig, parse_telemetry
 
 
 class Refused(Exception):

@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from hasys.api.schema.convert import expand_timing, timing_of
+from hasys.api.schema.protobuf_conversion import expand_timing, timing_of
 from hasys.api.schema.validation import check_objects
 from hasys.config import NodeConfig
-from hasys.config.reading import load
+from hasys.config.node_yaml_parser import load
 from hasys.model.errors import ConfigRefused
 from hasys.model.timing import LEGACY_PROFILES, PROFILES, Timing
 from hasys.store.state_machine import ClusterStateMachine

@@ -23,10 +23,10 @@ WALL_CLOCK_CALLS = {
     ("datetime", "today"),
 }
 ALLOWED_READERS = {
-    "api/schema/convert.py": "timestamps of objects and events",
+    "api/schema/protobuf_conversion.py": "timestamps of objects and events",
     "reconciler/reporter.py": "timestamps of the agent's events",
-    "reconciler/replicas/directory/worker.py": "display of when a replica stopped making progress",
-    "directories/storage/watermark.py": "comparison with file ctimes, which the kernel takes from the same clock",
+    "reconciler/replicas/directory/worker_supervisor.py": "display of when a replica stopped making progress",
+    "directories/storage/ctime_watermark.py": "comparison with file ctimes, which the kernel takes from the same clock",
     "directories/worker/primary_role.py": "display of when a replica got in sync",
     "guard/quorum_override.py": "the start time of an override, for the history",
     "guard/main.py": "log timestamps",
@@ -48,7 +48,7 @@ ALLOWED_READERS = {
     "node/join_server.py": "the time that a joining machine compares with its own, and log timestamps",
     "node/join.py": "the clock skew between two machines, which affects certificates",
     "cli/output/printing.py": "whether a displayed time is today",
-    "node/upgrade.py": "turns of members that upgrade at once; safety depends only on the health checks",
+    "node/upgrade_restart.py": "turns of members that upgrade at once; safety depends only on the health checks",
     "cli/connection_diagnosis.py": "a message that a certificate has expired",
     "api/server/access_index.py": "the expiry of a web manager that has not connected for months",
     "api/server/authorization.py": "the hour at which a web manager last connected",
@@ -64,9 +64,9 @@ ALLOWED_READERS = {
     "monitors/inventory.py": "display of a machine's clock",
     "store/leader/cluster_view.py": "moves and ends of pauses that users scheduled for a time of day",
     "store/leader/reachability.py": "display of when a network went down",
-    "store/write_hold.py": "whether the states that an operator supplies are recent",
+    "store/store_hold_backup.py": "whether the states that an operator supplies are recent",
     "store/etcd/retired_log.py": "the name of a retired log",
-    "store/etcd/maintenance.py": "the remaining validity of a certificate",
+    "store/etcd/maintenance_warnings.py": "the remaining validity of a certificate",
     "util/quarantine.py": "the time and the name of an entry, for display",
     "node/etcd_settings.py": "whether a certificate has expired",
 }
@@ -91,10 +91,10 @@ def test_decision_logic_does_not_import_timestamp_helper() -> None:
     importers = {
         str(p.relative_to(PACKAGE))
         for p in PACKAGE.rglob("*.py")
-        if "hasys.api.schema.convert" in p.read_text("utf-8")
+        if "hasys.api.schema.protobuf_conversion" in p.read_text("utf-8")
         for node in ast.walk(ast.parse(p.read_text("utf-8")))
         if isinstance(node, ast.ImportFrom)
-        and node.module == "hasys.api.schema.convert"
+        and node.module == "hasys.api.schema.protobuf_conversion"
         and any(name.name == "now" for name in node.names)
     }
     decision_modules = {

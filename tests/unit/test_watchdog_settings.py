@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from hasys.config import WatchdogConfig
-from hasys.config.reading import load
+from hasys.config.node_yaml_parser import load
 from hasys.model.errors import ConfigRefused
 from hasys.node.doctor import host_checks
 from hasys.node.doctor.host_checks import BAD, GOOD, WARN

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from hasys.cli.witness import USAGE, main
-from hasys.node.cluster_plan import parse_member, plan_cluster
+from hasys.node.init_validation import parse_member, plan_cluster
 from hasys.node.member_directories import write_cluster
 
 

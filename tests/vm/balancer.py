@@ -19,12 +19,12 @@ import anyio
 from anyio.lowlevel import checkpoint
 from google.protobuf import json_format
 
-from hasys.monitors.backend_checks import BackendChecker
+from hasys.monitors.load_balancer_checks import BackendChecker
+from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.driver import DriverContext, ResourceInstance, State
 from hasys.resources.load_balancer.driver import LoadBalancerDriver
 from hasys.resources.load_balancer.ipvs import KernelIpvs
-from hasys.resources.runtime_records import RuntimeRecords
 from hasys.v1 import objects_pb2 as pb
 from tests.conformance import ipvs
 from tests.vm.steps import run_as_daemon

@@ -10,10 +10,10 @@ from collections.abc import Iterator
 
 import pytest
 
-from hasys.cli import session
+from hasys.cli import cluster_connection
 from hasys.lab.shell import until
 from hasys.model.errors import Refused
-from hasys.workflows.volumes import migration
+from hasys.workflows.volumes import module_volume_setup
 from hasys.workflows.volumes.remote_steps import run_remote_step
 from tests.proofs import proves
 from tests.vm.drbd_guests import DrbdEnv
@@ -43,20 +43,20 @@ def env(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DrbdEnv]:
 
 @proves("D1")
 def test_d1_service_files_are_copied_to_new_volume_and_survive_power_loss(env: DrbdEnv) -> None:
-    cluster = session.connect()
+    cluster = cluster_connection.connect()
     env.sh("n1", CREATE_DATA)
     before = env.sh("n1", DESCRIBE_DATA)
-    new_volume = asyncio.run(migration.plan_volume(cluster, "db", ANSWERS, NODES))
+    new_volume = asyncio.run(module_volume_setup.plan_volume(cluster, "db", ANSWERS, NODES))
     assert env.sh("n1", "ls /etc/drbd.d/r0.res 2>/dev/null || true") == ""
-    asyncio.run(migration.create_volume(cluster, new_volume))
+    asyncio.run(module_volume_setup.create_volume(cluster, new_volume))
     for name in NODES:
         speed_up_resync(env, name)
-    asyncio.run(migration.copy_data(cluster, new_volume))
+    asyncio.run(module_volume_setup.copy_data(cluster, new_volume))
     env.wait_disks("n1", "UpToDate/UpToDate")
     assert env.run_driver("n1", "start")["state"] == "Running"
     assert env.sh("n1", DESCRIBE_DATA) == before
     with pytest.raises(Refused, match="is in use at /srv/data"):
-        asyncio.run(migration.copy_data(cluster, new_volume))
+        asyncio.run(module_volume_setup.copy_data(cluster, new_volume))
     env.sh("n1", f"echo new >>{DATA_DIR}/db/rows && sync {DATA_DIR}/db/rows")
     env.guests["n1"].power_cut()
     until(
@@ -72,7 +72,7 @@ def test_d1_files_on_volume_are_never_replaced_by_older_ones(env: DrbdEnv) -> No
     env.sh("n2", f"mkdir -p {DATA_DIR}; echo older >{DATA_DIR}/rows")
     plan = env.sh("n2", "sed -n 's/^# plan: //p' /etc/drbd.d/r0.res")
     result = asyncio.run(
-        run_remote_step(session.connect(), "n2", "fill", "again", SLOW_TIMEOUT, text=plan, folder=DATA_DIR)
+        run_remote_step(cluster_connection.connect(), "n2", "fill", "again", SLOW_TIMEOUT, text=plan, folder=DATA_DIR)
     )
     assert result == {"filled": False}
     assert env.run_driver("n2", "start")["state"] == "Running"

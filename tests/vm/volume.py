@@ -12,11 +12,11 @@ from pathlib import Path
 import anyio
 from anyio.lowlevel import checkpoint
 
+from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application.cgroup import Cgroup, node_cgroup_path
 from hasys.resources.application.output_files import OutputFiles
-from hasys.resources.application.service import ServicePaths
+from hasys.resources.application.service_interface import ServicePaths
 from hasys.resources.driver import DriverContext, ResourceInstance, State
-from hasys.resources.runtime_records import RuntimeRecords
 from hasys.resources.volume.drbd import DrbdAdmin
 from hasys.resources.volume.mounts import MountManager
 from hasys.resources.volume.replicated_volume import DrbdReplica

@@ -17,7 +17,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from hasys.api.schema.kinds import Ref
-from hasys.cli import session
+from hasys.cli import cluster_connection
 from hasys.cli.main import app
 from hasys.model.errors import NotFound
 from hasys.model.volume_plan import ReplicaPlan, VolumePlan, from_resource_file, render_resource_file, render_unit
@@ -77,7 +77,7 @@ def two_guests(directory: Path, env_class: type[DrbdEnv] = DrbdEnv) -> Iterator[
             env.wait_boot(name)
             env.start_step_server(name)
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr("hasys.cli.session.connect", lambda: cluster)
+            patch.setattr("hasys.cli.cluster_connection.connect", lambda: cluster)
             yield env
     finally:
         env.close()
@@ -120,7 +120,7 @@ def set_up_volume(env: DrbdEnv) -> None:
         group.spec.nodes.add(name=name, priority=100 - number)
     volume = pb.ReplicatedVolume(metadata=pb.Metadata(name="r0", group="db"))
     volume.spec.drbd_resource, volume.spec.device, volume.spec.mount_point = "r0", "/dev/drbd0", "/srv/data"
-    session.connect().put(group, volume)  # type: ignore[attr-defined]  # This is the fake cluster of the fixture.
+    cluster_connection.connect().put(group, volume)  # type: ignore[attr-defined]  # This is the fake cluster of the fixture.
     assert env.run_driver("n1", "start")["state"] == "Running"
 
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import yaml
 
 from hasys.config import Member, NodeConfig
-from hasys.config.reading import read_yaml
+from hasys.config.node_yaml_parser import read_yaml
 from hasys.model.errors import ConfigRefused
 from hasys.util.files import check_private, read_text
 

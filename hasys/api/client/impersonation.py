@@ -6,7 +6,7 @@ import json
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
-from hasys.api.schema import formats
+from hasys.api.schema import string_formats
 from hasys.api.schema.errors import Invalid
 
 ON_BEHALF_KEY = "hasys-on-behalf"
@@ -41,7 +41,7 @@ def validated_user(name: str, groups: Iterable[str] = ()) -> UserIdentity:
     """Return the user with this name and groups. Raise ``Invalid`` for a name that could not be shown unaltered."""
     user = UserIdentity(name, tuple(groups))
     for value in (user.name, *user.groups):
-        if error := formats.check_user_name(value):
+        if error := string_formats.check_user_name(value):
             raise Invalid((), error)
     return user
 

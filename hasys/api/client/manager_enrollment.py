@@ -16,8 +16,8 @@ import yaml
 from hasys.api.client.context import targets_of
 from hasys.api.join.client import JoinHandler, JoinOffer, fetch_files
 from hasys.api.join.token import parse_token
-from hasys.config.members import member_from
-from hasys.config.reading import read_yaml
+from hasys.config.member_conversion import member_from
+from hasys.config.node_yaml_parser import read_yaml
 from hasys.model.errors import Refused, TimedOut, Unreached
 from hasys.util.files import PUBLIC_MODE, read_text, replace_file, sync_directory, write_new
 

@@ -12,9 +12,9 @@ from google.protobuf.message import DecodeError
 
 from hasys.api.schema.kinds import Ref
 from hasys.model import compat
-from hasys.model.codes import Code
 from hasys.model.errors import Conflict, HasysError, NoMajority, NotFound, Refused, TimedOut, Unavailable, Unknown
 from hasys.model.log_format import one_line
+from hasys.model.message_codes import Code
 from hasys.v1 import api_pb2
 
 FAULTS = "hasys-faults-bin"

@@ -6,9 +6,9 @@ import re
 from collections.abc import Callable
 from typing import NamedTuple
 
-from hasys.api.schema.convert import nanoseconds
 from hasys.api.schema.errors import Invalid
 from hasys.api.schema.kinds import group_of
+from hasys.api.schema.protobuf_conversion import nanoseconds
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
-from hasys.api.schema.convert import nanoseconds
+from hasys.api.schema.protobuf_conversion import nanoseconds
 from hasys.v1 import objects_pb2 as pb
 
 START_REASONS = {

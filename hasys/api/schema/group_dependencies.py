@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
+from hasys.api.schema.cycle_detection import find_cycle
 from hasys.api.schema.errors import Fault
 from hasys.api.schema.kinds import Ref
 from hasys.api.schema.resource_claims import StateReader
-from hasys.api.schema.start_order import find_cycle
 from hasys.v1 import objects_pb2 as pb
 
 

@@ -16,11 +16,11 @@ from typing import Any
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
 
-from hasys.api.schema import rules, yaml_tree
-from hasys.api.schema.convert import parse_duration
+from hasys.api.schema import field_rules, yaml_tree
 from hasys.api.schema.errors import Fault
 from hasys.api.schema.kinds import API_VERSION, KINDS, Kind, Ref, ref_of, wrap
 from hasys.api.schema.manifest_hints import suggest_list, suggest_name
+from hasys.api.schema.protobuf_conversion import parse_duration
 from hasys.api.schema.render import to_json, to_yaml
 from hasys.api.schema.validation import check_object
 from hasys.api.schema.yaml_tree import Scalar, YamlList, YamlMapping, YamlSyntaxError, YamlValue, scalar_type
@@ -178,13 +178,18 @@ class _Parser:
         if kind is None:
             return
         message = kind.message()
-        known = {"apiVersion", "kind", "metadata", *(entry.json_name for entry in rules.fields_of(message.DESCRIPTOR))}
+        known = {
+            "apiVersion",
+            "kind",
+            "metadata",
+            *(entry.json_name for entry in field_rules.fields_of(message.DESCRIPTOR)),
+        }
         for name, line in value.duplicates:
             self.add_fault(line, name, "is given twice: take one out")
         for name in value.entries:
             if name not in known:
                 self.add_fault(value.lines[name], name, f"unknown field{suggest_name(name, known)}")
-        for entry in rules.fields_of(message.DESCRIPTOR):
+        for entry in field_rules.fields_of(message.DESCRIPTOR):
             if entry.json_name in value.entries and entry.name != "status":
                 self._lines[entry.json_name] = value.lines[entry.json_name]
                 self._parse_field(message, entry, value.entries[entry.json_name], entry.json_name)
@@ -228,8 +233,8 @@ class _Parser:
 
     # ------------------------------------------------------------ messages and fields
     def _parse_message(self, message: Message, value: YamlValue, path: str) -> None:
-        scalar, mapping = rules.shorthand_of(message.DESCRIPTOR)
-        fields = {field_info.name: field_info for field_info in rules.fields_of(message.DESCRIPTOR)}
+        scalar, mapping = field_rules.shorthand_of(message.DESCRIPTOR)
+        fields = {field_info.name: field_info for field_info in field_rules.fields_of(message.DESCRIPTOR)}
         if scalar and isinstance(value, Scalar):
             self._parse_field(message, fields[scalar], value, path)
             return
@@ -257,7 +262,7 @@ class _Parser:
         for name, line in value.duplicates:
             self.add_fault(line, f"{path}.{name}"[:200], "is given twice: take one out")
 
-    def _parse_field(self, message: Message, field_info: rules.FieldInfo, value: YamlValue, path: str) -> None:
+    def _parse_field(self, message: Message, field_info: field_rules.FieldInfo, value: YamlValue, path: str) -> None:
         if isinstance(value, Scalar) and _is_null(value):
             return
         if field_info.map:
@@ -274,7 +279,7 @@ class _Parser:
         elif (scalar := self._parse_scalar(field_info, value, path)) is not None:
             setattr(message, field_info.name, scalar)
 
-    def _parse_list(self, message: Message, field_info: rules.FieldInfo, value: YamlValue, path: str) -> None:
+    def _parse_list(self, message: Message, field_info: field_rules.FieldInfo, value: YamlValue, path: str) -> None:
         if not isinstance(value, YamlList):
             example = (
                 f": write {suggest_list(value.text[:200], field_info.json_name)}" if isinstance(value, Scalar) else ""
@@ -290,7 +295,7 @@ class _Parser:
             elif (scalar := self._parse_scalar(field_info, item, item_path)) is not None:
                 target.append(scalar)
 
-    def _parse_scalar(self, field_info: rules.FieldInfo, value: YamlValue, path: str) -> str | int | None:
+    def _parse_scalar(self, field_info: field_rules.FieldInfo, value: YamlValue, path: str) -> str | int | None:
         """Parse a scalar value. Return None after recording a fault."""
         field_type = field_info.descriptor.type
         if not isinstance(value, Scalar):
@@ -308,7 +313,7 @@ class _Parser:
             else self._parse_integer(field_info, value, path)
         )
 
-    def _parse_map(self, message: Message, field_info: rules.FieldInfo, value: YamlValue, path: str) -> None:
+    def _parse_map(self, message: Message, field_info: field_rules.FieldInfo, value: YamlValue, path: str) -> None:
         if not isinstance(value, YamlMapping):
             self.add_fault(value.line, path, f"expected a mapping, got {_describe_value(value)}")
             return
@@ -344,7 +349,7 @@ class _Parser:
             return value.text
         return None
 
-    def _parse_enum(self, field_info: rules.FieldInfo, value: Scalar, path: str) -> int | None:
+    def _parse_enum(self, field_info: field_rules.FieldInfo, value: Scalar, path: str) -> int | None:
         enum_type = field_info.descriptor.enum_type
         names = enum_type.values_by_name if enum_type is not None else {}
         if value.text in names:
@@ -352,7 +357,7 @@ class _Parser:
         self.add_fault(value.line, path, f"{value.text[:40]!r} is unknown: use one of {', '.join(names)}")
         return None
 
-    def _parse_integer(self, field_info: rules.FieldInfo, value: Scalar, path: str) -> int | None:
+    def _parse_integer(self, field_info: field_rules.FieldInfo, value: Scalar, path: str) -> int | None:
         if not value.plain or not _INTEGER.fullmatch(value.text):
             self.add_fault(value.line, path, f"expected a whole number, got {_describe_value(value)}")
             return None
@@ -386,7 +391,7 @@ def _describe_value(value: YamlValue) -> str:
     return repr(text)
 
 
-def _describe_expected(field_info: rules.FieldInfo) -> str:
+def _describe_expected(field_info: field_rules.FieldInfo) -> str:
     if field_info.duration:
         return "a duration like 1.5s"
     return {

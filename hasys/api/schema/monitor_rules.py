@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from urllib.parse import urlsplit
 
-from hasys.api.schema.rules import Problem, fields_of
-from hasys.model.records import Phase
+from hasys.api.schema.field_rules import Problem, fields_of
+from hasys.model.placement_records import Phase
 from hasys.v1 import monitors_pb2 as mpb
 
 _FIRST_SETTING_FIELD = 30

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Literal
 
-from hasys.api.schema import formats, rules
+from hasys.api.schema import field_rules, string_formats
 from hasys.api.schema.errors import Fault
 from hasys.api.schema.kinds import RESOURCE_KINDS, Ref
 from hasys.api.schema.resource_claims import StateReader
@@ -48,14 +48,14 @@ def drilled_groups(spec: pb.OperationSpec) -> tuple[str, ...]:
     is_drill = (
         is_default_run
         and tuple(spec.command[:2]) == _DRILL_COMMAND
-        and not any(formats.check_label(name) for name in groups)
+        and not any(string_formats.check_label(name) for name in groups)
     )
     return tuple(groups) if is_drill else ()
 
 
 def check_operation(ref: Ref, spec: pb.OperationSpec, view: StateReader) -> list[Fault]:
     """Return the faults of an operation request."""
-    faults = [Fault(ref, field, message) for field, message in rules.check(spec, "spec")]
+    faults = [Fault(ref, field, message) for field, message in field_rules.check(spec, "spec")]
     faults.extend(
         Fault(ref, f"spec.{field}", f"is missing: {pb.OperationSpec.Type.Name(spec.type)} needs it")
         for field in _REQUIRED_FIELDS.get(spec.type, ())

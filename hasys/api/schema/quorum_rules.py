@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from hasys.api.schema.convert import requested_timing
 from hasys.api.schema.errors import Fault
 from hasys.api.schema.kinds import ref_of
+from hasys.api.schema.protobuf_conversion import requested_timing
 from hasys.api.schema.resource_claims import StateReader
 from hasys.v1 import objects_pb2 as pb
 

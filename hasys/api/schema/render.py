@@ -10,9 +10,9 @@ import yaml
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from google.protobuf.message import Message
 
-from hasys.api.schema.convert import format_duration, format_time
+from hasys.api.schema.field_rules import FieldInfo, fields_of, fill_defaults, shorthand_of
 from hasys.api.schema.kinds import API_VERSION, copy_object, kind_of, spec_of, unwrap
-from hasys.api.schema.rules import FieldInfo, fields_of, fill_defaults, shorthand_of
+from hasys.api.schema.protobuf_conversion import format_duration, format_time
 from hasys.api.schema.yaml_tree import scalar_type
 from hasys.v1 import objects_pb2 as pb
 

@@ -23,7 +23,7 @@ from hasys.api.schema.kinds import (
     resource_in,
     resource_kind,
 )
-from hasys.model.farms import farm_of, is_instance
+from hasys.model.farm_names import farm_of, is_instance
 from hasys.v1 import objects_pb2 as pb
 
 _CLAIMING_KINDS = tuple(

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
 
-from hasys.api.schema import access, farms, group_dependencies, monitor_rules, rules
-from hasys.api.schema.convert import requested_timing
+from hasys.api.schema import farm_expansion, field_rules, group_dependencies, monitor_rules, user_roles
+from hasys.api.schema.cycle_detection import find_cycle
 from hasys.api.schema.errors import Fault
 from hasys.api.schema.kinds import (
     KINDS,
@@ -25,11 +25,11 @@ from hasys.api.schema.kinds import (
     spec_of,
     unwrap,
 )
-from hasys.api.schema.pending_state import PendingState
+from hasys.api.schema.post_apply_state import PendingState
+from hasys.api.schema.protobuf_conversion import requested_timing
 from hasys.api.schema.resource_claims import (
     StateReader,
 )
-from hasys.api.schema.start_order import find_cycle
 from hasys.model.timing import InvalidTiming
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
@@ -54,14 +54,14 @@ def check_object(obj: pb.Object) -> list[Fault]:
     kind = KINDS[ref.kind]
     if not kind.user_writable or isinstance(message, pb.Event):
         return [Fault(ref, "kind", f"{kind.plural} are written by hasys itself: they cannot be applied")]
-    if farm := farms.owning_farm(ref, message.metadata):
+    if farm := farm_expansion.owning_farm(ref, message.metadata):
         return [Fault(ref, "", f"belongs to farm {farm}: change that")]
-    faults = [Fault(ref, field, error) for field, error in rules.check(message.metadata, "metadata")]
+    faults = [Fault(ref, field, error) for field, error in field_rules.check(message.metadata, "metadata")]
     if kind.grouped and not ref.group:
         faults.append(Fault(ref, "metadata.group", f"is missing: name the group that this {kind.name} belongs to"))
     elif not kind.grouped and ref.group:
         faults.append(Fault(ref, "metadata.group", f"a {kind.name} belongs to no group: take it out"))
-    faults.extend(Fault(ref, field, error) for field, error in rules.check(spec_of(message), "spec"))
+    faults.extend(Fault(ref, field, error) for field, error in field_rules.check(spec_of(message), "spec"))
     if not faults:
         resource = resource_in(obj)
         problems = _cross_field_problems(message) if resource is None else resource_kind(resource).check_spec(resource)
@@ -69,7 +69,7 @@ def check_object(obj: pb.Object) -> list[Fault]:
     return faults
 
 
-def _cross_field_problems(message: ObjectMessage) -> Iterator[rules.Problem]:
+def _cross_field_problems(message: ObjectMessage) -> Iterator[field_rules.Problem]:
     """Yield the contradictions between fields that are individually valid."""
     if isinstance(message, pb.Monitor):
         yield from monitor_rules.check(message.spec)
@@ -79,7 +79,7 @@ def _cross_field_problems(message: ObjectMessage) -> Iterator[rules.Problem]:
         except InvalidTiming as e:
             yield f"spec.{e.field}", str(e)
     elif isinstance(message, pb.Access | pb.Manager):
-        yield from access.check(message)
+        yield from user_roles.check(message)
     elif isinstance(message, pb.Fencing):
         for option in message.spec.options:
             if option == "action":
@@ -136,7 +136,7 @@ class _Validator:
         message, old = unwrap(obj), self._view.get(ref)
         if old is not None and not isinstance(message, pb.Event):
             hint = ", or give the new one another name and apply with --prune" if ref.group else ""
-            for field, error in rules.immutable_changes(spec_of(unwrap(old)), spec_of(message), "spec"):
+            for field, error in field_rules.immutable_changes(spec_of(unwrap(old)), spec_of(message), "spec"):
                 yield Fault(ref, field, error + hint)
         if isinstance(message, pb.Group):
             yield from self._check_group(ref, message)
@@ -162,12 +162,15 @@ class _Validator:
                 yield Fault(ref, field, f"node {candidate.name!r} is a witness: it votes and runs nothing")
             seen.add(candidate.name)
         yield from (
-            Fault(ref, field, message) for field, message in farms.check_group(group, self._view.group(ref.name))
+            Fault(ref, field, message)
+            for field, message in farm_expansion.check_group(group, self._view.group(ref.name))
         )
         if group.spec.mode == pb.GroupSpec.Farm:
             groups = {ref_of(obj): obj for obj in (*self._view.list("Group"), *self._applied.values())}
             others = [obj.group for other, obj in groups.items() if other not in (ref, *self._removed)]
-            yield from (Fault(ref, field, message) for field, message in farms.check_instance_limit(group, others))
+            yield from (
+                Fault(ref, field, message) for field, message in farm_expansion.check_instance_limit(group, others)
+            )
         yield from (
             *self._check_preconditions(ref, group),
             *group_dependencies.check_needs(ref, group, self._view, self._applied),
@@ -201,7 +204,7 @@ class _Validator:
     def _check_resource(self, ref: Ref, member: Resource) -> Iterator[Fault]:
         yield from self._check_member(ref)
         group = self._state.group(ref.group)
-        for field, message in farms.check_member(member, group) if group is not None else ():
+        for field, message in farm_expansion.check_member(member, group) if group is not None else ():
             yield Fault(ref, field, message)
         for field, message in resource_kind(member).check_in_state(ref, member, self._state):
             yield Fault(ref, field, message)

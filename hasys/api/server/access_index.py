@@ -6,10 +6,10 @@ import asyncio
 import time
 from collections.abc import Sequence
 
-from hasys.api.client.auth import MANAGER, Caller
-from hasys.api.schema.access import Permissions, Role, applies_to, compute_permissions
+from hasys.api.client.caller_authentication import MANAGER, Caller
 from hasys.api.schema.errors import Denied
 from hasys.api.schema.kinds import KINDS, Ref, metadata, ref_of
+from hasys.api.schema.user_roles import Permissions, Role, applies_to, compute_permissions
 from hasys.store.state_machine import ClusterStateMachine, ObjectChange
 from hasys.v1 import objects_pb2 as pb
 

@@ -11,8 +11,8 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from hasys.api.schema.errors import Fault
 from hasys.api.schema.kinds import Ref, ref_of
-from hasys.model.records import NodeState
-from hasys.store.indexes import bare_address
+from hasys.model.placement_records import NodeState
+from hasys.store.indexed_objects import bare_address
 from hasys.store.metrics import StoreMetrics
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb

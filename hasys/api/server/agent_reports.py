@@ -7,10 +7,10 @@ from dataclasses import dataclass
 
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from hasys.api.client.auth import NODE, Caller
-from hasys.api.schema.convert import event_time, seconds
+from hasys.api.client.caller_authentication import NODE, Caller
 from hasys.api.schema.errors import TooLarge
 from hasys.api.schema.kinds import Ref, copy_object, executor_of, ref_of, resource_in
+from hasys.api.schema.protobuf_conversion import event_time, seconds
 from hasys.model.log_format import one_line
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import api_pb2, store_pb2

@@ -15,16 +15,16 @@ from typing import Any
 
 from google.protobuf.message import Message
 
-from hasys.api.client.auth import ADMIN, MANAGER, NODE, Caller
-from hasys.api.schema.access import Permissions, Role
-from hasys.api.schema.convert import now
+from hasys.api.client.caller_authentication import ADMIN, MANAGER, NODE, Caller
 from hasys.api.schema.errors import Denied, Fault, Invalid, Relist
 from hasys.api.schema.kinds import KINDS, Ref, copy_object, kind_of, ref_of, unwrap
 from hasys.api.schema.operation_validation import drilled_groups
+from hasys.api.schema.protobuf_conversion import now
+from hasys.api.schema.user_roles import Permissions, Role
 from hasys.api.server.access_index import AccessIndex
 from hasys.api.server.call_context import CallContext, CommandWriter, RpcMethod
 from hasys.api.server.editor_permissions import editor_faults
-from hasys.api.server.nodes import requested_monitor
+from hasys.api.server.node_diagnostics_service import requested_monitor
 from hasys.api.server.permissions import DRILL, FORCED, UNSTORED_MONITOR, PermissionRule, Scope, rule_of
 from hasys.api.server.response_filter import ResponseFilter
 from hasys.model import cluster_level

@@ -7,10 +7,10 @@ import json
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from hasys.api.schema.convert import event_time
 from hasys.api.schema.kinds import Ref, has_same_labels, ref_of, unwrap
+from hasys.api.schema.protobuf_conversion import event_time
 from hasys.api.schema.render import manifest_of
-from hasys.model import events
+from hasys.model import event_catalog
 from hasys.model.log_format import one_line
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
@@ -102,9 +102,13 @@ def _change_event(ref: Ref, old: pb.Object | None, new: pb.Object | None, actor:
 
 
 def _new_event(reason: str, actor: str, **values: object) -> pb.Event:
-    message = events.format_message(reason, actor=actor, **values)
+    message = event_catalog.format_message(reason, actor=actor, **values)
     return pb.Event(
-        type=events.get_reason(reason).severity.value, reason=reason, message=message, actor=actor, time=event_time()
+        type=event_catalog.get_reason(reason).severity.value,
+        reason=reason,
+        message=message,
+        actor=actor,
+        time=event_time(),
     )
 
 

@@ -10,13 +10,13 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Iterator, Mapping
 
-from hasys.api.schema.access import Permissions
 from hasys.api.schema.errors import Fault
 from hasys.api.schema.kinds import RESOURCES, Ref, ref_of
 from hasys.api.schema.render import to_json
+from hasys.api.schema.user_roles import Permissions
 from hasys.api.server.change_events import flatten
 from hasys.model import compat
-from hasys.model.codes import Code
+from hasys.model.message_codes import Code
 from hasys.v1 import objects_pb2 as pb
 
 EDITABLE_FIELDS: Mapping[str, tuple[str, ...]] = {

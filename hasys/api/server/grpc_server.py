@@ -17,7 +17,14 @@ from google.protobuf.message import Message
 from grpc_health.v1 import health, health_pb2_grpc
 from grpc_reflection.v1alpha import reflection
 
-from hasys.api.client.auth import CERTIFICATE_KEY, FORWARDED_KEY, NODE, Authenticator, Caller, get_request_id
+from hasys.api.client.caller_authentication import (
+    CERTIFICATE_KEY,
+    FORWARDED_KEY,
+    NODE,
+    Authenticator,
+    Caller,
+    get_request_id,
+)
 from hasys.api.client.impersonation import ON_BEHALF_KEY
 from hasys.api.client.tls import SERVER_OPTIONS, TlsIdentity
 from hasys.api.schema.errors import to_status
@@ -33,15 +40,15 @@ from hasys.api.server.linearizable_reads import (
     is_metrics_only_report,
     parse_stale_request,
 )
-from hasys.api.server.local_groups import LocalGroups
-from hasys.api.server.nodes import NodesRouter, NodesService
+from hasys.api.server.no_quorum_groups import LocalGroups
+from hasys.api.server.node_diagnostics_service import NodesRouter, NodesService
 from hasys.api.server.operations import OperationsService
-from hasys.api.server.resources import ResourcesService
+from hasys.api.server.resources_service import ResourcesService
 from hasys.api.server.status import StatusBuilder, StatusService
 from hasys.api.server.stream_limits import StreamLimiter
 from hasys.config import Member, NodeConfig
 from hasys.model.errors import HasysError, Refused, Unavailable
-from hasys.model.networks import LostTraffic, PathFault
+from hasys.model.network_faults import LostTraffic, PathFault
 from hasys.store.interfaces import ConsensusEngine
 from hasys.store.metrics import StoreMetrics
 from hasys.store.node_watches import NodeWatches

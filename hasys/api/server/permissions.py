@@ -9,7 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import Enum
 
-from hasys.api.schema.access import Role
+from hasys.api.schema.user_roles import Role
 
 
 class Scope(Enum):

@@ -14,10 +14,10 @@ from typing import Any
 
 from google.protobuf.message import Message
 
-from hasys.api.client.auth import Caller
-from hasys.api.schema.access import Permissions, Role, applies_to
+from hasys.api.client.caller_authentication import Caller
 from hasys.api.schema.errors import Denied, Invalid
 from hasys.api.schema.kinds import Ref, copy_object, group_of, ref_of
+from hasys.api.schema.user_roles import Permissions, Role, applies_to
 from hasys.model.errors import HasysError, NotFound
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import api_pb2 as api

@@ -8,10 +8,10 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from dataclasses import dataclass
 
 from hasys.api.server.call_context import CallContext
-from hasys.api.server.status_snapshot import StatusDiffer, StatusSnapshot, requested_groups, select_groups
+from hasys.api.server.status_deltas import StatusDiffer, StatusSnapshot, requested_groups, select_groups
 from hasys.api.server.stream_limits import StreamLimiter
 from hasys.model.errors import NotFound, Unavailable
-from hasys.model.farms import is_instance
+from hasys.model.farm_names import is_instance
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import api_pb2
 

@@ -9,16 +9,16 @@ from dataclasses import dataclass
 import click
 
 from hasys.api.schema.errors import Invalid
+from hasys.api.schema.field_rules import fill_defaults
 from hasys.api.schema.kinds import KINDS, Ref, copy_object, metadata, ref_of
 from hasys.api.schema.manifest import Manifests, load, to_json, to_yaml
-from hasys.api.schema.rules import fill_defaults
+from hasys.cli.cluster_connection import ClusterClient, run_with_client, timeout_option
 from hasys.cli.context import context_option
 from hasys.cli.lazy_group import KubectlFlagsCommand
 from hasys.cli.manifest_sources import file_option, read_manifest_files
 from hasys.cli.name_completion import group_option
 from hasys.cli.object_selection import Selection, complete_selection, parse_targets, raise_if_not_found
 from hasys.cli.output.printing import output_option, print_json
-from hasys.cli.session import ClusterClient, run_with_client, timeout_option
 from hasys.model.errors import NotFound, TimedOut, Unavailable
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.apply import apply_manifests

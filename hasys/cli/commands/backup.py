@@ -9,9 +9,9 @@ from pathlib import Path
 
 import click
 
-from hasys.cli import session
+from hasys.cli import cluster_connection
 from hasys.cli.context import context_option
-from hasys.config.reading import load
+from hasys.config.node_yaml_parser import load
 from hasys.model.errors import Refused
 from hasys.util.files import replace_file
 from hasys.v1.api_pb2 import BackupHeader
@@ -26,7 +26,7 @@ def backup(file: Path) -> None:
     The file contains every object, including secrets in manifests. Keep it in a safe place.
     """
     header, data = asyncio.run(_download_backup())
-    from hasys.store.restore import Backup, encode_backup
+    from hasys.store.backup_restore import Backup, encode_backup
 
     _write_file(file, encode_backup(Backup(header, data)))
     click.echo(f"{file}: cluster {header.cluster} at version {header.resource_version}, {len(data)} bytes")
@@ -35,7 +35,7 @@ def backup(file: Path) -> None:
 async def _download_backup() -> tuple[BackupHeader, bytes]:
     """Receive a backup from the cluster and verify its size and checksum."""
     header, data, digest = BackupHeader(), bytearray(), b""
-    async with session.connect() as client:
+    async with cluster_connection.connect() as client:
         async for chunk in client.backup():
             if chunk.HasField("header"):
                 header = chunk.header
@@ -67,9 +67,9 @@ def restore(files: Sequence[Path], path: Path) -> None:
 
     After 'hasys store hold', pass the files of all members. The newest one is used, so nothing is lost.
     """
-    from hasys.store.restore import decode_backup, list_managers
-    from hasys.store.restore import restore as fill
-    from hasys.store.write_hold import select_newest
+    from hasys.store.backup_restore import decode_backup, list_managers
+    from hasys.store.backup_restore import restore as fill
+    from hasys.store.store_hold_backup import select_newest
 
     config = load(path)
     try:

@@ -12,11 +12,11 @@ import click
 import yaml
 from cryptography import x509
 
-from hasys.api.schema import formats
+from hasys.api.schema import string_formats
 from hasys.cli.context import context_option, context_path
 from hasys.cli.output.printing import output_option, print_json, print_table, stdout_console
 from hasys.config import DNS_LABEL
-from hasys.config.reading import load, read_yaml
+from hasys.config.node_yaml_parser import load, read_yaml
 from hasys.model.errors import ConfigRefused, Refused
 from hasys.node.certificate_renewal import renew_and_report
 from hasys.node.member_directories import write_client_dir
@@ -122,7 +122,7 @@ def keep(path: Path) -> None:
     """
     import asyncio
 
-    from hasys.api.client.certificates import report_certificate
+    from hasys.api.client.certificate_report import report_certificate
 
     config = load(path)
     renew_and_report(
@@ -174,7 +174,7 @@ def issue(name: str, person: bool, ca: Path, out: Path) -> None:
 
 def _check_user_name(name: str) -> None:
     """Raise ``ConfigRefused`` unless ``name`` is a valid user name that fits into a certificate's subject."""
-    if fault := formats.check_user_name(name):
+    if fault := string_formats.check_user_name(name):
         raise ConfigRefused(fault)
     if len(name) > 64 or {*name} & {*"=#/"}:
         raise ConfigRefused(f"{name!r}: a certificate holds a name of at most 64 characters, without '=', '#' and '/'")

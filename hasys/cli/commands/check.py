@@ -14,14 +14,14 @@ from typing import NoReturn
 
 import click
 
+from hasys.cli.cluster_connection import DurationParam, run_with_client
 from hasys.cli.context import context_option
 from hasys.cli.name_completion import group_option
 from hasys.cli.output.drill_report import DRILL_OVERDUE_MESSAGE
-from hasys.cli.session import DurationParam, run_with_client
 from hasys.model import compat
-from hasys.model.codes import Code
 from hasys.model.errors import HasysError, NotFound, Refused
-from hasys.model.records import Phase
+from hasys.model.message_codes import Code
+from hasys.model.placement_records import Phase
 from hasys.model.timing import format_seconds
 from hasys.v1 import api_pb2 as api
 

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import click
 
+from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.context import context_option
-from hasys.cli.session import run_with_client
 from hasys.node.command_files import (
     watch_directory,
 )

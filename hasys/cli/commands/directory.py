@@ -6,8 +6,9 @@ from collections.abc import Iterator, Sequence
 
 import click
 
-from hasys.api.schema.convert import format_duration
 from hasys.api.schema.json_output import replica_json
+from hasys.api.schema.protobuf_conversion import format_duration
+from hasys.cli.cluster_connection import ClusterClient, DurationParam, run_with_client
 from hasys.cli.context import context_option
 from hasys.cli.name_completion import fetch_object_names
 from hasys.cli.output.printing import (
@@ -18,7 +19,6 @@ from hasys.cli.output.printing import (
     print_message,
     print_table,
 )
-from hasys.cli.session import ClusterClient, DurationParam, run_with_client
 from hasys.model.errors import NotFound, Refused
 from hasys.model.rates import format_bytes
 from hasys.v1 import api_pb2 as api

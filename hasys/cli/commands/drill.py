@@ -6,12 +6,12 @@ from collections.abc import Sequence
 
 import click
 
-from hasys.api.schema.convert import format_elapsed
 from hasys.api.schema.json_output import drill_json
+from hasys.api.schema.protobuf_conversion import format_elapsed
+from hasys.cli.cluster_connection import ClusterClient, DurationParam, run_with_client
 from hasys.cli.context import context_option
 from hasys.cli.name_completion import GROUP, NODE
 from hasys.cli.output.printing import output_option, print_json, print_message, print_table
-from hasys.cli.session import ClusterClient, DurationParam, run_with_client
 from hasys.cli.terminal_encoding import decode_argument
 from hasys.model.errors import Refused
 from hasys.v1 import objects_pb2 as pb

@@ -13,15 +13,23 @@ import click
 from google.protobuf.timestamp_pb2 import Timestamp
 from rich.text import Text
 
-from hasys.api.schema.convert import format_elapsed, format_time
 from hasys.api.schema.event_filter import EVENT_TYPES, compile_filter
 from hasys.api.schema.failover_timeline import START_REASONS, Timeline, build_timelines
 from hasys.api.schema.json_output import event_json
 from hasys.api.schema.kinds import metadata, wrap
+from hasys.api.schema.protobuf_conversion import format_elapsed, format_time
+from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.context import context_option
 from hasys.cli.language import translate
 from hasys.cli.name_completion import GROUP, NODE, argument_or_option, group_option
 from hasys.cli.object_selection import Selection, Target, complete_event_subject, parse_targets, raise_if_not_found
+from hasys.cli.output.failover_timelines import (
+    TIMELINE_COLUMNS,
+    render_svg,
+    timeline_json,
+    timeline_rows,
+    timeline_title,
+)
 from hasys.cli.output.printing import (
     RowPrinter,
     TimeFormatter,
@@ -34,8 +42,6 @@ from hasys.cli.output.printing import (
     styled_state,
 )
 from hasys.cli.output.status import EVENT_COLUMNS, EVENT_OPTIONAL_COLUMNS, event_row
-from hasys.cli.output.timelines import TIMELINE_COLUMNS, render_svg, timeline_json, timeline_rows, timeline_title
-from hasys.cli.session import ClusterClient, run_with_client
 from hasys.cli.time_arguments import TimeParam, to_timestamp
 from hasys.model.errors import NotFound
 from hasys.v1 import api_pb2 as api
@@ -46,7 +52,7 @@ _HISTORY_REASONS = frozenset({
     "GroupFailed", "GroupBlocked", "GroupStopped", "Fenced", "ObjectCreated", "ObjectChanged", "ObjectDeleted",
     "MoreChanged",
 })  # fmt: skip
-"""The event reasons (see hasys/model/events.py) that ``hasys history`` shows: group moves and object changes."""
+"""The event reasons (see hasys/model/event_catalog.py) that ``hasys history`` shows: group moves and object changes."""
 
 _MAX_EVENTS = 5000
 """The number of events that a cluster retains."""

@@ -10,6 +10,7 @@ from google.protobuf.message import Message
 
 from hasys.api.schema.kinds import KINDS, Ref, copy_object, metadata, ref_of, unwrap
 from hasys.api.schema.manifest import to_json, to_yaml
+from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.context import context_option
 from hasys.cli.language import translate
 from hasys.cli.lazy_group import KubectlFlagsCommand
@@ -35,7 +36,6 @@ from hasys.cli.output.printing import (
 )
 from hasys.cli.output.stale_status import mask_stale_states
 from hasys.cli.output.status import EVENT_COLUMNS, EVENT_OPTIONAL_COLUMNS, PROCESS_COLUMNS, event_row, process_row
-from hasys.cli.session import ClusterClient, run_with_client
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
@@ -78,7 +78,7 @@ def get(
 ) -> None:  # fmt: skip
     selection = Selection(parse_targets(what), group, selector, stale=stale)
     if previous:
-        from hasys.cli.output.previous_versions import fetch_previous_manifests, print_manifests
+        from hasys.cli.output.previous_manifests import fetch_previous_manifests, print_manifests
 
         print_manifests(run_with_client(lambda cluster: fetch_previous_manifests(cluster, selection, previous)), output)
         return

@@ -91,7 +91,9 @@ def _read_input(file: str) -> tuple[str, str]:
 
 
 def _read_script(path: str) -> str | None:
-    """Implement :data:`hasys.importing.keepalived.shutdown.ScriptReader`. Devices and pipes are never opened."""
+    """Implement :data:`hasys.importing.keepalived.stop_script_detection.ScriptReader`. Devices and pipes are never
+    opened.
+    """
     try:
         if not Path(path).is_file():
             return None

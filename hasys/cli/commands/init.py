@@ -13,15 +13,15 @@ from pathlib import Path
 import click
 
 from hasys.api.join.token import JOIN_PORT
-from hasys.cli.join_tokens import JOIN_PORT_OPTION, print_tokens
+from hasys.cli.join_token_output import JOIN_PORT_OPTION, print_tokens
 from hasys.cli.language import echo, warn
 from hasys.config import ALONE_ALLOWED, ARBITER, POLICIES, SAFE
 from hasys.model.timing import PROFILES
 from hasys.node import paths as node_paths
 from hasys.node import systemd
 from hasys.node.bootstrap import check_ports_free, find_local_member, require_local_member, start_and_invite
-from hasys.node.cluster_plan import ClusterPlan, assign_sites, parse_member, plan_cluster
 from hasys.node.etcd_settings import ETCD_PROFILE, access_from_options, check_etcd_compatibility
+from hasys.node.init_validation import ClusterPlan, assign_sites, parse_member, plan_cluster
 from hasys.node.member_directories import check_not_written, start_command, write_cluster
 from hasys.util.files import PUBLIC_MODE, write_new
 

@@ -12,7 +12,7 @@ import click
 
 from hasys.cli.context import context_option, context_path
 from hasys.cli.language import echo, warn
-from hasys.config.reading import load
+from hasys.config.node_yaml_parser import load
 from hasys.node.installer import (
     UNIT_DIR,
     CommandFiles,

@@ -8,9 +8,9 @@ import click
 from rich.text import Text
 
 from hasys.api.schema.json_output import inventory_json
+from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.language import translate
 from hasys.cli.output.printing import print_all, print_json, print_table
-from hasys.cli.session import run_with_client
 from hasys.v1 import api_pb2 as api
 
 

@@ -7,8 +7,8 @@ from pathlib import Path
 import click
 
 from hasys.cli.language import echo
+from hasys.node.config_discovery import load_local_config
 from hasys.node.leave import check_quarantine_empty, leave_cluster
-from hasys.node.local_config import load_local_config
 
 
 @click.command()

@@ -6,11 +6,11 @@ import sys
 
 import click
 
+from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.context import context_option
 from hasys.cli.language import translate
 from hasys.cli.name_completion import NODE
-from hasys.cli.session import ClusterClient, run_with_client
-from hasys.model.farms import node_of
+from hasys.model.farm_names import node_of
 
 
 @click.command()

@@ -10,19 +10,19 @@ from pathlib import Path
 
 import click
 
-from hasys.api.schema.access import Role
-from hasys.api.schema.convert import format_time
 from hasys.api.schema.kinds import KINDS, Ref, wrap
+from hasys.api.schema.protobuf_conversion import format_time
+from hasys.api.schema.user_roles import Role
+from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.context import context_option, current_cluster_dir
-from hasys.cli.join_tokens import JOIN_PORT_OPTION
+from hasys.cli.join_token_output import JOIN_PORT_OPTION
 from hasys.cli.language import echo
 from hasys.cli.name_completion import ObjectNameParam
 from hasys.cli.output.printing import output_option, print_json, print_table
-from hasys.cli.session import ClusterClient, run_with_client
 from hasys.config import DNS_LABEL
-from hasys.config.members import member_from
+from hasys.config.member_conversion import member_from
 from hasys.model.errors import ConfigRefused, NotFound
-from hasys.node.cluster_plan import api_endpoints
+from hasys.node.init_validation import api_endpoints
 from hasys.node.invitations import MANAGER_SUFFIX
 from hasys.node.join_server_launcher import invite_members
 from hasys.node.member_directories import write_client_dir

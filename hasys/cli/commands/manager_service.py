@@ -9,7 +9,7 @@ import click
 
 from hasys.cli.language import echo, warn
 from hasys.cli.optional_dependencies import requires_extra
-from hasys.node.sandboxed_service import SandboxedService
+from hasys.node.manager_systemd_units import SandboxedService
 
 MANAGER_SERVICE = SandboxedService("hasys-manager", "manager: the web page for people")
 

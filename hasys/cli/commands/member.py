@@ -11,18 +11,18 @@ from typing import Any
 import click
 
 from hasys.api.schema.json_output import pick_fields
-from hasys.cli import session
+from hasys.cli import cluster_connection
+from hasys.cli.cluster_connection import timeout_option
 from hasys.cli.context import context_option, context_path, current_cluster_dir
-from hasys.cli.join_tokens import print_tokens
+from hasys.cli.join_token_output import print_tokens
 from hasys.cli.language import echo, warn
 from hasys.cli.name_completion import NODE
 from hasys.cli.output.printing import format_role, output_option, print_json, print_table
-from hasys.cli.session import timeout_option
 from hasys.config import Member, endpoint
-from hasys.config.members import member_from
+from hasys.config.member_conversion import member_from
 from hasys.model.errors import Refused, Unavailable
 from hasys.node import paths as node_paths
-from hasys.node.cluster_plan import check_label, parse_member
+from hasys.node.init_validation import check_label, parse_member
 from hasys.node.join_server_launcher import invite_members, load_local_member
 from hasys.node.join_status import probe_raft_port
 from hasys.node.machine_identity import load_local_members
@@ -98,7 +98,7 @@ def here(output: str) -> None:
     The command does not contact any server.
     """
     from hasys.node.join import JoinMarker
-    from hasys.node.roles import member_roles
+    from hasys.node.process_roles import member_roles
 
     rows = []
     for config in load_local_members(node_paths.CLUSTERS_DIR.glob("*/*/node.yaml")):
@@ -199,13 +199,13 @@ def _prepare_new_member(new: Member, ca: Path | None, out: Path | None, secret: 
 
 # ---------------------------------------------------------------- API requests
 async def _list_members() -> api.ListMembersResponse:
-    async with session.connect() as client:
+    async with cluster_connection.connect() as client:
         return await client.members()
 
 
 async def _add_member(new: NewMember) -> tuple[api.ChangeMemberResponse, bool]:
     spec = pb.NodeSpec(**_member_fields(new.member))
-    async with session.connect() as client:
+    async with cluster_connection.connect() as client:
         return await add_member(client, new.member.name, spec, partial(_create_member_dir, new), warn)
 
 
@@ -214,7 +214,7 @@ async def recreate_member_dir(name: str) -> None:
 
     Raises :class:`Refused` while the member is running, because two machines must never be the same member.
     """
-    async with session.connect() as client:
+    async with cluster_connection.connect() as client:
         try:
             membership = await client.members()
             alive = {node.name for node in (await client.status()).nodes if node.state in ("Ready", "Drained")}
@@ -240,7 +240,7 @@ def _member_fields(m: Member) -> dict[str, Any]:
 
 
 async def _remove_member(name: str) -> api.ChangeMemberResponse:
-    async with session.connect() as client:
+    async with cluster_connection.connect() as client:
         return await client.remove_member(name)
 
 
@@ -251,7 +251,7 @@ async def _replace_member(old: str, new: NewMember, timeout: float) -> api.Chang
         if added or (new.uses_token and (new.out / name).exists()):  # The directory has not been fetched yet.
             _print_instructions(new)
 
-    async with session.connect() as client:
+    async with cluster_connection.connect() as client:
         return await replace_member(
             client,
             old,

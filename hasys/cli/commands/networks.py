@@ -11,11 +11,11 @@ import click
 from google.protobuf.timestamp_pb2 import Timestamp
 from rich.text import Text
 
-from hasys.api.schema.convert import format_time
+from hasys.api.schema.protobuf_conversion import format_time
+from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.context import context_option
 from hasys.cli.language import translate
 from hasys.cli.output.printing import exact_option, make_time_formatter, output_option, print_json, print_table
-from hasys.cli.session import run_with_client
 from hasys.model.errors import Refused
 from hasys.v1 import api_pb2 as api
 

@@ -14,7 +14,7 @@ from hasys.cli.optional_dependencies import requires_extra
 from hasys.cli.output.printing import output_option, print_json, print_table
 from hasys.model.errors import Refused
 from hasys.model.log_format import log_to_stderr
-from hasys.node.sandboxed_service import SandboxedService
+from hasys.node.manager_systemd_units import SandboxedService
 
 NOTIFIER_DIR = Path("/var/lib/hasys-notifier")
 _MANAGER_DATA_OPTION = click.option(

@@ -10,14 +10,14 @@ from functools import partial
 
 import click
 
-from hasys.api.schema.convert import duration, format_elapsed, nanoseconds
 from hasys.api.schema.errors import Invalid
 from hasys.api.schema.kinds import RESOURCE_KINDS
+from hasys.api.schema.protobuf_conversion import duration, format_elapsed, nanoseconds
+from hasys.cli.cluster_connection import ClusterClient, DurationParam, run_with_client, timeout_option
 from hasys.cli.context import CommandFunction, context_option
 from hasys.cli.language import translate
 from hasys.cli.name_completion import GROUP, NODE, ObjectNameParam, argument_or_option, fetch_object_names
 from hasys.cli.output.printing import print_message
-from hasys.cli.session import ClusterClient, DurationParam, run_with_client, timeout_option
 from hasys.cli.terminal_encoding import decode_argument
 from hasys.cli.time_arguments import TimeParam, to_timestamp
 from hasys.model import compat

@@ -11,10 +11,10 @@ import click
 
 from hasys.cli.context import context_option
 from hasys.cli.terminal_encoding import decode_argument
-from hasys.config.reading import load
+from hasys.config.node_yaml_parser import load
 from hasys.model.errors import ConfigRefused
 from hasys.node.process_entry import run_guard, run_role
-from hasys.node.roles import supervise
+from hasys.node.process_roles import supervise
 
 _CONFIG_OPTION = click.option(
     "--config", "path", required=True, type=click.Path(path_type=Path), metavar="FILE",
@@ -199,7 +199,7 @@ def guard_run(path: Path) -> None:
 @_CONFIG_OPTION
 def guard_stand_in(path: Path) -> None:
     """Fence in place of the guard if it is not back before its lease expires. 'hasys renew' runs this command."""
-    from hasys.guard.restart_watchdog import run
+    from hasys.guard.restart_fencer import run
 
     run(load(path))
 

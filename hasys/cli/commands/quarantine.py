@@ -25,7 +25,7 @@ from hasys.directories.storage import standby_view
 from hasys.drill import namespaces
 from hasys.model.errors import Refused
 from hasys.model.rates import format_bytes
-from hasys.node.local_config import load_local_config
+from hasys.node.config_discovery import load_local_config
 from hasys.util.quarantine import Quarantine, QuarantineEntry, copy_tree, disk_usage, has_space
 
 COMPLETE, INCOMPLETE, MISSING = "Complete", "Incomplete", "Missing"

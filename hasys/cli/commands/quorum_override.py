@@ -21,13 +21,13 @@ import click
 from hasys.api.client import load_context
 from hasys.cli.context import context_path
 from hasys.config import NodeConfig
-from hasys.config.reading import load
+from hasys.config.node_yaml_parser import load
 from hasys.guard.client import GuardClient, GuardUnavailable, connect
 from hasys.guard.protocol import EndOverride
 from hasys.model import compat
 from hasys.model.errors import HasysError, Refused, Unreached
-from hasys.model.farms import farm_of, instance_name
-from hasys.reconciler import disk_cache
+from hasys.model.farm_names import farm_of, instance_name
+from hasys.reconciler import persistent_object_cache
 from hasys.util import group_state_files
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
@@ -206,8 +206,8 @@ async def _end_override(request: OverrideRequest, guard: GuardClient) -> str:
 
 def _load_cached_group(request: OverrideRequest, config: NodeConfig) -> pb.Group:
     """Return the group from the agent's disk cache. Raise ``Refused`` if it is unknown or cannot run on the node."""
-    path = disk_cache.cache_path(config)
-    cached = disk_cache.read(path)
+    path = persistent_object_cache.cache_path(config)
+    cached = persistent_object_cache.read(path)
     for obj, _ in cached.changes if cached else ():
         if obj.WhichOneof("kind") == "group" and obj.group.metadata.name == request.group:
             if all(node.name != request.node for node in obj.group.spec.nodes):

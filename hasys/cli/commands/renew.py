@@ -10,7 +10,7 @@ import click
 
 from hasys.cli.language import echo, warn
 from hasys.cli.output.printing import output_option, print_json
-from hasys.node import upgrade
+from hasys.node import upgrade_restart
 from hasys.node.installer import UNIT_DIR
 
 
@@ -35,19 +35,21 @@ def renew(unit_dir: Path, for_level: int | None, remove: bool, needed: bool, dry
     are Ready and the groups are redundant again. The programs of the groups are not affected. The packages run this
     command automatically after an upgrade.
     """
-    members = upgrade.find_installed_members(unit_dir, lambda line: click.echo(line, err=True))
+    members = upgrade_restart.find_installed_members(unit_dir, lambda line: click.echo(line, err=True))
     if remove:
-        upgrade.remove_all_services(unit_dir, members, echo)
+        upgrade_restart.remove_all_services(unit_dir, members, echo)
         return
     if for_level is not None:
         for member in members:
-            upgrade.check_level_supported(for_level, member.config)
+            upgrade_restart.check_level_supported(for_level, member.config)
         return
     with redirect_stdout(sys.stderr) if output == "json" else nullcontext():
         if not members:
             _print_installation_advice(unit_dir)
         replaced = {
-            member.config.name: upgrade.renew_member(member, unit_dir, click.echo, warn, needed=needed, dry_run=dry_run)
+            member.config.name: upgrade_restart.renew_member(
+                member, unit_dir, click.echo, warn, needed=needed, dry_run=dry_run
+            )
             for member in members
         }
     if output == "json":
@@ -56,7 +58,7 @@ def renew(unit_dir: Path, for_level: int | None, remove: bool, needed: bool, dry
 
 def _print_installation_advice(unit_dir: Path) -> None:
     click.echo(f"no node here is a service of this installation ({sys.executable}): nothing to replace")
-    for path in upgrade.configs_of_other_installations(unit_dir):
+    for path in upgrade_restart.configs_of_other_installations(unit_dir):
         click.echo(f"to change a node to it: hasys install --config {path} --apply && hasys renew")
-    for idle_path in upgrade.configs_without_service(unit_dir):
+    for idle_path in upgrade_restart.configs_without_service(unit_dir):
         click.echo(f"to start the node that was set up here before: hasys install --config {idle_path} --start")

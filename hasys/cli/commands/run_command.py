@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import click
 
-from hasys.api.schema.convert import parse_duration
+from hasys.api.schema.protobuf_conversion import parse_duration
+from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.context import context_option
 from hasys.cli.name_completion import NODE
-from hasys.cli.session import run_with_client
 from hasys.cli.terminal_encoding import decode_argument
 from hasys.model.errors import Refused
 from hasys.v1 import objects_pb2 as pb

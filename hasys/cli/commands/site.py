@@ -9,11 +9,11 @@ from pathlib import Path
 
 import click
 
+from hasys.cli.cluster_connection import run_with_client, timeout_option
 from hasys.cli.commands.site_checklist import checklist
 from hasys.cli.commands.site_move import move
 from hasys.cli.context import context_option, require_context_path
 from hasys.cli.language import echo
-from hasys.cli.session import run_with_client, timeout_option
 from hasys.config import NodeConfig
 from hasys.node.site_takeover import execute_takeover, load_recovering_member, plan_takeover
 from hasys.v1 import api_pb2 as api

@@ -8,11 +8,11 @@ from contextlib import suppress
 import click
 from rich.cells import cell_len, set_cell_size
 
-from hasys.api.schema.addresses import applies_to_node
 from hasys.api.schema.errors import Invalid
+from hasys.api.schema.virtual_ip_interfaces import applies_to_node
+from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.context import context_option
 from hasys.cli.language import translate
-from hasys.cli.session import ClusterClient, run_with_client
 from hasys.model.errors import Refused
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb

@@ -6,9 +6,9 @@ from collections.abc import Iterator
 
 import click
 
+from hasys.cli.cluster_connection import DurationParam, run_with_client, timeout_option
 from hasys.cli.context import context_option
 from hasys.cli.language import echo
-from hasys.cli.session import DurationParam, run_with_client, timeout_option
 from hasys.model.timing import format_seconds
 from hasys.workflows.site_switchover import (
     FIRST_SITE_LABEL,

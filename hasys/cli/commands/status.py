@@ -13,12 +13,12 @@ from rich.live import Live
 from rich.text import Text
 
 from hasys.api.schema.json_output import status_json
+from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.context import context_option
 from hasys.cli.language import translate
 from hasys.cli.name_completion import GROUP, argument_or_option, group_option
 from hasys.cli.output.printing import make_time_formatter, output_option, print_all, print_json, stdout_console
 from hasys.cli.output.status import render_status
-from hasys.cli.session import ClusterClient, run_with_client
 from hasys.model.errors import HasysError, NotFound
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb

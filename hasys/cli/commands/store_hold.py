@@ -13,9 +13,9 @@ from pathlib import Path
 from hasys.cli.language import echo
 from hasys.config import NodeConfig
 from hasys.model.errors import Refused
+from hasys.store.backup_restore import encode_backup
 from hasys.store.raft.journal import JOURNAL_FILE
-from hasys.store.restore import encode_backup
-from hasys.store.write_hold import read_local_state
+from hasys.store.store_hold_backup import read_local_state
 from hasys.util.files import replace_file
 from hasys.util.role_lock import AlreadyRunning, RoleLock
 

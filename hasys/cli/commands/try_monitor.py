@@ -9,18 +9,18 @@ from typing import Any
 import click
 from rich.text import Text
 
-from hasys.api.schema.convert import format_duration, format_elapsed
 from hasys.api.schema.json_output import pick_fields
 from hasys.api.schema.manifest import load
 from hasys.api.schema.monitor_rules import monitored_nodes
+from hasys.api.schema.protobuf_conversion import format_duration, format_elapsed
 from hasys.cli import exit_codes
+from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.context import context_option
 from hasys.cli.language import translate
 from hasys.cli.manifest_sources import file_option, read_manifest_files
 from hasys.cli.name_completion import NODE, ObjectNameParam, group_option
 from hasys.cli.object_selection import Selection, parse_targets, raise_if_not_found
 from hasys.cli.output.printing import output_option, print_json, print_table
-from hasys.cli.session import ClusterClient, run_with_client
 from hasys.model.errors import Refused
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb

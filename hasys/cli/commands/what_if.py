@@ -8,13 +8,13 @@ from typing import Any
 import click
 from rich.text import Text
 
-from hasys.api.schema.convert import format_duration, format_elapsed
 from hasys.api.schema.json_output import pick_fields
+from hasys.api.schema.protobuf_conversion import format_duration, format_elapsed
+from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.context import context_option
 from hasys.cli.language import translate
 from hasys.cli.name_completion import NODE
 from hasys.cli.output.printing import output_option, print_json, print_message, print_table
-from hasys.cli.session import ClusterClient, run_with_client
 from hasys.model.errors import Refused
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb

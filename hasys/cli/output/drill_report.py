@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from hasys.api.schema.convert import format_elapsed
+from hasys.api.schema.protobuf_conversion import format_elapsed
 from hasys.cli.output.printing import TimeFormatter
 from hasys.v1 import objects_pb2 as pb
 

@@ -15,7 +15,7 @@ from rich.cells import cell_len
 from rich.console import Console, RenderableType
 from rich.text import Text
 
-from hasys.api.schema.convert import format_time
+from hasys.api.schema.protobuf_conversion import format_time
 from hasys.cli.context import CommandFunction
 from hasys.cli.language import translate
 from hasys.cli.output.tables import MESSAGE_INDENT, Table, TableLayout, wrap_text

@@ -6,8 +6,8 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 from hasys.api.schema.kinds import copy_object, unwrap
-from hasys.cli.session import ClusterClient
-from hasys.model.records import NodeState
+from hasys.cli.cluster_connection import ClusterClient
+from hasys.model.placement_records import NodeState
 from hasys.v1 import objects_pb2 as pb
 
 _INACTIVE_STATES = ("", "Stopped", "Unknown", "Idle")

@@ -7,10 +7,10 @@ from collections.abc import Iterable, Sequence
 from rich.console import Group as Stack
 from rich.text import Text
 
-from hasys.api.schema.convert import format_duration, format_elapsed, format_time, nanoseconds
 from hasys.api.schema.json_output import (
     format_failover_bound,
 )
+from hasys.api.schema.protobuf_conversion import format_duration, format_elapsed, format_time, nanoseconds
 from hasys.cli.language import translate
 from hasys.cli.output.drill_report import DRILL_OVERDUE_MESSAGE, format_drill_summary
 from hasys.cli.output.printing import TimeFormatter, format_role, make_table, styled_state

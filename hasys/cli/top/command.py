@@ -10,9 +10,9 @@ import sys
 
 import click
 
+from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.context import context_option
 from hasys.cli.optional_dependencies import requires_extra
-from hasys.cli.session import ClusterClient, run_with_client
 from hasys.model.errors import Refused
 
 

@@ -6,8 +6,8 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from rich.cells import cell_len, set_cell_size
 
-from hasys.api.schema.convert import format_duration, format_elapsed, format_time, nanoseconds
 from hasys.api.schema.kinds import Resource, kind_name, resource_in
+from hasys.api.schema.protobuf_conversion import format_duration, format_elapsed, format_time, nanoseconds
 from hasys.cli.language import translate
 from hasys.cli.output.printing import format_role
 from hasys.cli.output.status import PROCESS_COLUMNS, process_row

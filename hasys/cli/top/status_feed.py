@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 
 from hasys.api.schema.kinds import MEMBER_KINDS
-from hasys.cli.session import ClusterClient
+from hasys.cli.cluster_connection import ClusterClient
 from hasys.cli.top.cluster_state import ClusterSnapshot
 from hasys.model.errors import Refused, Unavailable, Unknown
 

@@ -23,7 +23,7 @@ from hasys.directories.fuse.protocol import (
     to_nanoseconds,
 )
 from hasys.directories.protocol.changes import Attributes, AttributesChanged, Change, XattrChanged
-from hasys.directories.protocol.interfaces import Touched, TouchedRange
+from hasys.directories.protocol.storage_interfaces import Touched, TouchedRange
 from hasys.directories.storage.object_store import as_path
 
 _PRIVATE_XATTR_PREFIX = b"trusted.hasys."

@@ -25,7 +25,7 @@ from hasys.directories.fuse.protocol import (
     Op,
 )
 from hasys.directories.protocol.changes import Allocated, Attributes, AttributesChanged, Change, Written
-from hasys.directories.protocol.interfaces import TouchedRange
+from hasys.directories.protocol.storage_interfaces import TouchedRange
 from hasys.directories.storage.writeback import Executor
 
 _FULL_SYNC_FLAG = os.O_SYNC & ~os.O_DSYNC

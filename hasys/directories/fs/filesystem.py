@@ -18,8 +18,8 @@ from hasys.directories.fuse.connection import FuseConnection
 from hasys.directories.fuse.event_loop import EventLoop
 from hasys.directories.fuse.mount import mount, raise_read_ahead
 from hasys.directories.fuse.protocol import STATFS_OUT, Op
-from hasys.directories.protocol.interfaces import Replicator
 from hasys.directories.protocol.primary import Primary
+from hasys.directories.protocol.storage_interfaces import Replicator
 from hasys.directories.storage.object_store import DiskStore
 
 

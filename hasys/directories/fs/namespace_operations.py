@@ -8,7 +8,7 @@ from contextlib import suppress
 
 from hasys.directories.fs import syscalls as fs_syscalls
 from hasys.directories.fs.tree import DIRECTORY, Node, Tree
-from hasys.directories.protocol.interfaces import ApplyError
+from hasys.directories.protocol.storage_interfaces import ApplyError
 
 
 def create(directory: int, name: bytes, mode: int, device: int, target: bytes) -> None:

@@ -31,7 +31,7 @@ from hasys.directories.fuse.protocol import (
     dirent,
 )
 from hasys.directories.protocol.changes import Change, Created, Linked, Removed, Renamed
-from hasys.directories.protocol.interfaces import Touched, TouchedDirectory
+from hasys.directories.protocol.storage_interfaces import Touched, TouchedDirectory
 
 _ALL_XATTRS_ABSENT = sum(ABSENT_XATTR_BITS.values())
 _EMPTY_ENTRY = bytes(ENTRY.size)

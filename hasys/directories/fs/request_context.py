@@ -13,8 +13,8 @@ from hasys.directories.fs.tree import EXCLUDED, Node
 from hasys.directories.fuse.connection import FuseConnection
 from hasys.directories.fuse.protocol import ROOT_NODE, attr_out, entry_out
 from hasys.directories.protocol.changes import Allocated, Attributes, AttributesChanged, Change, ObjectId, XattrChanged
-from hasys.directories.protocol.interfaces import Replicator, Touched, TouchedDirectory, TouchedRange
 from hasys.directories.protocol.object_ids import preexisting_id
+from hasys.directories.protocol.storage_interfaces import Replicator, Touched, TouchedDirectory, TouchedRange
 from hasys.directories.storage.object_store import DISK_FAILURE_ERRNOS, DiskStore
 
 ChangeResult: TypeAlias = "tuple[Sequence[Change], bytes]"
@@ -22,8 +22,8 @@ ChangeResult: TypeAlias = "tuple[Sequence[Change], bytes]"
 
 
 class NullReplicator:
-    """A :class:`hasys.directories.protocol.interfaces.Replicator` without other replicas, for excluded directories and
-    for tests.
+    """A :class:`hasys.directories.protocol.storage_interfaces.Replicator` without other replicas, for excluded
+    directories and for tests.
     """
 
     def __init__(self, disk: DiskStore) -> None:

@@ -23,8 +23,8 @@ from hasys.directories.protocol.changes import (
     Removed,
     Renamed,
 )
-from hasys.directories.protocol.interfaces import ApplyError, DigestDepth, DirEntry, Location, ObjectState
 from hasys.directories.protocol.object_diff import digest
+from hasys.directories.protocol.storage_interfaces import ApplyError, DigestDepth, DirEntry, Location, ObjectState
 from hasys.directories.storage.object_store import DiskStore
 
 _DIRECTORY_MODE = stat.S_IFDIR | 0o755
@@ -39,7 +39,9 @@ def root_id(name: str) -> ObjectId:
 
 
 class VirtualRoot:
-    """Implements :class:`hasys.directories.protocol.interfaces.ObjectStore` on top of one store for each directory."""
+    """Implements :class:`hasys.directories.protocol.storage_interfaces.ObjectStore` on top of one store for each
+    directory.
+    """
 
     def __init__(self, disks: Mapping[str, DiskStore], on_layout_mismatch: Callable[[], None] = lambda: None) -> None:
         """Combine the stores. ``on_layout_mismatch`` is called when the primary turns out to have other directories."""

@@ -9,7 +9,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from hasys.directories.fuse.protocol import MAX_IO_BYTES
-from hasys.model import mounts
+from hasys.model import mount_table as model_mount_table
 
 _NOSUID, _NODEV, _NOEXEC = 2, 4, 8
 _FORCE, _DETACH, _NOFOLLOW = 1, 2, 8
@@ -88,7 +88,7 @@ def _force(path: str, flags: int) -> None:
 
 def mount_points(inside: str = "/") -> list[str]:
     """Return the mount points of hasys file systems at or below ``inside``, deepest first."""
-    return [entry.point for entry in mounts.mounts_under(mount_table(), inside) if entry.type == _FS_TYPE]
+    return [entry.point for entry in model_mount_table.mounts_under(mount_table(), inside) if entry.type == _FS_TYPE]
 
 
 def raise_read_ahead(path: str) -> None:
@@ -96,15 +96,17 @@ def raise_read_ahead(path: str) -> None:
 
     Call this only after the reply to INIT.
     """
-    entry = mounts.mount_at(mount_table(), path)
+    entry = model_mount_table.mount_at(mount_table(), path)
     if entry is not None and entry.type == _FS_TYPE:
         with suppress(OSError):  # not permitted in some containers; reads are then slower
             Path(f"/sys/class/bdi/{entry.device}/read_ahead_kb").write_text(str(MAX_IO_BYTES >> 10), "ascii")
 
 
-def mount_table() -> tuple[mounts.Mount, ...]:
+def mount_table() -> tuple[model_mount_table.Mount, ...]:
     """Return the mounts of this process's mount namespace."""
-    return mounts.parse_mountinfo(Path(mounts.MOUNTINFO_PATH).read_text("utf-8", "surrogateescape"))
+    return model_mount_table.parse_mountinfo(
+        Path(model_mount_table.MOUNTINFO_PATH).read_text("utf-8", "surrogateescape")
+    )
 
 
 def call_libc(function: str, *arguments: object) -> int:

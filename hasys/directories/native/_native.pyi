@@ -14,16 +14,16 @@ from hasys.directories.fuse.async_fsync import AsyncFsync
 from hasys.directories.fuse.connection import FuseConnection
 from hasys.directories.protocol.change_stream import ChangeStream
 from hasys.directories.protocol.changes import ObjectId
-from hasys.directories.protocol.interfaces import DirEntry
 from hasys.directories.protocol.pending_writes import PendingWrites
 from hasys.directories.protocol.primary import Primary
-from hasys.directories.worker.connections import TlsLink
+from hasys.directories.protocol.storage_interfaces import DirEntry
+from hasys.directories.worker.peer_connections import TlsLink
 from hasys.directories.worker.tls_socket import TlsSocket
 
 Files: TypeAlias = tuple[tuple[dict[ObjectId, Node], dict[Node, int]], ...]
 
 class Pipe:
-    """The fast path for one connection of a :class:`hasys.directories.worker.connections.TlsLink`."""
+    """The fast path for one connection of a :class:`hasys.directories.worker.peer_connections.TlsLink`."""
 
     def __new__(
         cls,

@@ -16,10 +16,10 @@
 #define ID_XATTR "trusted.hasys.id"    /* See hasys/directories/fs/tree.py. */
 #define PRIVATE_PREFIX "trusted.hasys."  /* PRIVATE_XATTRS in hasys/directories/storage/bulk_io.py. */
 #define SELINUX_XATTR "security.selinux"
-#define SMALL_FILE_BYTES (1 << 18)     /* SMALL_FILE_BYTES in hasys/directories/protocol/interfaces.py. */
+#define SMALL_FILE_BYTES (1 << 18)     /* SMALL_FILE_BYTES in hasys/directories/protocol/storage_interfaces.py. */
 #define BATCH_FILES 64                 /* The number of files whose reads are issued together. */
 #define MAX_SECONDS (1LL << 33)        /* Times below this fit into 64 bits as nanoseconds. */
-enum { DEPTH_NONE, DEPTH_ATTRIBUTES, DEPTH_CONTENT };  /* DigestDepth in directories/protocol/interfaces.py. */
+enum { DEPTH_NONE, DEPTH_ATTRIBUTES, DEPTH_CONTENT };  /* DigestDepth in directories/protocol/storage_interfaces.py. */
 
 typedef struct {
     const char *name;

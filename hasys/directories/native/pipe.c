@@ -1,6 +1,6 @@
 /* A connection between two workers. This file sends frames as TLS records, and frames.c receives them.
 
-   Python's `ssl` module does the encryption. Uncommon cases fall back to hasys/directories/worker/connections.py. */
+   Python's `ssl` module does the encryption. Uncommon cases fall back to hasys/directories/worker/peer_connections.py. */
 
 #include "fastpath.h"
 

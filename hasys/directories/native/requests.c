@@ -19,7 +19,7 @@
 
 #define BUFFER_BYTES ((1 << 20) + 4096)  /* See hasys/directories/fuse/protocol.py. */
 #define MAX_BATCH 8                    /* See hasys/directories/fuse/connection.py. */
-#define EXTENT_BYTES (4 << 20)         /* See hasys/directories/protocol/interfaces.py. */
+#define EXTENT_BYTES (4 << 20)         /* See hasys/directories/protocol/storage_interfaces.py. */
 #define KILL_SUIDGID (1 << 2)          /* FUSE_WRITE_KILL_SUIDGID in newer kernel headers. */
 #define LARGE_WRITE (32 << 10)         /* A larger write is sent in chunks before it is written locally. */
 #define CHUNK_BYTES (60 << 10)         /* With its header, a chunk fills its TLS records. */

@@ -14,9 +14,9 @@ from functools import partial
 
 from hasys.directories.protocol.batch_apply import BatchApplier
 from hasys.directories.protocol.environment import Callback, LocalReplica, Spool
-from hasys.directories.protocol.interfaces import ApplyError, ObjectMissingError
 from hasys.directories.protocol.messages import CommitBatch, Located, ToReceiver
 from hasys.directories.protocol.resync_receiver import LocatedObjects, ResyncReceiver
+from hasys.directories.protocol.storage_interfaces import ApplyError, ObjectMissingError
 
 MAX_APPLY_ATTEMPTS = 10
 """The number of attempts after which a batch that refers to missing files is abandoned."""

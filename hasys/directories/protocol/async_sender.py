@@ -17,7 +17,6 @@ from enum import IntEnum
 from itertools import islice
 
 from hasys.directories.protocol.batch_builder import BatchBuilder
-from hasys.directories.protocol.block_filter import BlockFilter
 from hasys.directories.protocol.changes import ROOT, Change, ObjectId, Renamed, Written
 from hasys.directories.protocol.dirty_set import ENTRY_BYTES, DirtySet
 from hasys.directories.protocol.dirty_set_recovery import DirtySetRecovery
@@ -30,6 +29,7 @@ from hasys.directories.protocol.messages import (
     ToReceiver,
     Unchanged,
 )
+from hasys.directories.protocol.page_digest_diff import BlockFilter
 from hasys.directories.protocol.peer import Peer, ReplicationLimits
 from hasys.directories.protocol.resync_queue import ALL_EXTENTS
 from hasys.directories.protocol.wire import pack

@@ -15,9 +15,9 @@ from stat import S_ISREG
 from hasys.directories.protocol.changes import ROOT, Allocated, ObjectId
 from hasys.directories.protocol.dirty_set import DirtyFile, DirtySet, page_runs
 from hasys.directories.protocol.intent_cache import ancestry
-from hasys.directories.protocol.interfaces import BLOCK_BYTES, ApplyError, DirEntry, ObjectStore
 from hasys.directories.protocol.messages import AbsentNames, FullListing, Located, PutObject, ToReceiver
 from hasys.directories.protocol.sparse import PUNCH_HOLE, split_at_holes
+from hasys.directories.protocol.storage_interfaces import BLOCK_BYTES, ApplyError, DirEntry, ObjectStore
 
 ITEMS_PER_STEP = 64
 """The number of names that one step processes."""

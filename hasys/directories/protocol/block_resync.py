@@ -6,11 +6,11 @@ from collections import deque
 from collections.abc import Callable, Iterable
 
 from hasys.directories.protocol.changes import ObjectId, Written
-from hasys.directories.protocol.interfaces import BLOCK_BYTES, ObjectStore
 from hasys.directories.protocol.messages import CompareBlock, CompareReply, ToReceiver
 from hasys.directories.protocol.object_diff import capability_changes
 from hasys.directories.protocol.resync_queue import FileTransfer, ResyncCounters, extent_bytes, extent_ranges
 from hasys.directories.protocol.sparse import split_at_holes
+from hasys.directories.protocol.storage_interfaces import BLOCK_BYTES, ObjectStore
 
 
 class BlockResync:

@@ -6,9 +6,9 @@ from typing import Protocol
 
 from hasys.directories.protocol.changes import ROOT, Change, Created, Linked, ObjectId, Removed, Renamed, Written
 from hasys.directories.protocol.intent_cache import ancestry
-from hasys.directories.protocol.interfaces import ObjectStore
 from hasys.directories.protocol.messages import Forgotten, Located, ToReceiver
 from hasys.directories.protocol.peer import Peer
+from hasys.directories.protocol.storage_interfaces import ObjectStore
 from hasys.directories.protocol.wire import pack
 
 

@@ -23,7 +23,7 @@ from hasys.directories.protocol.changes import (
     Written,
     XattrChanged,
 )
-from hasys.directories.protocol.interfaces import ApplyError, ObjectStore
+from hasys.directories.protocol.storage_interfaces import ApplyError, ObjectStore
 
 PAGE_BYTES = 1 << 14
 """The granularity at which file data is marked as dirty."""

@@ -12,8 +12,8 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Protocol, TypeAlias
 
 from hasys.directories.protocol.changes import ObjectId
-from hasys.directories.protocol.interfaces import ObjectStore
-from hasys.model.directory_replicas import Change, CopySet, ReplicaMetadata
+from hasys.directories.protocol.storage_interfaces import ObjectStore
+from hasys.model.in_sync_set import Change, CopySet, ReplicaMetadata
 
 if TYPE_CHECKING:
     from hasys.directories.protocol.messages import ToReceiver

@@ -15,8 +15,8 @@ from hasys.directories.protocol.changes import (
     XattrChanged,
 )
 from hasys.directories.protocol.environment import IntentRecord
-from hasys.directories.protocol.interfaces import EXTENT_BYTES
 from hasys.directories.protocol.resync_queue import ALL_EXTENTS
+from hasys.directories.protocol.storage_interfaces import EXTENT_BYTES
 
 
 def affected_records(change: Change) -> tuple[IntentRecord, ...]:

@@ -7,8 +7,8 @@ from dataclasses import replace
 from functools import partial
 
 from hasys.directories.protocol.environment import Callback, InSyncStore, LocalReplica, StoreResponse
-from hasys.model.directory_replicas import Add, Begin, Change, CopySet, Drop, Report, Settle, apply_offline
 from hasys.model.errors import Refused
+from hasys.model.in_sync_set import Add, Begin, Change, CopySet, Drop, Report, Settle, apply_offline
 
 
 class InSyncSet:

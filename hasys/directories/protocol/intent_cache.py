@@ -6,7 +6,7 @@ from collections.abc import Container, Sequence
 
 from hasys.directories.protocol.changes import ROOT, ObjectId
 from hasys.directories.protocol.environment import IntentRecord
-from hasys.directories.protocol.interfaces import (
+from hasys.directories.protocol.storage_interfaces import (
     EXTENT_BYTES,
     Location,
     ObjectStore,

@@ -18,8 +18,8 @@ from typing import TypeAlias
 
 from hasys.directories.protocol.changes import Change, ObjectId
 from hasys.directories.protocol.environment import Checkpoint, IntentRecord
-from hasys.directories.protocol.interfaces import DigestDepth, ObjectState
-from hasys.model.directory_replicas import CopySet
+from hasys.directories.protocol.storage_interfaces import DigestDepth, ObjectState
+from hasys.model.in_sync_set import CopySet
 
 RECORDS_PER_FRAME = 2048
 """The maximum number of records in one frame."""

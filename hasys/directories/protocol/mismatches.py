@@ -19,9 +19,9 @@ from stat import S_ISREG
 from hasys.directories.protocol import intent_cache
 from hasys.directories.protocol.changes import ROOT, ObjectId
 from hasys.directories.protocol.environment import IntentRecord
-from hasys.directories.protocol.interfaces import ObjectStore
 from hasys.directories.protocol.messages import Listing, ListingReply
 from hasys.directories.protocol.resync_queue import ALL_EXTENTS
+from hasys.directories.protocol.storage_interfaces import ObjectStore
 
 MISMATCH_MARKER = ALL_EXTENTS + 1
 """The ``IntentRecord.extent_count`` that marks a mismatch.

@@ -7,7 +7,7 @@ from hashlib import blake2b
 from stat import S_ISDIR, S_ISREG
 
 from hasys.directories.protocol.changes import Attributes, AttributesChanged, Change, Created, ObjectId, XattrChanged
-from hasys.directories.protocol.interfaces import ObjectState
+from hasys.directories.protocol.storage_interfaces import ObjectState
 
 CAPABILITY_XATTR = b"security.capability"
 """The kernel removes this extended attribute whenever a file is written, truncated or passed to ``chown``."""

@@ -6,8 +6,8 @@ from collections.abc import Callable
 from collections.abc import Set as AbstractSet
 
 from hasys.directories.protocol.changes import ROOT, ObjectId
-from hasys.directories.protocol.interfaces import ApplyError, DirEntry, ObjectStore
 from hasys.directories.protocol.messages import Forgotten, Located, ToReceiver
+from hasys.directories.protocol.storage_interfaces import ApplyError, DirEntry, ObjectStore
 
 
 class ObjectLocations:

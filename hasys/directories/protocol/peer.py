@@ -7,8 +7,8 @@ from enum import IntEnum
 from typing import TYPE_CHECKING
 
 from hasys.directories.protocol.environment import Checkpoint, IntentRecord, Link, WriteIntentLog
+from hasys.directories.protocol.replica_stall_detector import StallMeter
 from hasys.directories.protocol.resync_sender import ResyncSender
-from hasys.directories.protocol.stalls import StallMeter
 
 if TYPE_CHECKING:
     from hasys.directories.protocol.async_sender import AsyncSender
@@ -30,7 +30,8 @@ class ReplicationLimits:
     slow_timeout: float = 5.0
     """A reachable replica is dropped if a request that is complete locally waits for it this long.
 
-    It is also dropped if its shorter stalls add up to twice this time (see :mod:`hasys.directories.protocol.stalls`).
+    It is also dropped if its shorter stalls add up to twice this time (see
+    :mod:`hasys.directories.protocol.replica_stall_detector`).
     """
     initial_backoff: float = 10.0
     """The first delay before a replica that was dropped for being slow is resynced."""

@@ -17,18 +17,18 @@ from hasys.directories.protocol.change_stream import ChangeStream
 from hasys.directories.protocol.changes import Attributes, AttributesChanged, Change, ObjectId, Written
 from hasys.directories.protocol.environment import Callback, InSyncStore, Link, LocalReplica, Spool
 from hasys.directories.protocol.in_sync_set import InSyncSet
-from hasys.directories.protocol.interfaces import BLOCK_BYTES, Touched
 from hasys.directories.protocol.messages import Applied, Flush, Flushed, IntentRecords, PutObject, ToPrimary
 from hasys.directories.protocol.peer import Peer, PeerState, ReplicationLimits
 from hasys.directories.protocol.pending_writes import PendingWrites
 from hasys.directories.protocol.replica_set import ReplicaEvent, ReplicaSet
-from hasys.model.directory_replicas import Add, Begin, CopySet
+from hasys.directories.protocol.storage_interfaces import BLOCK_BYTES, Touched
+from hasys.model.in_sync_set import Add, Begin, CopySet
 
 
 class Primary:
     """Replicates the changes of the local file system to the other replicas.
 
-    For the file system, this class implements :class:`hasys.directories.protocol.interfaces.Replicator`.
+    For the file system, this class implements :class:`hasys.directories.protocol.storage_interfaces.Replicator`.
 
     The worker keeps trying to connect to every other node of the group, and passes each connection to
     :meth:`on_connected`. It calls :meth:`tick` several times a second, and :meth:`work` for as long as there is work.

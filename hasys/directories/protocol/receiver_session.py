@@ -19,7 +19,6 @@ from hasys.directories.protocol.async_receiver import AsyncReceiver
 from hasys.directories.protocol.changes import Allocated, AttributesChanged, Change, Created, Written
 from hasys.directories.protocol.environment import Callback, IntentRecord, Link, LocalReplica
 from hasys.directories.protocol.failed_changes import affected_records, extent_record
-from hasys.directories.protocol.interfaces import BLOCK_BYTES, ApplyError, IdMismatchError, NoSpaceError
 from hasys.directories.protocol.messages import (
     AbsentNames,
     Alive,
@@ -60,8 +59,9 @@ from hasys.directories.protocol.messages import (
 )
 from hasys.directories.protocol.resync_queue import ALL_EXTENTS
 from hasys.directories.protocol.resync_receiver import LocatedObjects, ResyncReceiver
+from hasys.directories.protocol.storage_interfaces import BLOCK_BYTES, ApplyError, IdMismatchError, NoSpaceError
 from hasys.directories.protocol.wire import pack
-from hasys.model.directory_replicas import CopySet, ReplicaMetadata
+from hasys.model.in_sync_set import CopySet, ReplicaMetadata
 
 _CHANGE_TYPES = frozenset(get_args(Change))
 _BATCH_TYPES = frozenset(

@@ -24,8 +24,8 @@ from hasys.directories.protocol.resync_queue import LISTING_SIZE, LISTING_SIZE_U
 from hasys.directories.protocol.resync_sender import ResyncSender
 from hasys.directories.protocol.verification import Verifier
 from hasys.model import compat
-from hasys.model.codes import DIFFERENT, SAME
-from hasys.model.directory_replicas import Add, Drop, Settle
+from hasys.model.in_sync_set import Add, Drop, Settle
+from hasys.model.message_codes import DIFFERENT, SAME
 
 SLOW_DISK_REASON = "its disk kept the application waiting; it joins again after a rest"
 MISMATCH_REASON = "it differs"

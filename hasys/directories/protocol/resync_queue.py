@@ -9,7 +9,13 @@ from stat import S_ISDIR
 
 from hasys.directories.protocol.changes import ROOT, ObjectId
 from hasys.directories.protocol.environment import IntentRecord
-from hasys.directories.protocol.interfaces import EXTENT_BYTES, SMALL_FILE_BYTES, DigestDepth, DirEntry, ObjectStore
+from hasys.directories.protocol.storage_interfaces import (
+    EXTENT_BYTES,
+    SMALL_FILE_BYTES,
+    DigestDepth,
+    DirEntry,
+    ObjectStore,
+)
 
 BACKED_UP_REASON = "the file is set aside first"
 """Not an error: the other replica has backed up its version of a file, and needs the file to be sent again."""

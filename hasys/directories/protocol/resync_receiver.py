@@ -40,7 +40,11 @@ from hasys.directories.protocol.changes import (
     Written,
 )
 from hasys.directories.protocol.intent_cache import ancestry
-from hasys.directories.protocol.interfaces import (
+from hasys.directories.protocol.messages import Listing, ListingReply, ListingStep, PutObject
+from hasys.directories.protocol.object_ids import preexisting_id
+from hasys.directories.protocol.resync_queue import BACKED_UP_REASON
+from hasys.directories.protocol.sparse import nonzero_runs
+from hasys.directories.protocol.storage_interfaces import (
     BLOCK_BYTES,
     ApplyError,
     DirEntry,
@@ -48,10 +52,6 @@ from hasys.directories.protocol.interfaces import (
     ObjectState,
     ObjectStore,
 )
-from hasys.directories.protocol.messages import Listing, ListingReply, ListingStep, PutObject
-from hasys.directories.protocol.object_ids import preexisting_id
-from hasys.directories.protocol.resync_queue import BACKED_UP_REASON
-from hasys.directories.protocol.sparse import nonzero_runs
 
 BACKUP_PREFIX = b"kept "
 """The name prefix of staged objects that are preserved. A resync that follows an interruption must not restore them."""

@@ -18,7 +18,6 @@ from hasys.directories.protocol.block_resync import BlockResync
 from hasys.directories.protocol.changes import ROOT, Attributes, AttributesChanged, ObjectId, Renamed, Written
 from hasys.directories.protocol.environment import Checkpoint, IntentRecord
 from hasys.directories.protocol.failed_changes import affected_records
-from hasys.directories.protocol.interfaces import SMALL_FILE_BYTES, ApplyError, DigestDepth, DirEntry, ObjectStore
 from hasys.directories.protocol.messages import (
     CompareReply,
     Listing,
@@ -41,6 +40,13 @@ from hasys.directories.protocol.resync_queue import (
     ObjectWork,
     ResyncCounters,
     ResyncPlan,
+)
+from hasys.directories.protocol.storage_interfaces import (
+    SMALL_FILE_BYTES,
+    ApplyError,
+    DigestDepth,
+    DirEntry,
+    ObjectStore,
 )
 
 ERROR_DISPLAY_SECONDS = 30.0

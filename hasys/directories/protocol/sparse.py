@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from hasys.directories.protocol.changes import Allocated, ObjectId, Written
-from hasys.directories.protocol.interfaces import ObjectStore
+from hasys.directories.protocol.storage_interfaces import ObjectStore
 
 PAGE_BYTES = 1 << 12
 """The size of the smallest hole that is preserved."""

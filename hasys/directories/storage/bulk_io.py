@@ -19,10 +19,10 @@ from hasys.directories.fs import syscalls as fs_syscalls
 from hasys.directories.fs.syscalls import clamp_time
 from hasys.directories.fs.tree import DIRECTORY, EXCLUDED_ROOT, FILE, ID_XATTR, RESERVED_NAMES, SYMLINK, Node, Tree
 from hasys.directories.protocol.changes import Attributes, ObjectId
-from hasys.directories.protocol.interfaces import SMALL_FILE_BYTES, DigestDepth, DirEntry, ObjectState
 from hasys.directories.protocol.object_diff import digest_fields
 from hasys.directories.protocol.object_ids import preexisting_id
 from hasys.directories.protocol.sparse import nonzero_runs
+from hasys.directories.protocol.storage_interfaces import SMALL_FILE_BYTES, DigestDepth, DirEntry, ObjectState
 from hasys.directories.storage.writeback import Writeback
 
 Xattrs: TypeAlias = "tuple[tuple[bytes, bytes], ...]"
@@ -44,7 +44,7 @@ class BulkIO:
         self._created_count = 0
 
     def list_names(self, directory: Node, directories_only: bool) -> Sequence[bytes]:
-        """Implement :meth:`hasys.directories.protocol.interfaces.ObjectStore.list_names`."""
+        """Implement :meth:`hasys.directories.protocol.storage_interfaces.ObjectStore.list_names`."""
         if directory.inner is EXCLUDED_ROOT:
             return ()
         path = b"/proc/self/fd/%d" % self._tree.open(directory)
@@ -123,7 +123,7 @@ class BulkIO:
         return entries
 
     def foreign_names(self, directory: Node, names: Iterable[bytes]) -> Collection[bytes]:
-        """Implement :meth:`hasys.directories.protocol.interfaces.ObjectStore.foreign_names`."""
+        """Implement :meth:`hasys.directories.protocol.storage_interfaces.ObjectStore.foreign_names`."""
         fd, foreign = self._tree.open(directory), set()
         for name in names:
             path = b"/proc/self/fd/%d/%s" % (fd, name)
@@ -139,7 +139,7 @@ class BulkIO:
         return foreign
 
     def prefetch(self, directory: Node, names: Iterable[bytes]) -> None:
-        """Implement :meth:`hasys.directories.protocol.interfaces.ObjectStore.prefetch`."""
+        """Implement :meth:`hasys.directories.protocol.storage_interfaces.ObjectStore.prefetch`."""
         dir_fd = self._tree.open(directory)
         for name in names:
             with suppress(OSError):
@@ -148,7 +148,7 @@ class BulkIO:
                 os.close(fd)
 
     def read_small_file(self, directory: Node, entry: DirEntry) -> tuple[ObjectState, bytes] | None:
-        """Implement :meth:`hasys.directories.protocol.interfaces.ObjectStore.read_small_file`."""
+        """Implement :meth:`hasys.directories.protocol.storage_interfaces.ObjectStore.read_small_file`."""
         dir_fd = self._tree.open(directory)
         try:
             stat = self._stat(dir_fd, entry.name)
@@ -170,7 +170,7 @@ class BulkIO:
         return ObjectState(entry.id, stat.st_mode, attributes, stat.st_rdev, b"", xattrs), data
 
     def create_file(self, parent: Node, name: bytes, state: ObjectState, data: bytes) -> bool:
-        """Implement :meth:`hasys.directories.protocol.interfaces.ObjectStore.create_file`."""
+        """Implement :meth:`hasys.directories.protocol.storage_interfaces.ObjectStore.create_file`."""
         directory, attributes = self._tree.open(parent), state.attributes
         try:
             fd = os.open(name, _CREATE_FLAGS, modes.S_IMODE(state.mode), dir_fd=directory)

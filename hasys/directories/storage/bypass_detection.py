@@ -13,8 +13,8 @@ from pathlib import Path
 
 from hasys.linux.disks import process_holders
 from hasys.linux.disks.process_holders import HolderProcess
-from hasys.model import mounts
-from hasys.model.mounts import Mount
+from hasys.model import mount_table as model_mount_table
+from hasys.model.mount_table import Mount
 
 MAX_NAMED_PROCESSES = 3
 """The maximum number of processes that a message names."""
@@ -37,7 +37,7 @@ def describe_openers(directories: Mapping[str, Collection[str]]) -> str:
     """Describe the processes and containers that have one of the directories open for writing, or return an empty
     string.
     """
-    local_mounts = mount_table(Path(mounts.MOUNTINFO_PATH))
+    local_mounts = mount_table(Path(model_mount_table.MOUNTINFO_PATH))
     by_id = {m.id: m for m in local_mounts}
     for path, exclude in directories.items():
         processes = [user for pid in _other_pids() if (user := _find_opener(pid, path, by_id)) is not None]
@@ -51,11 +51,11 @@ def describe_openers(directories: Mapping[str, Collection[str]]) -> str:
 
 def describe_bind_mounts(directories: Mapping[str, Collection[str]], table: Sequence[Mount] | None = None) -> str:
     """Describe a writable bind mount of one of the directories or of anything in it, or return an empty string."""
-    local_mounts = mount_table(Path(mounts.MOUNTINFO_PATH)) if table is None else table
+    local_mounts = mount_table(Path(model_mount_table.MOUNTINFO_PATH)) if table is None else table
     for path, exclude in directories.items():
         location = _Location.find(path, exclude, local_mounts)
         for m in local_mounts:
-            visible = mounts.mount_at(local_mounts, m.point) is m and not _is_within(m.point, path)
+            visible = model_mount_table.mount_at(local_mounts, m.point) is m and not _is_within(m.point, path)
             if location is not None and visible and location.is_bypassed_by(m):
                 source = f"{path}{m.root.rstrip('/').removeprefix(location.root)}"
                 return (
@@ -119,7 +119,7 @@ def _bypassing_containers(location: _Location, local_mounts: Sequence[Mount]) ->
 
 
 def _root(table: Sequence[Mount]) -> tuple[str, str] | None:
-    top = mounts.mount_at(table, "/")
+    top = model_mount_table.mount_at(table, "/")
     return None if top is None else (top.device, top.root)
 
 
@@ -150,7 +150,7 @@ def _other_pids() -> Iterator[int]:
 def mount_table(file: Path) -> tuple[Mount, ...]:
     """Return the mounts in a ``mountinfo`` file, or none if its process has ended."""
     with suppress(OSError):
-        return mounts.parse_mountinfo(file.read_text("utf-8", "surrogateescape"))
+        return model_mount_table.parse_mountinfo(file.read_text("utf-8", "surrogateescape"))
     return ()
 
 

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from stat import S_ISDIR
 
 from hasys.directories.fs.tree import RESERVED_NAMES
-from hasys.directories.storage.watermark import SECOND_NS, Boot, Watermark
+from hasys.directories.storage.ctime_watermark import SECOND_NS, Boot, Watermark
 
 HEARTBEAT_LAG_NS = SECOND_NS // 2
 """How long after the last watermark a worker that was killed may have written."""

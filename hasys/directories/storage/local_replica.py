@@ -18,17 +18,17 @@ from hasys.directories.fs.tree import Tree
 from hasys.directories.fs.virtual_root import VirtualRoot, root_id
 from hasys.directories.fuse.event_loop import EventLoop
 from hasys.directories.protocol.environment import LocalReplica
-from hasys.directories.storage import standby_view, write_tracking
+from hasys.directories.storage import sole_writer_tracking, standby_view
+from hasys.directories.storage.disk_stall_detector import DiskStallDetector
 from hasys.directories.storage.external_changes import Finding
 from hasys.directories.storage.incarnation import Incarnation, birth_time
 from hasys.directories.storage.metadata_file import METADATA_DIR, MetadataFile
 from hasys.directories.storage.metadata_writer import MetadataWriter
 from hasys.directories.storage.object_store import DiskStore
 from hasys.directories.storage.spool_file import SpoolFile
-from hasys.directories.storage.stall_detector import DiskStallDetector
 from hasys.directories.storage.write_intent_log import IntentLogFile
-from hasys.model.directory_replicas import ReplicaMetadata
 from hasys.model.errors import Refused
+from hasys.model.in_sync_set import ReplicaMetadata
 from hasys.util import dataclass_json
 from hasys.util.files import ensure_private_directory, replace_file
 
@@ -143,7 +143,9 @@ class OpenReplica:
             self._metadata_writer = MetadataWriter(loop, on_failed)
             self._open_metadata(directories, self._metadata_writer, undo)
             layout_file = Path(f"/proc/self/fd/{self._metadata_fd}/shape")
-            self.write_tracker = write_tracking.WriteTracker(run_dir, settings.group, directories, self._roots, undo)
+            self.write_tracker = sole_writer_tracking.WriteTracker(
+                run_dir, settings.group, directories, self._roots, undo
+            )
             self.write_tracker.prepare(self._previous_directories(layout_file), last_record, self._is_idle())
             self.disks: dict[str, DiskStore] = {}
             for entry in directories:
@@ -350,7 +352,7 @@ def release_replica(data_dir: Path, run_dir: Path, group: str, paths: Collection
         (ReplicaMarker(path) for path in paths if os.path.exists(f"{path}/{METADATA_DIR}/notes")), None
     )
     if marker is not None:
-        write_tracking.release(run_dir, group, paths)
+        sole_writer_tracking.release(run_dir, group, paths)
         ensure_private_directory(file.parent)
         replace_file(file, dataclass_json.encode(replace(marker, left=True)))
         incarnation_of(run_dir, group).end()

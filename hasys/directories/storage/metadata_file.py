@@ -17,8 +17,8 @@ from zlib import crc32
 from hasys.directories.fs.syscalls import write_all
 from hasys.directories.protocol.environment import Callback
 from hasys.directories.storage.metadata_writer import MetadataWriter
-from hasys.model.directory_replicas import ReplicaMetadata
 from hasys.model.errors import Refused
+from hasys.model.in_sync_set import ReplicaMetadata
 from hasys.util import dataclass_json
 
 METADATA_DIR = ".hasys"

@@ -7,7 +7,7 @@ import select
 from collections.abc import Callable
 
 from hasys.directories.fuse.event_loop import EventLoop
-from hasys.model.mounts import MOUNTINFO_PATH
+from hasys.model.mount_table import MOUNTINFO_PATH
 
 
 class MountWatcher:

@@ -28,7 +28,7 @@ from hasys.directories.protocol.changes import (
     Written,
     XattrChanged,
 )
-from hasys.directories.protocol.interfaces import (
+from hasys.directories.protocol.storage_interfaces import (
     ApplyError,
     DigestDepth,
     DirEntry,
@@ -48,7 +48,7 @@ DISK_FAILURE_ERRNOS = {errno.EIO, errno.EROFS, errno.ENODEV, errno.ENXIO, 117}
 
 
 class DiskStore:
-    """Implements :class:`hasys.directories.protocol.interfaces.ObjectStore` for one replicated directory."""
+    """Implements :class:`hasys.directories.protocol.storage_interfaces.ObjectStore` for one replicated directory."""
 
     def __init__(self, tree: Tree, executor: Executor, on_failed: Callable[[str], None] = lambda _reason: None) -> None:
         """Create the store. ``on_failed`` is called after a disk failure, which ends the incarnation of the replica."""

@@ -34,7 +34,7 @@ class StagingDirectory:
         self._empty_trash()
 
     def discard(self, names: Iterable[bytes]) -> Collection[bytes]:
-        """Implement :meth:`hasys.directories.protocol.interfaces.ObjectStore.discard`."""
+        """Implement :meth:`hasys.directories.protocol.storage_interfaces.ObjectStore.discard`."""
         staging, discarded, token = self._tree.ids[STAGING], [], os.urandom(4).hex()
         metadata_fd = fs_syscalls.open_beneath(_fd(self._tree.root), METADATA_NAME, os.O_RDONLY | os.O_DIRECTORY)
         for number, name in enumerate(names):
@@ -52,7 +52,7 @@ class StagingDirectory:
         return discarded
 
     def clear(self, backup_label: str, original_paths: Mapping[bytes, bytes]) -> Sequence[str]:
-        """Implement :meth:`hasys.directories.protocol.interfaces.ObjectStore.clear_staging`."""
+        """Implement :meth:`hasys.directories.protocol.storage_interfaces.ObjectStore.clear_staging`."""
         staging, backups = self._tree.ids[STAGING], list[str]()
         if not os.listdir(_fd(staging)):
             return backups
@@ -87,7 +87,7 @@ class StagingDirectory:
             os.mkdir(self._path(_SPARE), 0o700)
 
     def has_backup(self, directory: str) -> bool:
-        """Implement :meth:`hasys.directories.protocol.interfaces.ObjectStore.has_backup`."""
+        """Implement :meth:`hasys.directories.protocol.storage_interfaces.ObjectStore.has_backup`."""
         return os.path.isdir(self._path(os.path.basename(directory)))
 
     def _empty_trash(self) -> None:

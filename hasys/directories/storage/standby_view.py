@@ -16,9 +16,9 @@ from struct import pack
 
 from hasys.directories.fuse import mount as fuse
 from hasys.directories.storage import incarnation
-from hasys.model import mounts
+from hasys.model import mount_table
 from hasys.model.errors import Refused
-from hasys.model.mounts import Mount
+from hasys.model.mount_table import Mount
 
 _READONLY, _NOSUID, _NODEV, _NOEXEC, _REMOUNT, _BIND = 1, 2, 4, 8, 32, 4096
 _DETACH, _NOFOLLOW = 2, 8
@@ -147,7 +147,7 @@ def check_replicable(path: str) -> None:
         raise Refused(f"{path}: {e.strerror}: make the directory, or mount its disk, on this node too") from None
     if not stat.S_ISDIR(status.st_mode):
         raise Refused(f"{path} is no directory (a link is none): name the directory itself")
-    if (top := mounts.mount_at(fuse.mount_table(), path)) is not None and top.type in ("tmpfs", "ramfs"):
+    if (top := mount_table.mount_at(fuse.mount_table(), path)) is not None and top.type in ("tmpfs", "ramfs"):
         raise Refused(f"{path} lies in memory ({top.type}), and is empty after a reboot: mount a disk there")
     inside = [m.point for m in fuse.mount_table() if m.point.startswith(path.rstrip("/") + "/")]
     if inside:
@@ -161,7 +161,7 @@ def _own_mount(path: str, include_writable: bool = False) -> Mount | None:
     recognized after it has been made writable.
     """
     table = fuse.mount_table()
-    top = mounts.mount_at(table, path)
+    top = mount_table.mount_at(table, path)
     if top is None or top.type == "fuse.hasys" or (top.type, top.source) == ("tmpfs", _SOURCE):
         return top
     parent = next((m for m in table if m.id == top.parent), None)

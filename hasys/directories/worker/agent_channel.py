@@ -17,7 +17,7 @@ from hasys.directories import control_protocol
 from hasys.directories.control_protocol import MessageDecoder, ToAgent, ToWorker, encode_line
 from hasys.directories.fuse.event_loop import READABLE, WRITABLE, EventLoop
 from hasys.directories.protocol.environment import StoreResponse
-from hasys.model.directory_replicas import Change
+from hasys.model.in_sync_set import Change
 from hasys.util.dataclass_json import DecodeError
 
 REQUEST_TIMEOUT_SECONDS = 5.0

@@ -22,11 +22,11 @@ from hasys.directories.storage.local_replica import OpenReplica
 from hasys.directories.storage.object_store import DISK_ERROR_PREFIX
 from hasys.directories.storage.spool_file import SpoolFile
 from hasys.directories.worker.agent_channel import AgentChannel
-from hasys.directories.worker.connections import ConnectError, TlsLink, dial
+from hasys.directories.worker.peer_connections import ConnectError, TlsLink, dial
 from hasys.directories.worker.resync_progress import ResyncProgress, TreeSize, measure_trees
 from hasys.directories.worker.tls_socket import FastPathHooks, TlsSocket
-from hasys.model.codes import SAME
-from hasys.model.directory_replicas import RESYNCING, CopySet
+from hasys.model.in_sync_set import RESYNCING, CopySet
+from hasys.model.message_codes import SAME
 from hasys.model.timing import format_seconds
 
 OUTDATED_SECONDS = 600.0

@@ -26,7 +26,7 @@ from hasys.directories.storage.local_replica import OpenReplica
 from hasys.directories.storage.mount_watcher import MountWatcher
 from hasys.directories.storage.object_store import DISK_FAILURE_ERRNOS
 from hasys.directories.worker.agent_channel import AgentChannel, bind_private_socket
-from hasys.directories.worker.connections import ConnectError, KeepaliveSender, TlsLink, accept
+from hasys.directories.worker.peer_connections import ConnectError, KeepaliveSender, TlsLink, accept
 from hasys.directories.worker.primary_role import PrimaryRole
 from hasys.directories.worker.tls_socket import FastPathHooks, TlsSocket
 from hasys.model.errors import Refused

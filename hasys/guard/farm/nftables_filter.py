@@ -1,4 +1,4 @@
-"""The nftables implementation of :class:`hasys.guard.farm.packet_filter.FarmFilter`."""
+"""The nftables implementation of :class:`hasys.guard.farm.filter_interface.FarmFilter`."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import TypeVar
 
 from hasys.guard.address_filter import FilterError
 from hasys.guard.farm import ruleset
-from hasys.guard.farm.interfaces import FarmInterfaces
+from hasys.guard.farm.network_interface_setup import FarmInterfaces
 from hasys.guard.farm.ruleset import BucketSets
 from hasys.guard.nft import HANDLES, STATELESS, TERSE, Nft, NftError
 from hasys.guard.nft_elements import ElementOperation, NftElements

@@ -10,7 +10,8 @@ A hash of the client's address and port maps each connection to one of 256 bucke
   :data:`ESTABLISHED_TIMEOUT_SECONDS`.
 
 The kernel maintains the last two sets by itself. The *inet* table decides which clients are served. The *netdev* table
-handles frames to and from the other nodes, before and after the address filter (:mod:`hasys.guard.ruleset`).
+handles frames to and from the other nodes, before and after the address filter
+(:mod:`hasys.guard.address_filter_ruleset`).
 """
 
 from __future__ import annotations
@@ -19,10 +20,10 @@ import re
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import NamedTuple
 
+from hasys.guard.address_filter_ruleset import chain_suffix, format_element
 from hasys.guard.plan_entries import FarmEntry, RelayEntry, SharedEntry
-from hasys.guard.ruleset import chain_suffix, format_element
 from hasys.model.buckets import BUCKET_COUNT
-from hasys.model.farms import MULTICAST_PROBE_PROTOCOL, multicast_mac
+from hasys.model.farm_names import MULTICAST_PROBE_PROTOCOL, multicast_mac
 
 ESTABLISHED_TIMEOUT_SECONDS, CLOSED_TIMEOUT_SECONDS = 10_800, 10
 """How long the kernel tracks an idle connection, and a connection that is closed or was never established.

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from hasys.importing.keepalived import director, preprocessor
+from hasys.importing.keepalived import preprocessor, standalone_load_balancer
 from hasys.importing.keepalived.groups import GroupTranslator, find_failover_units
 from hasys.importing.keepalived.parser import parse
 from hasys.importing.keepalived.setting_tracker import SettingTracker
-from hasys.importing.keepalived.shutdown import ScriptReader, read_nothing
+from hasys.importing.keepalived.stop_script_detection import ScriptReader, read_nothing
 from hasys.importing.keepalived.virtual_servers import VirtualServerTranslator
 from hasys.importing.result import ImportResult
 
@@ -38,7 +38,7 @@ def translate(text: str, nodes: Sequence[str], read_script: ScriptReader = read_
     for item in failover_units:
         groups.add(item, [unit.instances[0] for unit in failover_units])
     if settings.blocks("virtual_server") and not settings.blocks("vrrp_instance"):
-        director.add_group(result, settings, nodes, groups.default_interface)
+        standalone_load_balancer.add_group(result, settings, nodes, groups.default_interface)
     if settings.blocks("virtual_server"):
         VirtualServerTranslator(result, settings, groups.script_user, read_script).translate()
     if result.objects:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import ipaddress
 from collections.abc import Callable, Sequence
 
-from hasys.api.schema import formats
+from hasys.api.schema import string_formats
 from hasys.importing.keepalived import unsupported_settings
 from hasys.importing.keepalived.parser import ConfigEntry
 from hasys.importing.keepalived.setting_tracker import SettingTracker
@@ -59,7 +59,7 @@ class AddressTranslator:
         except ValueError:
             self._settings.skip(entry, unsupported_settings.placeholder_reason(entry) or "is no address")
             return None
-        error = formats.check_ip_prefix(str(address))
+        error = string_formats.check_ip_prefix(str(address))
         line = self._line_by_address.get(str(address.ip))
         if error or line is not None:
             self._settings.skip(entry, error or f"the address stands on line {line} already")
@@ -72,7 +72,7 @@ def interface_fault(name: str) -> str:
     try:
         ipaddress.ip_interface(name)
     except ValueError:
-        return formats.check_interface(name)
+        return string_formats.check_interface(name)
     return f"{name} is an IP address; write the name of the interface that has it, such as eth0"
 
 

@@ -12,7 +12,7 @@ from hasys.importing.keepalived.notify_scripts import NotifyTranslator
 from hasys.importing.keepalived.parser import ConfigEntry
 from hasys.importing.keepalived.priorities import PriorityTranslator
 from hasys.importing.keepalived.setting_tracker import SettingTracker, find_same_instance
-from hasys.importing.keepalived.shutdown import ScriptReader
+from hasys.importing.keepalived.stop_script_detection import ScriptReader
 from hasys.importing.keepalived.track_rules import TrackTranslator, clamped_duration
 from hasys.importing.result import ImportResult, to_label
 

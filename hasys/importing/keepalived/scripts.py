@@ -7,7 +7,7 @@ import shlex
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from hasys.api.schema import formats
+from hasys.api.schema import string_formats
 from hasys.importing.keepalived import unsupported_settings
 from hasys.importing.keepalived.parser import ConfigEntry
 
@@ -55,7 +55,7 @@ def parse_script(setting: ConfigEntry, default_user: str = "", *, accepts_user: 
         )
         return _build_script(text, default_user, (), ignored_hint)
     user, group = (*rest, "", "")[:2]
-    if len(rest) > 2 or (user and formats.check_system_user(user)):
+    if len(rest) > 2 or (user and string_formats.check_system_user(user)):
         return Script(error=f"keepalived takes {rest[0][:40]!r} for the user that runs it: {quoting_hint}")
     notes = (f"the groups of {user} count, not {group} alone",) if group and group != user else ()
     return _build_script(text, user or default_user, notes)

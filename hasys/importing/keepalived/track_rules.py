@@ -6,8 +6,8 @@ import re
 from collections.abc import Callable, Mapping
 from typing import TypeAlias
 
-from hasys.api.schema import formats
-from hasys.importing.keepalived import scripts, shutdown
+from hasys.api.schema import string_formats
+from hasys.importing.keepalived import scripts, stop_script_detection
 from hasys.importing.keepalived.addresses import interface_fault
 from hasys.importing.keepalived.parser import ConfigEntry
 from hasys.importing.keepalived.setting_tracker import SettingTracker
@@ -33,7 +33,7 @@ class TrackTranslator:
         settings: SettingTracker,
         group: str,
         script_user: str,
-        read_script: shutdown.ScriptReader,
+        read_script: stop_script_detection.ScriptReader,
     ) -> None:
         self._result, self._settings, self._group, self._user = result, settings, group, script_user
         self._read_script = read_script
@@ -91,7 +91,7 @@ class TrackTranslator:
             return {}
         run = script.to_spec()
         user = self._settings.use_value(definition, "user")
-        if user and not formats.check_system_user(user):
+        if user and not string_formats.check_system_user(user):
             run["user"] = user
         for note in script.notes:
             self._result.note(note, setting.line)
@@ -105,7 +105,7 @@ class TrackTranslator:
         }
 
     def _warn_about_shutdown(self, script: scripts.Script, line: int) -> None:
-        inspection = shutdown.inspect_command(script.command, self._read_script)
+        inspection = stop_script_detection.inspect_command(script.command, self._read_script)
         if inspection.stops_keepalived:
             self._result.note(
                 "this check stops keepalived, which no longer moves the address, so NOTHING WILL FAIL OVER; make it"

@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from http import HTTPStatus
 from typing import Any
 
-from hasys.importing.keepalived import scripts, shutdown
+from hasys.importing.keepalived import scripts, stop_script_detection
 from hasys.importing.keepalived.parser import ConfigEntry
 from hasys.importing.keepalived.setting_tracker import SettingTracker
 from hasys.importing.keepalived.track_rules import clamped_duration
@@ -34,7 +34,7 @@ class VirtualServerTranslator:
     """Translates the virtual servers of one file. The groups must have been translated already."""
 
     def __init__(
-        self, result: ImportResult, settings: SettingTracker, user: str, read_script: shutdown.ScriptReader
+        self, result: ImportResult, settings: SettingTracker, user: str, read_script: stop_script_detection.ScriptReader
     ) -> None:
         self._result, self._settings, self._user, self._read_script = result, settings, user, read_script
         self._servers = settings.blocks("virtual_server")
@@ -148,7 +148,7 @@ class VirtualServerTranslator:
         setting = next((entry for entry in reals[0].children if entry.name == "notify_down"), None)
         if setting is None or _parse_endpoint(reals[0].words[1:], frontends[0][1])[1] != frontends[0][1]:
             return False
-        inspection = shutdown.inspect_command(scripts.parse_script(setting).command, self._read_script)
+        inspection = stop_script_detection.inspect_command(scripts.parse_script(setting).command, self._read_script)
         return inspection.stops_keepalived or bool(inspection.unreadable)
 
     # ------------------------------------------------------------ translation

@@ -17,7 +17,7 @@ from hasys.linux.disks import device
 from hasys.linux.disks.device import holders, name_of, number_of
 from hasys.linux.disks.process_holders import stat_link
 from hasys.linux.disks.related_mounts import is_below
-from hasys.model.mounts import Mount
+from hasys.model.mount_table import Mount
 
 BLOCK = Path("/sys/block")
 SWAPS = Path("/proc/swaps")

@@ -12,8 +12,8 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import TypeAlias
 
-from hasys.model import mounts
-from hasys.model.mounts import Mount
+from hasys.model import mount_table as model_mount_table
+from hasys.model.mount_table import Mount
 
 TableReader: TypeAlias = Callable[[], tuple[Mount, ...]]
 
@@ -40,7 +40,7 @@ def list_namespaces() -> Mapping[str, str]:
 
 def mount_table() -> tuple[Mount, ...]:
     """Return the mount table of this process's namespace."""
-    return mounts.parse_mountinfo((PROC / "self/mountinfo").read_text(errors="surrogateescape"))
+    return model_mount_table.parse_mountinfo((PROC / "self/mountinfo").read_text(errors="surrogateescape"))
 
 
 @contextmanager
@@ -78,7 +78,7 @@ def unmount(point: str) -> int:
 
 def _read_table(proc: int) -> tuple[Mount, ...]:
     with open(os.open("self/mountinfo", os.O_RDONLY, dir_fd=proc), errors="surrogateescape") as lines:
-        return mounts.parse_mountinfo(lines.read())
+        return model_mount_table.parse_mountinfo(lines.read())
 
 
 def _setns(fd: int) -> None:

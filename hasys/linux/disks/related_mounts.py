@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
 
-from hasys.model.mounts import Mount
+from hasys.model.mount_table import Mount
 
 _LAYER_OPTIONS = frozenset({"lowerdir", "lowerdir+", "datadir+", "upperdir", "workdir"})
 """The overlayfs options that name directories on other file systems (Linux Documentation/filesystems/overlayfs.rst)."""

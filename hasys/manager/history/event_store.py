@@ -18,7 +18,7 @@ from hasys.manager.database.tables import EVENT_TERMS, EVENT_WATERMARKS, EVENTS
 from hasys.manager.history.moves import lifecycle_group
 from hasys.manager.history.search_terms import SearchQuery, SearchTerm, field_term, index_terms
 from hasys.model.errors import Unavailable
-from hasys.model.events import Severity
+from hasys.model.event_catalog import Severity
 from hasys.v1 import objects_pb2 as pb
 
 _Item = TypeVar("_Item")

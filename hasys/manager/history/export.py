@@ -10,7 +10,7 @@ from datetime import datetime, tzinfo
 
 import xlsxwriter
 
-from hasys.api.schema.convert import format_time
+from hasys.api.schema.protobuf_conversion import format_time
 from hasys.manager.history.event_store import StoredEvent
 from hasys.manager.history.search_terms import event_group
 from hasys.util.i18n import korean_catalog

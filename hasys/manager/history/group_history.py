@@ -15,6 +15,7 @@ from hasys.api.schema.failover_timeline import (
     related_events,
 )
 from hasys.manager.history.event_store import EventStore, StoredEvent, TimeSpan
+from hasys.manager.history.interruption_events import CONTEXTUAL_REASONS
 from hasys.manager.history.interruptions import (
     NODE_DOWN_REASONS,
     NODE_UP_REASON,
@@ -25,13 +26,12 @@ from hasys.manager.history.interruptions import (
     compute_availability,
 )
 from hasys.manager.history.moves import is_move_start
-from hasys.manager.history.observations import MAX_REPORT_LAG_MICROS
-from hasys.manager.history.restarts import CONTEXTUAL_REASONS
+from hasys.manager.history.outage_correction import MAX_REPORT_LAG_MICROS
 from hasys.manager.history.search_terms import SearchQuery, SearchTerm, event_group, field_term
-from hasys.manager.outages.log import OutageLog
+from hasys.manager.outages.outage_store import OutageLog
 from hasys.manager.outages.tracker import Period
-from hasys.model.farms import is_instance
-from hasys.model.records import RECOVERY_JUMP
+from hasys.model.farm_names import is_instance
+from hasys.model.placement_records import RECOVERY_JUMP
 from hasys.v1 import objects_pb2 as pb
 
 _MAX_EVENTS = 200

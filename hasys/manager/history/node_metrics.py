@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 
 import sqlalchemy as sa
 
-from hasys.manager.clusters import WatchedCluster
+from hasys.manager.cluster_registry import WatchedCluster
 from hasys.manager.database import Database
 from hasys.manager.database.tables import NODE_METRICS
 from hasys.model.errors import Unavailable

@@ -9,10 +9,10 @@ import asyncio
 import logging
 from collections.abc import Callable, Iterable, Sequence
 
-from hasys.manager.clusters import WatchedCluster
+from hasys.manager.cluster_registry import WatchedCluster
 from hasys.manager.history.event_store import EventStore
 from hasys.manager.history.retention import RetentionPolicy
-from hasys.manager.outages.log import OutageLog
+from hasys.manager.outages.outage_store import OutageLog
 from hasys.model.errors import HasysError, Unavailable
 from hasys.v1 import objects_pb2 as pb
 

@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 from hasys.api.schema.errors import Invalid
 from hasys.manager.history.search_terms import SearchQuery, SearchTerm, field_term, parse_term
-from hasys.model.events import Severity
+from hasys.model.event_catalog import Severity
 
 FILTER_FIELDS = ("reason", "node", "group", "cluster", "grade", "person")
 _MAX_TOKENS = 50

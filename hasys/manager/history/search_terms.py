@@ -12,7 +12,7 @@ import unicodedata
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from hasys.model.farms import farm_of
+from hasys.model.farm_names import farm_of
 from hasys.util.i18n import korean_catalog
 from hasys.v1 import objects_pb2 as pb
 

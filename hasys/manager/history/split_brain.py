@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from hasys.manager.history.restarts import UP_REASONS
-from hasys.model.records import RECOVERY_JUMP
+from hasys.manager.history.interruption_events import UP_REASONS
+from hasys.model.placement_records import RECOVERY_JUMP
 from hasys.v1 import objects_pb2 as pb
 
 

@@ -11,7 +11,7 @@ from pathlib import Path
 from cryptography.fernet import Fernet, InvalidToken
 from google.protobuf.message import Message
 
-from hasys.manager.notifications.channels import apprise_services, http_request
+from hasys.manager.notifications.channels import apprise_channel, http_request
 from hasys.manager.notifications.channels.common import SendError, create_tls_context
 from hasys.manager.notifications.rules import check_time_zone, parse_minutes
 from hasys.manager.v1 import manager_pb2 as pb
@@ -117,7 +117,7 @@ def check_contact(contact: pb.Contact) -> None:
         case "mail":
             _check_mail(contact.mail)
         case "service":
-            contact.service.name = apprise_services.service_name(contact.service.url.value)
+            contact.service.name = apprise_channel.service_name(contact.service.url.value)
         case "webhook":
             http_request.check_url(contact.webhook.url.value)
             contact.webhook.host = http_request.url_origin(contact.webhook.url.value)

@@ -11,10 +11,10 @@ from dataclasses import replace
 from datetime import datetime, timedelta
 from functools import partial
 
-from hasys.manager.clusters import WatchedCluster
+from hasys.manager.cluster_registry import WatchedCluster
+from hasys.manager.notifications.alert_conditions import ConditionMonitor
 from hasys.manager.notifications.channels import SendError, send
 from hasys.manager.notifications.channels.common import PartialSendError
-from hasys.manager.notifications.conditions import ConditionMonitor
 from hasys.manager.notifications.incidents import LATE_SECONDS
 from hasys.manager.notifications.message_format import Message, MessageFormatter
 from hasys.manager.notifications.outbox import (
@@ -32,7 +32,7 @@ from hasys.manager.notifications.stale_incidents import current_state
 from hasys.manager.notifications.state import NotificationState, new_id
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Unavailable
-from hasys.model.records import Phase
+from hasys.model.placement_records import Phase
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as objects
 

@@ -11,9 +11,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from hasys.manager.history.search_terms import event_group
-from hasys.manager.notifications import observed_events
+from hasys.manager.notifications import manager_event_reasons
 from hasys.manager.v1 import manager_pb2 as pb
-from hasys.model.events import Severity
+from hasys.model.event_catalog import Severity
 from hasys.v1 import objects_pb2 as objects
 
 QUIET_SECONDS, MAX_WAIT_SECONDS = 5.0, 30.0
@@ -44,7 +44,7 @@ RESOLVES: Mapping[str, tuple[str, ...]] = {
     "NetworkBack": ("NetworkLost",),
     "PacketsPass": ("PacketsLost",),
     "CertificateRenewed": ("CertificateEnds",),
-    **observed_events.RESOLVES,
+    **manager_event_reasons.RESOLVES,
 }  # fmt: skip
 """For each event reason, the reasons of the problems that such an event resolves."""
 PROBLEM_REASONS = frozenset(reason for ended in RESOLVES.values() for reason in ended)
@@ -84,8 +84,10 @@ class IncidentAggregator:
         if len(incident.events) > MAX_EVENTS:
             _drop_one_event(incident)
         incident.late = incident.late or age > LATE_SECONDS
-        if event.reason in observed_events.RESOLVES:  # the recipients of an alert also get the message that replaces it
-            for reason in observed_events.RESOLVES[event.reason]:
+        if (
+            event.reason in manager_event_reasons.RESOLVES
+        ):  # the recipients of an alert also get the message that replaces it
+            for reason in manager_event_reasons.RESOLVES[event.reason]:
                 incident.grade = max_severity(
                     incident.grade or event.type, self.troubles.get(problem_key(event, reason), event.type)
                 )
@@ -122,7 +124,7 @@ class IncidentAggregator:
         """Return when the incident is due, or None if there are no unsent events."""
         if not self.incident.events:
             return None
-        if any(event.reason in observed_events.SEVERITIES for event in self.incident.events):
+        if any(event.reason in manager_event_reasons.SEVERITIES for event in self.incident.events):
             return self.last
         earliest = min(self.last + QUIET_SECONDS, self.first + MAX_WAIT_SECONDS)
         if self.told is None or severity_rank(self.incident.grade) > severity_rank(self.told_grade):
@@ -192,8 +194,10 @@ def leading_event(incident: pb.Incident) -> objects.Event:
     """Return the event that the headline of the incident is about."""
     events = incident.events
     for event in reversed(events):
-        if event.reason in observed_events.SEVERITIES:
-            if event.reason in observed_events.RECOVERIES and any(other.type == Severity.CRITICAL for other in events):
+        if event.reason in manager_event_reasons.SEVERITIES:
+            if event.reason in manager_event_reasons.RECOVERIES and any(
+                other.type == Severity.CRITICAL for other in events
+            ):
                 break  # the recipient has not yet been notified of the outage that has ended
             return event
         if event.type == Severity.CRITICAL:

@@ -10,12 +10,12 @@ from dataclasses import dataclass
 from datetime import datetime
 from urllib.parse import quote
 
-from hasys.manager.notifications import observed_events
+from hasys.manager.notifications import manager_event_reasons
 from hasys.manager.notifications.advice import advice_for, fill_placeholders
 from hasys.manager.notifications.incidents import completed_failover, leading_event, severity_rank
 from hasys.manager.notifications.rules import get_time_zone
 from hasys.manager.v1 import manager_pb2 as pb
-from hasys.model.events import Severity
+from hasys.model.event_catalog import Severity
 from hasys.model.log_format import one_line
 from hasys.util.i18n import korean_catalog
 from hasys.v1 import objects_pb2 as objects
@@ -201,7 +201,7 @@ class MessageFormatter:
 
     def _cause(self, incident: pb.Incident) -> str:
         """Return the cause of the incident, or "" if there is none."""
-        if (leading := leading_event(incident)).reason in observed_events.SEVERITIES:
+        if (leading := leading_event(incident)).reason in manager_event_reasons.SEVERITIES:
             return self._translate(leading.cause)
         problem = _first_problem(incident)
         return "" if problem is None else self._translate(problem.cause) or self._event_text(problem)
@@ -245,14 +245,14 @@ def _is_recovery(incident: pb.Incident) -> bool:
     """Return whether the incident only reports the end of a problem that was notified earlier."""
     if incident.current:
         return False
-    if incident.events and leading_event(incident).reason in observed_events.RECOVERIES:
+    if incident.events and leading_event(incident).reason in manager_event_reasons.RECOVERIES:
         return True
     return incident.over and incident.grade != Severity.NORMAL and _first_problem(incident) is None
 
 
 def _importance(incident: pb.Incident) -> tuple[int | bool, ...]:
     """Order incidents for the subject: by severity, then open before ended, then a cluster outage before its groups."""
-    is_outage = leading_event(incident).reason in observed_events.SEVERITIES and not incident.group
+    is_outage = leading_event(incident).reason in manager_event_reasons.SEVERITIES and not incident.group
     is_open = not _is_recovery(incident) and not incident.current
     return severity_rank(incident.grade), is_open, is_outage, not incident.over, bool(incident.group)
 

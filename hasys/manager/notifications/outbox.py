@@ -9,7 +9,7 @@ from enum import Enum, auto
 from hasys.manager.notifications.incidents import merge_incidents
 from hasys.manager.notifications.rules import is_rule_active, is_silenced, rule_matches
 from hasys.manager.v1 import manager_pb2 as pb
-from hasys.model.events import Severity
+from hasys.model.event_catalog import Severity
 
 INITIAL_BACKOFF_SECONDS, MAX_BACKOFF_SECONDS = 30.0, 900.0
 """The limits of the exponential backoff after a failed delivery."""

@@ -4,19 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from hasys.manager.clusters import WatchedCluster
-from hasys.manager.notifications import observed_events
-from hasys.manager.notifications.conditions import describe_cluster, describe_group
+from hasys.manager.cluster_registry import WatchedCluster
+from hasys.manager.notifications import manager_event_reasons
+from hasys.manager.notifications.alert_conditions import describe_cluster, describe_group
 from hasys.manager.notifications.incidents import PROBLEM_REASONS, leading_event, problem_key
 from hasys.manager.outages.tracker import is_serving
 from hasys.manager.v1 import manager_pb2 as pb
-from hasys.model.events import Severity
+from hasys.model.event_catalog import Severity
 from hasys.v1 import objects_pb2 as objects
 
 RESOLVED = "resolved"
 _RUNNING_REASONS = (
     "GroupRunning", "GroupDegraded", "RedundancyLost", "RedundancyBack", "OathAdopted", "MoveTurnedBack",
-    observed_events.GROUP_RECOVERED,
+    manager_event_reasons.GROUP_RECOVERED,
 )  # fmt: skip
 """The reasons of the events which state that the group runs on the event's node."""
 
@@ -30,8 +30,8 @@ def current_state(incident: pb.Incident, cluster: WatchedCluster, problems: Mapp
     if event.reason in PROBLEM_REASONS and problem_key(event) not in problems:
         if incident.group and (cluster.outages.is_lost or cluster.state.group(incident.group) is not None):
             return describe_group(cluster, incident.group)
-        return describe_cluster(cluster) if event.reason in observed_events.CLUSTER_ALERTS else RESOLVED
-    if event.reason in observed_events.SEVERITIES and event.reason not in observed_events.RECOVERIES:
+        return describe_cluster(cluster) if event.reason in manager_event_reasons.CLUSTER_ALERTS else RESOLVED
+    if event.reason in manager_event_reasons.SEVERITIES and event.reason not in manager_event_reasons.RECOVERIES:
         return ""  # the condition monitor keeps its open alerts current
     if cluster.outages.is_lost:
         if incident.group:

@@ -18,7 +18,7 @@ from hasys.manager.notifications.outbox import WAITING, Outbox, OutboxEntry
 from hasys.manager.notifications.state_writer import StateWriter
 from hasys.manager.services.login import timestamp_from_seconds
 from hasys.manager.v1 import manager_pb2 as pb
-from hasys.model.events import Severity
+from hasys.model.event_catalog import Severity
 from hasys.v1 import objects_pb2 as objects
 
 _NO_EVENT_YET = 2**62

@@ -16,17 +16,17 @@ from typing import TypeVar
 
 from hasys.api.client import join_manager
 from hasys.linux.sd_notify import READY, Notifier
-from hasys.manager.clusters import ClusterRegistry, WatchedCluster
+from hasys.manager.cluster_registry import ClusterRegistry, WatchedCluster
 from hasys.manager.data_directory import DataDirectory
 from hasys.manager.database import Database
-from hasys.manager.notifications import observed_events
+from hasys.manager.notifications import manager_event_reasons
 from hasys.manager.notifications.contacts import Vault
 from hasys.manager.notifications.dispatcher import Dispatcher
 from hasys.manager.notifications.send_threads import run_in_thread
 from hasys.manager.notifications.state import NotificationState
 from hasys.manager.notifier import peers
-from hasys.manager.notifier.coordinator import Coordinator
 from hasys.manager.notifier.protocol import Invitation, ca_digest, parse_token
+from hasys.manager.notifier.sender_selection import Coordinator
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Refused, Unavailable
 from hasys.util.files import replace_file, write_new
@@ -161,26 +161,27 @@ class FallbackNotifier:
         self.coordinator.update_sender(response.state, requested_at)
         if self._is_manager_reported():
             self._report_manager(
-                observed_events.MANAGER_REACHABLE, f"the web manager is reachable again from {self._invitation.name}"
+                manager_event_reasons.MANAGER_REACHABLE,
+                f"the web manager is reachable again from {self._invitation.name}",
             )
 
     def on_failure(self, reason: str) -> None:
         if self._monotonic() - self._manager_seen >= MANAGER_TIMEOUT_SECONDS and not self._is_manager_reported():
             self._report_manager(
-                observed_events.MANAGER_UNREACHABLE,
+                manager_event_reasons.MANAGER_UNREACHABLE,
                 f"the web manager is unreachable from {self._invitation.name}",
                 reason,
             )
 
     def _is_manager_reported(self) -> bool:
-        return bool(self._dispatcher.store.open_problems(self._cluster.id, "", observed_events.MANAGER_SUBJECT))
+        return bool(self._dispatcher.store.open_problems(self._cluster.id, "", manager_event_reasons.MANAGER_SUBJECT))
 
     def _report_manager(self, reason: str, message: str, cause: str = "") -> None:
         """Log a change in the manager's reachability and add it to the incidents."""
         log.warning("%s%s", message, f": {cause}" if cause else "")
         event = objects.Event(
-            type=str(observed_events.SEVERITIES[reason]), reason=reason, message=message, cause=cause,
-            node=observed_events.MANAGER_SUBJECT, regarding=objects.Key(kind="Manager", name="manager"),
+            type=str(manager_event_reasons.SEVERITIES[reason]), reason=reason, message=message, cause=cause,
+            node=manager_event_reasons.MANAGER_SUBJECT, regarding=objects.Key(kind="Manager", name="manager"),
         )  # fmt: skip
         now = self._dispatcher.clock()
         event.time.FromNanoseconds(int((now + self._cluster.clock_skew) * 1e9))

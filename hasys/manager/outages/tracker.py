@@ -10,7 +10,7 @@ back and proves otherwise. There are two proofs:
 
 - The leader and its term are unchanged. The majority was never lost, so the events are complete.
 - The group serves, and no event reports that it started. The events arrive later than the status, so the periods are
-  stored as provisional and :mod:`hasys.manager.history.observations` applies this proof.
+  stored as provisional and :mod:`hasys.manager.history.outage_correction` applies this proof.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ import json
 from dataclasses import asdict, dataclass, field
 from enum import StrEnum
 
-from hasys.model.records import Phase
+from hasys.model.placement_records import Phase
 from hasys.v1 import api_pb2 as api
 
 STATUS_TIMEOUT_SECONDS = 2.5

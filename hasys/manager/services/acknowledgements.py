@@ -4,18 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from hasys.api.schema.access import Role
 from hasys.api.schema.errors import Denied
+from hasys.api.schema.user_roles import Role
 from hasys.manager.acknowledgements import AcknowledgementStore
 from hasys.manager.auth.accounts import AccountStore
-from hasys.manager.clusters import ClusterRegistry, WatchedCluster
+from hasys.manager.cluster_registry import ClusterRegistry, WatchedCluster
 from hasys.manager.history.event_store import ALL_TIME, EventStore, StoredEvent
 from hasys.manager.history.group_history import group_terms
 from hasys.manager.history.search_terms import SearchQuery, SearchTerm, event_group, field_term
 from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import NotFound, Refused
-from hasys.model.events import Severity
+from hasys.model.event_catalog import Severity
 
 _MAX_COMMENT_LENGTH = 200
 

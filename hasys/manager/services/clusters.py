@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from hasys.manager.auth.accounts import AccountStore
-from hasys.manager.clusters import ClusterRegistry
+from hasys.manager.cluster_registry import ClusterRegistry
 from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Refused

@@ -11,23 +11,23 @@ from functools import partial
 
 from hasys.api.schema.errors import Invalid
 from hasys.manager.auth.accounts import AccountStore
-from hasys.manager.clusters import ClusterRegistry, WatchedCluster
+from hasys.manager.cluster_registry import ClusterRegistry, WatchedCluster
 from hasys.manager.history.event_store import ALL_TIME, EventStore, StoredEvent, TimeSpan
 from hasys.manager.history.export import MEDIA_TYPES, export_events
 from hasys.manager.history.group_history import GroupHistory, assign_moves, group_terms, reason_terms
-from hasys.manager.history.responses import availability_message, move_message, timestamp_from_micros
+from hasys.manager.history.protobuf_conversion import availability_message, move_message, timestamp_from_micros
 from hasys.manager.history.retention import RetentionPolicy
 from hasys.manager.history.search_query import parse_query
 from hasys.manager.history.search_terms import PUBLIC_REASONS, SearchQuery, SearchTerm, field_term
 from hasys.manager.live_updates import GroupFilter
 from hasys.manager.notifications.advice import advice_for
 from hasys.manager.notifications.rules import check_time_zone, get_time_zone
-from hasys.manager.outages.log import OutageLog
+from hasys.manager.outages.outage_store import OutageLog
 from hasys.manager.outages.tracker import SERVING_PHASES
 from hasys.manager.redaction import Redactor
 from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.v1 import manager_pb2 as pb
-from hasys.model.events import Severity
+from hasys.model.event_catalog import Severity
 
 DEFAULT_PAGE_SIZE, MAX_PAGE_SIZE = 100, 1_000
 """The number of events in one response."""

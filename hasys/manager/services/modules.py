@@ -6,7 +6,7 @@ import asyncio
 import shlex
 from collections.abc import Mapping
 
-from hasys.api.schema.formats import check_label
+from hasys.api.schema.string_formats import check_label
 from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Refused

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from hasys.api.schema.access import Role
-from hasys.manager.clusters import WatchedCluster
+from hasys.api.schema.user_roles import Role
+from hasys.manager.cluster_registry import WatchedCluster
 from hasys.manager.history import node_metrics
 from hasys.manager.history.event_store import EventStore, TimeSpan
 from hasys.manager.history.group_history import GroupHistory, MoveRecord, group_terms
 from hasys.manager.history.interruptions import Interval
-from hasys.manager.history.responses import (
+from hasys.manager.history.protobuf_conversion import (
     duration_from_micros,
     interruption_message,
     move_message,
@@ -18,7 +18,7 @@ from hasys.manager.history.responses import (
 )
 from hasys.manager.history.search_terms import SearchQuery, SearchTerm, field_term
 from hasys.manager.live_updates import GroupFilter
-from hasys.manager.outages.log import OutageLog
+from hasys.manager.outages.outage_store import OutageLog
 from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.services.history import last_known_serving
 from hasys.manager.v1 import manager_pb2 as pb

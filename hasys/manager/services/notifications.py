@@ -7,7 +7,7 @@ from typing import TypeVar
 
 from hasys.api.schema.errors import Denied
 from hasys.manager.auth.accounts import AccountStore
-from hasys.manager.clusters import ClusterRegistry
+from hasys.manager.cluster_registry import ClusterRegistry
 from hasys.manager.live_updates import GroupFilter
 from hasys.manager.notifications.contacts import check_contact, restore_secrets, without_secrets
 from hasys.manager.notifications.dispatcher import Dispatcher, daily_report_date
@@ -19,7 +19,7 @@ from hasys.manager.notifications.state import new_id
 from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import NotFound, Refused
-from hasys.model.events import Severity
+from hasys.model.event_catalog import Severity
 
 _Entry = TypeVar("_Entry")
 _PAGE_SIZE = 200

@@ -8,11 +8,11 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 
-from hasys.api.schema.access import Role
+from hasys.api.schema.user_roles import Role
 from hasys.manager.auth.accounts import LINK_VALIDITY_HOURS, AccountStore, User, normalize_name
 from hasys.manager.auth.sessions import SessionStore
 from hasys.manager.auth.sso import SingleSignOn
-from hasys.manager.clusters import ClusterRegistry, WatchedCluster
+from hasys.manager.cluster_registry import ClusterRegistry, WatchedCluster
 from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.services.login import timestamp_from_seconds
 from hasys.manager.v1 import manager_pb2 as pb

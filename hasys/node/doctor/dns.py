@@ -8,13 +8,13 @@ import anyio
 
 from hasys.config import NodeConfig
 from hasys.node.doctor.host_checks import GOOD, WARN, Finding
-from hasys.reconciler import disk_cache
+from hasys.reconciler import persistent_object_cache
 from hasys.resources.dns_name.driver import preflight_error
 
 
 def check_dns_names(config: NodeConfig) -> Iterator[Finding]:
     """Yield a finding for each DNS name of this node's groups, according to the agent's disk cache."""
-    cached = disk_cache.read(disk_cache.cache_path(config))
+    cached = persistent_object_cache.read(persistent_object_cache.cache_path(config))
     objects = [obj for obj, _ in cached.changes] if cached is not None else []
     own_groups = {
         obj.group.metadata.name

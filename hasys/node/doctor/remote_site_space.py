@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from hasys.config import NodeConfig
 from hasys.model.rates import format_bytes
 from hasys.node.doctor.host_checks import GOOD, WARN, Finding
-from hasys.reconciler import disk_cache
+from hasys.reconciler import persistent_object_cache
 from hasys.v1 import objects_pb2 as pb
 
 MIN_BATCH_FRACTION = 0.1
@@ -21,7 +21,7 @@ def check_batch_space(config: NodeConfig) -> Iterator[Finding]:
     The directories come from the agent's disk cache. A batch may fill half of the free space, because applying it needs
     the other half.
     """
-    cached = disk_cache.read(disk_cache.cache_path(config))
+    cached = persistent_object_cache.read(persistent_object_cache.cache_path(config))
     directories = [obj.replicated_directory for obj, _ in cached.changes] if cached is not None else []
     for path in sorted(directory.spec.path for directory in directories if _is_remote_replica(directory, config.name)):
         try:

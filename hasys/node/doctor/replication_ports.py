@@ -11,8 +11,8 @@ from hasys.config import NodeConfig
 from hasys.linux.procfs import read_value
 from hasys.model.errors import HasysError
 from hasys.node.volumes.host import DRBD_CONFIG_DIR
-from hasys.reconciler import disk_cache
-from hasys.resources.postgresql import installation
+from hasys.reconciler import persistent_object_cache
+from hasys.resources.postgresql import cluster_discovery
 from hasys.v1 import objects_pb2 as pb
 
 _DRBD_ADDRESS = re.compile(r"^\s*address\s[^;#]*:(\d+)\s*;", re.MULTILINE)
@@ -20,7 +20,7 @@ _DRBD_ADDRESS = re.compile(r"^\s*address\s[^;#]*:(\d+)\s*;", re.MULTILINE)
 
 def replication_ports(config: NodeConfig) -> list[str]:
     """Return the ports, in the form ``5432/tcp``, of the configuration that the agent last cached."""
-    cached = disk_cache.read(disk_cache.cache_path(config))
+    cached = persistent_object_cache.read(persistent_object_cache.cache_path(config))
     objects = [obj for obj, _ in cached.changes] if cached is not None else []
     return [f"{port}/tcp" for port in sorted(set(resource_ports(objects, config.name, DRBD_CONFIG_DIR)))]
 
@@ -36,7 +36,7 @@ def resource_ports(objects: Iterable[pb.Object], node: str, drbd_directory: Path
     for obj in all_objects:
         if obj.HasField("postgresql") and obj.postgresql.metadata.group in groups:
             with suppress(HasysError):  # Not installed here; the group's status reports that.
-                yield installation.find_cluster(obj.postgresql.spec.cluster).port
+                yield cluster_discovery.find_cluster(obj.postgresql.spec.cluster).port
         elif obj.HasField("replicated_volume") and obj.replicated_volume.metadata.group in groups:
             settings = read_value(drbd_directory / f"{obj.replicated_volume.spec.drbd_resource}.res")
             yield from map(int, _DRBD_ADDRESS.findall(settings))

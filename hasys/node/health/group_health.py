@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from hasys.model.farms import instance_name
+from hasys.model.farm_names import instance_name
 from hasys.v1 import objects_pb2 as pb
 
 

@@ -7,7 +7,7 @@ import shutil
 import tempfile
 from pathlib import Path
 
-from hasys.model import mounts
+from hasys.model import mount_table
 from hasys.model.errors import Refused
 from hasys.model.volume_plan import VolumePlan
 from hasys.node.volumes import host as volumes_host
@@ -30,8 +30,8 @@ def disk_usage(directory: str) -> int:
 
     Raises :class:`Refused` if another file system is mounted there.
     """
-    mount = mounts.mount_at(
-        mounts.parse_mountinfo(Path(mounts.MOUNTINFO_PATH).read_text("utf-8", "surrogateescape")),
+    mount = mount_table.mount_at(
+        mount_table.parse_mountinfo(Path(mount_table.MOUNTINFO_PATH).read_text("utf-8", "surrogateescape")),
         os.path.realpath(directory),
     )
     if mount is not None and mount.type != "autofs":

@@ -16,7 +16,7 @@ import anyio
 from hasys.linux import drbd
 from hasys.linux.disks import device as devices
 from hasys.linux.disks.stable_names import EMPTY_PREFIX_BYTES, stable_name
-from hasys.model.drbd import Volume, major_version
+from hasys.model.drbd_status import Volume, major_version
 from hasys.model.errors import Refused
 from hasys.model.volume_plan import FIRST_LOOP_NUMBER, VolumePlan, format_size, from_resource_file
 

@@ -9,7 +9,7 @@ import os
 from pathlib import Path
 
 from hasys.linux.disks import device as devices
-from hasys.model.drbd import UP_TO_DATE, Volume
+from hasys.model.drbd_status import UP_TO_DATE, Volume
 from hasys.model.errors import Refused
 from hasys.model.volume_plan import ReplicaPlan, VolumePlan, render_resource_file, render_unit, unit_name
 from hasys.node import systemd

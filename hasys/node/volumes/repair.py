@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from hasys.model.drbd import STAND_ALONE, Volume
+from hasys.model.drbd_status import STAND_ALONE, Volume
 from hasys.model.errors import Refused
 from hasys.model.volume_plan import SPLIT_BRAIN
 from hasys.node.volumes import host as volumes_host

@@ -17,10 +17,10 @@ from hasys.linux.disks.device import number_of
 from hasys.linux.disks.stable_names import stable_name
 from hasys.linux.drbd import VolumeDown
 from hasys.model import volume_plan
-from hasys.model.drbd import Volume
+from hasys.model.drbd_status import Volume
 from hasys.model.errors import Refused
 from hasys.model.volume_plan import IMAGE_DIR
-from hasys.node.local_config import load_local_config
+from hasys.node.config_discovery import load_local_config
 from hasys.node.volumes import data_import, provisioning, resize_remove
 from hasys.node.volumes import host as volumes_host
 from hasys.node.volumes import repair as volumes_repair

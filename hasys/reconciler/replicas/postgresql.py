@@ -26,15 +26,15 @@ from hasys.reconciler.replicas.directory.conversion import find_async_nodes
 from hasys.reconciler.replicas.replica_record import ReplicaRecordClient
 from hasys.reconciler.reporter import Reporter
 from hasys.reconciler.store_client import StoreClient
+from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application.cgroup import AGENT_DIR, HUNG_AFTER_SECONDS, REPLICAS_DIR, Cgroup
 from hasys.resources.application.output_files import OutputFiles
-from hasys.resources.application.service import ServicePaths
+from hasys.resources.application.service_interface import ServicePaths
 from hasys.resources.driver import PermanentError, ResourceInstance
-from hasys.resources.postgresql.installation import find_cluster
+from hasys.resources.postgresql.cluster_discovery import find_cluster
 from hasys.resources.postgresql.interfaces import Peer, ReplicaState, ReplicaStatus
 from hasys.resources.postgresql.replica import REPLICA_GROUP_PREFIX, PostgresReplica
 from hasys.resources.postgresql.threads import DiskThreadPool
-from hasys.resources.runtime_records import RuntimeRecords
 from hasys.util.quarantine import Quarantine
 from hasys.v1 import objects_pb2 as pb
 

@@ -6,12 +6,12 @@ from collections.abc import Sequence
 from dataclasses import asdict
 
 from hasys.api.schema.kinds import Ref
-from hasys.model.database_replicas import Change, ReplicaRecord
+from hasys.model.database_replica_record import Change, ReplicaRecord
 from hasys.model.errors import Refused
 from hasys.reconciler.cache import ObjectCache
 from hasys.reconciler.store_client import StoreClient
 from hasys.resources.postgresql.interfaces import ReplicaRecordStore
-from hasys.store.records import replica_record_of
+from hasys.store.record_conversion import replica_record_of
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 

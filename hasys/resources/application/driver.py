@@ -16,7 +16,7 @@ from hasys.resources import spec_defaults
 from hasys.resources.application import postmaster_pid
 from hasys.resources.application.foreground import ForegroundService
 from hasys.resources.application.scripted import ScriptConfig, ScriptedService
-from hasys.resources.application.service import ServicePaths
+from hasys.resources.application.service_interface import ServicePaths
 from hasys.resources.application.supervision import SupervisedDriver, command_fingerprint
 from hasys.resources.driver import DriverContext
 from hasys.v1 import objects_pb2 as pb

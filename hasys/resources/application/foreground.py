@@ -6,12 +6,12 @@ import signal
 
 import anyio
 
-from hasys.model.error_output import best_error_line
+from hasys.model.failure_reason_extraction import best_error_line
 from hasys.resources import spec_defaults
 from hasys.resources.application import output_files, process
 from hasys.resources.application.graceful_stop import terminate
 from hasys.resources.application.process import Process
-from hasys.resources.application.service import Service, ServiceExit, ServicePaths, build_command
+from hasys.resources.application.service_interface import Service, ServiceExit, ServicePaths, build_command
 from hasys.v1 import objects_pb2
 
 

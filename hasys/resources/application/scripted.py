@@ -10,13 +10,13 @@ import anyio
 from anyio import to_thread
 
 from hasys.linux import cgroup
-from hasys.model.error_output import best_error_line
 from hasys.model.errors import HasysError
-from hasys.model.readiness import is_not_ready
+from hasys.model.failure_reason_extraction import best_error_line
+from hasys.model.not_ready_detection import is_not_ready
 from hasys.resources import spec_defaults
 from hasys.resources.application import output_files, process, script_runner
 from hasys.resources.application.graceful_stop import DEFAULT_GRACE_SECONDS, terminate
-from hasys.resources.application.service import (
+from hasys.resources.application.service_interface import (
     Service,
     ServiceExit,
     ServicePaths,

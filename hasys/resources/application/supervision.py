@@ -14,7 +14,7 @@ from hasys.resources import spec_defaults
 from hasys.resources.application import output_files
 from hasys.resources.application.escaped_processes import describe_escaped
 from hasys.resources.application.process import LOOKUP_TIMEOUT_SECONDS
-from hasys.resources.application.service import Service, ServiceExit, StartFailed
+from hasys.resources.application.service_interface import Service, ServiceExit, StartFailed
 from hasys.resources.driver import CgroupTarget, Driver, DriverContext, FenceTarget, PermanentError, State
 from hasys.v1 import objects_pb2
 

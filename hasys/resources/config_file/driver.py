@@ -19,11 +19,11 @@ from pathlib import Path
 import anyio
 from anyio import to_thread
 
-from hasys.model.error_output import best_error_line
 from hasys.model.errors import HasysError
+from hasys.model.failure_reason_extraction import best_error_line
 from hasys.resources import spec_defaults
 from hasys.resources.application import output_files, script_runner
-from hasys.resources.application.service import ServicePaths, build_command
+from hasys.resources.application.service_interface import ServicePaths, build_command
 from hasys.resources.config_file.managed_file import (
     FileOwnership,
     FileSignature,

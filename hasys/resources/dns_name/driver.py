@@ -13,11 +13,11 @@ from dataclasses import dataclass, replace
 
 import anyio
 
-from hasys.model.error_output import best_error_line
 from hasys.model.errors import HasysError
+from hasys.model.failure_reason_extraction import best_error_line
 from hasys.resources import spec_defaults
 from hasys.resources.application import output_files, script_runner
-from hasys.resources.application.service import ServicePaths, build_command
+from hasys.resources.application.service_interface import ServicePaths, build_command
 from hasys.resources.dns_name import nameserver
 from hasys.resources.dns_name.nameserver import OWNER_PREFIX, DnsCredentials, DnsError, NameRecords, OwnerStamp
 from hasys.resources.driver import Driver, DriverContext, FenceTarget, State

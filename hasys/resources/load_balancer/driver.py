@@ -19,6 +19,7 @@ import anyio
 from hasys.config import endpoint
 from hasys.model.errors import HasysError
 from hasys.resources import spec_defaults
+from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.driver import Driver, DriverContext, FenceTarget, State, TemporaryError
 from hasys.resources.load_balancer.ipvs import (
     EXPIRE_NODEST_CONN,
@@ -36,7 +37,6 @@ from hasys.resources.load_balancer.ipvs import (
     VirtualService,
     compute_changes,
 )
-from hasys.resources.runtime_records import RuntimeRecords
 from hasys.v1 import objects_pb2 as pb
 
 ServerCheck = Callable[[], Awaitable[str]]

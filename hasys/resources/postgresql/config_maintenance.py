@@ -18,7 +18,7 @@ import anyio
 from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.server import PostgresServer
 from hasys.resources.postgresql.settings import ManagedConfig
-from hasys.resources.postgresql.sql import QueryFailed, Session
+from hasys.resources.postgresql.sql_session import QueryFailed, Session
 
 log = logging.getLogger(__name__)
 

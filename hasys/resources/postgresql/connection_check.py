@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import anyio
 
-from hasys.resources.postgresql.installation import PostgresCluster
-from hasys.resources.postgresql.sql import QueryFailed, Session
+from hasys.resources.postgresql.cluster_discovery import PostgresCluster
+from hasys.resources.postgresql.sql_session import QueryFailed, Session
 
 CHECK_SECONDS = 10.0
 """The interval between connection attempts."""

@@ -16,7 +16,7 @@ from enum import StrEnum
 from pathlib import Path
 
 from hasys.resources.driver import PermanentError
-from hasys.resources.postgresql.installation import PostgresCluster
+from hasys.resources.postgresql.cluster_discovery import PostgresCluster
 from hasys.resources.postgresql.managed_files import copy_file, write_file
 from hasys.util.files import sync_directory
 

@@ -6,7 +6,7 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 
-from hasys.model.database_replicas import ReplicaRecord
+from hasys.model.database_replica_record import ReplicaRecord
 from hasys.resources.postgresql.control_data import ControlData, MarkerKind, ReplicaMarker
 from hasys.resources.postgresql.upstream import Upstream
 

@@ -13,10 +13,10 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 
-from hasys.model.database_replicas import ReplicaRecord
+from hasys.model.database_replica_record import ReplicaRecord
 from hasys.resources.postgresql import control_data
+from hasys.resources.postgresql.cluster_discovery import PostgresCluster
 from hasys.resources.postgresql.control_data import ControlData, MarkerKind, ReplicaMarker
-from hasys.resources.postgresql.installation import PostgresCluster
 from hasys.resources.postgresql.upstream import Upstream
 
 _SEGMENT = re.compile(r"([0-9A-F]{8})([0-9A-F]{8})([0-9A-F]{8})")

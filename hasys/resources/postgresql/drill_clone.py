@@ -6,9 +6,9 @@ from pathlib import Path
 
 import anyio
 
-from hasys.resources.application.service import Service, ServiceExit, ServicePaths
+from hasys.resources.application.service_interface import Service, ServiceExit, ServicePaths
 from hasys.resources.postgresql import control_data
-from hasys.resources.postgresql.installation import PostgresCluster, find_cluster
+from hasys.resources.postgresql.cluster_discovery import PostgresCluster, find_cluster
 from hasys.resources.postgresql.managed_files import write_file
 from hasys.resources.postgresql.server import PostgresServer
 from hasys.resources.postgresql.settings import ManagedConfig

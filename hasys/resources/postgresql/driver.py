@@ -1,8 +1,8 @@
 """Driver for PostgreSQL resources, which make the local replica the primary while this node holds the group.
 
 Two safeguards apply. The grant decides which node may serve at all, and a fence kills the server. The store records
-which replicas have every acknowledged commit (hasys/model/database_replicas.py), and the group moves only to one of
-those.
+which replicas have every acknowledged commit (hasys/model/database_replica_record.py), and the group moves only to one
+of those.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from typing import Protocol
 import anyio
 
 from hasys.resources import spec_defaults
-from hasys.resources.application.service import ServicePaths
+from hasys.resources.application.service_interface import ServicePaths
 from hasys.resources.application.supervision import RestartPolicy
 from hasys.resources.driver import CgroupTarget, Driver, DriverContext, FenceTarget, PermanentError, State
 from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, ReplicaState

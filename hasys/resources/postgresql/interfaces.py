@@ -8,7 +8,7 @@ from typing import Protocol
 
 import anyio
 
-from hasys.model.database_replicas import Change, ReplicaRecord
+from hasys.model.database_replica_record import Change, ReplicaRecord
 from hasys.model.errors import HasysError, Refused
 
 RETRY_SECONDS = 0.1

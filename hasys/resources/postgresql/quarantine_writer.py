@@ -12,8 +12,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from hasys.resources.driver import PermanentError
-from hasys.resources.postgresql import data_directories, standalone
-from hasys.resources.postgresql.installation import PostgresCluster
+from hasys.resources.postgresql import data_directories, standalone_copy
+from hasys.resources.postgresql.cluster_discovery import PostgresCluster
 from hasys.resources.postgresql.managed_files import write_file
 from hasys.util.quarantine import NoSpace, Origin, Quarantine, copy_tree, disk_usage
 
@@ -29,8 +29,8 @@ class QuarantineWriter:
 
     def save_cluster(self, reason: str, timeline: int | None = None) -> None:
         """Save a copy of the whole cluster that can be started."""
-        with self._new_entry(self.cluster.data, reason, standalone.required_space(self.cluster)) as location:
-            standalone.create(self.cluster, location, timeline)
+        with self._new_entry(self.cluster.data, reason, standalone_copy.required_space(self.cluster)) as location:
+            standalone_copy.create(self.cluster, location, timeline)
 
     def save_wal(self, reason: str, names: Sequence[str], instructions: str) -> None:
         """Save copies of these files from ``pg_wal``, with ``instructions`` as their README."""

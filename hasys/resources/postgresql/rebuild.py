@@ -14,9 +14,16 @@ import anyio
 
 from hasys.model.errors import HasysError
 from hasys.resources.driver import PermanentError, TemporaryError
-from hasys.resources.postgresql import archive, control_data, data_directories, local_config, log_directories, upstream
+from hasys.resources.postgresql import (
+    config_preservation,
+    control_data,
+    data_directories,
+    log_preservation,
+    upstream,
+    wal_archive_catchup,
+)
+from hasys.resources.postgresql.cluster_discovery import PostgresCluster, read_setting, start_setting_query
 from hasys.resources.postgresql.control_data import FIRST_USER_OID, MarkerKind, ReplicaMarker
-from hasys.resources.postgresql.installation import PostgresCluster, read_setting, start_setting_query
 from hasys.resources.postgresql.interfaces import Peer, ReplicaState
 from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.server import TOOL_TIMEOUT_SECONDS
@@ -41,7 +48,7 @@ async def rewind(context: ReplicaContext, peer: Peer, primary: Upstream) -> str:
     context.set_state(ReplicaState.REWINDING, f"takes out what {peer.name} does not have")
     await context.server.ensure_stopped()
     fallback_marker = await context.cluster.threads.run(_former_primary_marker, context.cluster)
-    await context.cluster.threads.run(local_config.save, context.cluster)
+    await context.cluster.threads.run(config_preservation.save, context.cluster)
     await context.cluster.threads.run(control_data.set_marker, context.cluster, MarkerKind.REWINDING)
     await context.cluster.threads.run(_save_logs, context.cluster)
     await context.cluster.threads.run(control_data.remove_signal_files, context.cluster)
@@ -63,7 +70,7 @@ async def rewind(context: ReplicaContext, peer: Peer, primary: Upstream) -> str:
     )
     await context.cluster.threads.run(restore_local_files, context.cluster)
     if not error:
-        await context.cluster.threads.run(archive.mark_inherited_done, context.cluster)
+        await context.cluster.threads.run(wal_archive_catchup.mark_inherited_done, context.cluster)
     elif not _REWIND_STARTED.search(context.server.tool_output):
         await context.cluster.threads.run(control_data.write_standby_signal, context.cluster)
         await context.cluster.threads.run(control_data.write_marker, context.cluster, fallback_marker)
@@ -72,15 +79,15 @@ async def rewind(context: ReplicaContext, peer: Peer, primary: Upstream) -> str:
 
 def restore_local_files(cluster: PostgresCluster) -> None:
     """Put this node's settings and server logs back after a rewind or a clone, also after an interrupted one."""
-    local_config.restore(cluster.data)
-    log_directories.restore(cluster.data)
+    config_preservation.restore(cluster.data)
+    log_preservation.restore(cluster.data)
 
 
 def _save_logs(cluster: PostgresCluster) -> None:
     configured = ""
     with suppress(PermanentError, TemporaryError):  # An empty data directory has neither settings nor logs.
         configured = read_setting(cluster.config.parent, start_setting_query(cluster, "log_directory"))
-    log_directories.save(cluster.data, configured)
+    log_preservation.save(cluster.data, configured)
 
 
 def _former_primary_marker(cluster: PostgresCluster) -> ReplicaMarker:
@@ -183,7 +190,7 @@ def _wipe(cluster: PostgresCluster, owned: Sequence[str], required: Sequence[str
                 raise PermanentError(
                     f"{path} is not part of this replica, and a clone needs an empty {directory}; move it"
                 )
-    local_config.save(cluster)
+    config_preservation.save(cluster)
     control_data.write_marker(cluster, ReplicaMarker(MarkerKind.COPYING, spaces=tuple(owned), wal=str(wal or "")))
     _save_logs(cluster)
     for path in (

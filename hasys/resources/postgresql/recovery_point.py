@@ -8,8 +8,8 @@ from datetime import UTC, datetime
 from anyio import to_thread
 
 from hasys.resources.postgresql import control_data
-from hasys.resources.postgresql.installation import PostgresCluster
-from hasys.resources.postgresql.sql import QueryFailed, Session
+from hasys.resources.postgresql.cluster_discovery import PostgresCluster
+from hasys.resources.postgresql.sql_session import QueryFailed, Session
 
 _LAST_REPLAYED_QUERY = """
 select floor(extract(epoch from greatest(pg_last_xact_replay_timestamp(), checkpoint_time)))::bigint

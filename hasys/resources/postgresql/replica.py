@@ -9,19 +9,19 @@ import anyio
 from anyio import to_thread
 
 from hasys.model.errors import HasysError
-from hasys.resources.application.service import ServiceExit, ServicePaths, StartFailed
+from hasys.resources.application.service_interface import ServiceExit, ServicePaths, StartFailed
 from hasys.resources.driver import PermanentError, TemporaryError
 from hasys.resources.postgresql import control_data, data_directories, rebuild, unlogged
-from hasys.resources.postgresql.backup import BaseBackup
+from hasys.resources.postgresql.backup_mode import BaseBackup
+from hasys.resources.postgresql.cluster_discovery import PostgresCluster
 from hasys.resources.postgresql.control_data import MarkerKind
-from hasys.resources.postgresql.installation import PostgresCluster
 from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, ReplicaState, ReplicaStatus
-from hasys.resources.postgresql.primary import PrimaryRole
+from hasys.resources.postgresql.promotion import PrimaryRole
 from hasys.resources.postgresql.quarantine_writer import QuarantineWriter
 from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.server import PostgresServer
 from hasys.resources.postgresql.settings import ROLE, ManagedConfig
-from hasys.resources.postgresql.sql import QueryFailed, Session
+from hasys.resources.postgresql.sql_session import QueryFailed, Session
 from hasys.resources.postgresql.standby import StandbyRole
 from hasys.resources.postgresql.write_probe import WriteProbe
 from hasys.util.quarantine import Quarantine

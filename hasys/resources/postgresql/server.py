@@ -18,19 +18,19 @@ import anyio
 
 from hasys.linux.disks.process_holders import is_hung
 from hasys.linux.procfs import read_value, started_at
-from hasys.model.error_output import best_error_line
+from hasys.model.failure_reason_extraction import best_error_line
 from hasys.resources.application import output_files, process, script_runner
 from hasys.resources.application.cgroup import HUNG_AFTER_SECONDS
 from hasys.resources.application.process import CommandSpec, Process
-from hasys.resources.application.service import ServiceExit, ServicePaths, StartFailed
+from hasys.resources.application.service_interface import ServiceExit, ServicePaths, StartFailed
 from hasys.resources.driver import TemporaryError
+from hasys.resources.postgresql.cluster_discovery import PostgresCluster
 from hasys.resources.postgresql.control_data import read_control_fields
-from hasys.resources.postgresql.installation import PostgresCluster
 from hasys.resources.postgresql.server_log import CollectorLog
 from hasys.resources.postgresql.settings import FALLBACK_DATABASE
-from hasys.resources.postgresql.shutdown import ShutdownTracker
-from hasys.resources.postgresql.sql import SESSION_SETTINGS, QueryFailed, Session
-from hasys.resources.postgresql.standby_limits import insufficient_limits
+from hasys.resources.postgresql.shutdown_tracker import ShutdownTracker
+from hasys.resources.postgresql.sql_session import SESSION_SETTINGS, QueryFailed, Session
+from hasys.resources.postgresql.standby_parameters import insufficient_limits
 
 POLL_SECONDS = 0.01
 """The interval between checks for readiness."""

@@ -21,8 +21,8 @@ from pathlib import Path
 
 from hasys.linux import procfs
 from hasys.resources.driver import PermanentError
-from hasys.resources.postgresql import retention
-from hasys.resources.postgresql.installation import MANAGED_CONFIG_NAME, PostgresCluster
+from hasys.resources.postgresql import wal_retention
+from hasys.resources.postgresql.cluster_discovery import MANAGED_CONFIG_NAME, PostgresCluster
 from hasys.resources.postgresql.managed_files import (
     edit_file,
     read_file,
@@ -246,7 +246,7 @@ class ManagedConfig:
         return changed
 
     def _write_defaults(self) -> bool:
-        text = _render_settings(retention.default_settings(retention.measure(self.cluster.data)))
+        text = _render_settings(wal_retention.default_settings(wal_retention.measure(self.cluster.data)))
         if text == read_file(self._defaults_file):
             return False
         self._create_runtime_dir()

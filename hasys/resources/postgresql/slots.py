@@ -14,7 +14,7 @@ from collections.abc import Callable
 from dataclasses import asdict, dataclass, field
 
 from hasys.resources.postgresql.settings import ROLE
-from hasys.resources.postgresql.sql import QueryFailed, Session
+from hasys.resources.postgresql.sql_session import QueryFailed, Session
 
 _SLOTS_QUERY = """
 select slot_name::text as name, slot_type as kind, coalesce(wal_status, '') = 'lost' as invalid

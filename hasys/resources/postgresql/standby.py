@@ -11,17 +11,17 @@ from typing import NoReturn
 
 import anyio
 
-from hasys.resources.application.service import StartFailed
+from hasys.resources.application.service_interface import StartFailed
 from hasys.resources.driver import PermanentError, TemporaryError
 from hasys.resources.postgresql import (
-    archive,
     config_maintenance,
     control_data,
     data_directories,
-    preservation,
+    divergence_quarantine,
     rebuild,
     unlogged,
     upstream,
+    wal_archive_catchup,
 )
 from hasys.resources.postgresql.config_maintenance import is_overridden, refresh_standby, restore_precedence
 from hasys.resources.postgresql.control_data import MarkerKind, ReplicaMarker
@@ -37,8 +37,8 @@ from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, Repl
 from hasys.resources.postgresql.locales import find_missing_locale
 from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.server import find_postmasters
-from hasys.resources.postgresql.sql import QueryFailed
-from hasys.resources.postgresql.standby_limits import insufficient_limits
+from hasys.resources.postgresql.sql_session import QueryFailed
+from hasys.resources.postgresql.standby_parameters import insufficient_limits
 from hasys.resources.postgresql.upstream import Upstream, UpstreamUnavailable
 
 POLL_SECONDS = 0.2
@@ -207,13 +207,15 @@ class StandbyRole:
 
     async def _preserve(
         self, peer: Peer, primary: Upstream, marker: ReplicaMarker, *, rewrites: bool
-    ) -> preservation.Verdict:
+    ) -> divergence_quarantine.Verdict:
         """Quarantine the data that would be lost. Raise ``PermanentError`` if there is no space for it."""
         context = self._context
         if marker.note is MarkerKind.PRIMARY:
-            await archive.catch_up(context, primary)
+            await wal_archive_catchup.catch_up(context, primary)
         context.set_state(ReplicaState.STARTING, f"keeps any data that {peer.name} lacks")
-        preserve = partial(preservation.preserve, context.quarantine_writer, self._store.record, primary, peer.name)
+        preserve = partial(
+            divergence_quarantine.preserve, context.quarantine_writer, self._store.record, primary, peer.name
+        )
         return await context.cluster.threads.run(lambda: preserve(is_new=self._is_unmanaged(marker), rewrites=rewrites))
 
     def _is_reusable(
@@ -226,7 +228,9 @@ class StandbyRole:
         cluster = self._context.cluster
         if self._is_unrelated(control, marker, peer, primary.system_id):
             return False
-        return (cluster.data / "pg_wal").is_dir() and not preservation.needs_clone(cluster, control, marker, primary)
+        return (cluster.data / "pg_wal").is_dir() and not divergence_quarantine.needs_clone(
+            cluster, control, marker, primary
+        )
 
     def _protect_foreign_server(self, peer: Peer) -> None:
         """Raise ``PermanentError`` before hasys stops a running server whose data it would then refuse to replace."""

@@ -12,10 +12,10 @@ from contextlib import suppress
 
 import anyio
 
-from hasys.model.database_replicas import Pair
+from hasys.model.database_replica_record import Pair
 from hasys.model.errors import Refused
-from hasys.resources.postgresql.authentication import ACCESS_DENIED_SQLSTATES, repair_access
 from hasys.resources.postgresql.config_maintenance import bypass_config_errors, restore_precedence
+from hasys.resources.postgresql.database_role import ACCESS_DENIED_SQLSTATES, repair_access
 from hasys.resources.postgresql.decisions import (
     MAX_LAG_SECONDS,
     AckStall,
@@ -29,8 +29,8 @@ from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, Repl
 from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.settings import BLOCK_COMMITS
 from hasys.resources.postgresql.slots import SlotTracker
-from hasys.resources.postgresql.sql import QueryFailed
-from hasys.resources.postgresql.synchronous_standbys import PrimarySnapshot, SyncStandbyNames
+from hasys.resources.postgresql.sql_session import QueryFailed
+from hasys.resources.postgresql.synchronous_standby_names import PrimarySnapshot, SyncStandbyNames
 from hasys.resources.postgresql.upstream import RELEASE_REQUEST_PREFIX
 
 POLL_SECONDS = 0.2

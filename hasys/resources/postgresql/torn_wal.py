@@ -12,7 +12,7 @@ from __future__ import annotations
 import sys
 from dataclasses import dataclass
 
-from hasys.resources.postgresql.sql import Session
+from hasys.resources.postgresql.sql_session import Session
 
 _PAGE_HEADER_BYTES, _SEGMENT_HEADER_BYTES = 24, 40
 _LENGTH_BYTES = 4

@@ -1,7 +1,7 @@
 """Driver for ReplicatedDirectory resources, which this node's worker serves while the group runs here.
 
 The grant decides which node may serve at all, and a fence aborts the file system and kills the worker. The store
-records which replicas are in sync (hasys/model/directory_replicas.py), and the group moves only to one of those.
+records which replicas are in sync (hasys/model/in_sync_set.py), and the group moves only to one of those.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from typing import Protocol
 
 from hasys.directories.control_protocol import Role
 from hasys.directories.control_protocol import State as WorkerState
-from hasys.resources.application.service import ServicePaths
+from hasys.resources.application.service_interface import ServicePaths
 from hasys.resources.driver import CgroupTarget, Driver, DriverContext, FenceTarget, FuseTarget, State
 from hasys.v1 import objects_pb2 as pb
 

@@ -17,7 +17,7 @@ from hasys.directories.fuse import mount
 from hasys.directories.storage import bypass_detection, standby_view
 from hasys.linux.disks import process_holders
 from hasys.linux.disks.process_holders import HolderCriteria
-from hasys.model import mounts
+from hasys.model import mount_table
 
 MAX_SCANNED_ENTRIES = 200
 """The maximum number of directory entries that a scan examines."""
@@ -33,7 +33,7 @@ def describe_bypassers(paths: Sequence[str]) -> str:
 
 def describe_holders(paths: Sequence[str], kill: bool) -> str:
     """Describe the processes that use the file systems served at ``paths``, and kill them if ``kill`` is true."""
-    table = bypass_detection.mount_table(Path(mounts.MOUNTINFO_PATH))
+    table = bypass_detection.mount_table(Path(mount_table.MOUNTINFO_PATH))
     devices = frozenset(m.device for m in table if m.type == "fuse.hasys" and m.point in paths)
     criteria = HolderCriteria(devices=devices)
     holders = (

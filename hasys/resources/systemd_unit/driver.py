@@ -27,7 +27,7 @@ import anyio
 from hasys.resources import spec_defaults
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.graceful_stop import DEFAULT_GRACE_SECONDS, terminate
-from hasys.resources.application.service import Service, ServiceExit, ServicePaths, ServiceStatus, StartFailed
+from hasys.resources.application.service_interface import Service, ServiceExit, ServicePaths, ServiceStatus, StartFailed
 from hasys.resources.application.supervision import SupervisedDriver, command_fingerprint
 from hasys.resources.driver import DriverContext, PermanentError, TemporaryError
 from hasys.resources.systemd_unit import unit_rules

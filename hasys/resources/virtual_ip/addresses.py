@@ -27,9 +27,9 @@ from hasys.linux import netlink
 from hasys.linux.netlink import InterfaceAddress, Link, RouteNetlink
 from hasys.resources.driver import PermanentError, TemporaryError
 from hasys.resources.virtual_ip import source_addresses, tcp_reset
-from hasys.resources.virtual_ip.links import list_interfaces, preload
 from hasys.resources.virtual_ip.netlink_listener import POLL_SECONDS, POLLS_PER_WAIT, NetlinkListener
-from hasys.resources.virtual_ip.routes import RouteTracker
+from hasys.resources.virtual_ip.network_interfaces import list_interfaces, preload
+from hasys.resources.virtual_ip.route_restoration import RouteTracker
 
 MAX_REFRESH_DELAY_SECONDS = 0.3
 """The longest time for which our own writes postpone a check for external changes."""

@@ -17,13 +17,13 @@ from contextlib import AbstractContextManager, nullcontext, suppress
 
 import anyio
 
-from hasys.api.schema.addresses import interface_on
+from hasys.api.schema.virtual_ip_interfaces import interface_on
 from hasys.linux.netlink import INFINIBAND, Link
 from hasys.resources import spec_defaults
 from hasys.resources.driver import AddressTarget, Driver, DriverContext, FenceTarget, RelayTarget, State, TemporaryError
 from hasys.resources.virtual_ip import announce
 from hasys.resources.virtual_ip.addresses import AddressTable, AssignedAddress
-from hasys.resources.virtual_ip.links import alternative_name_fault
+from hasys.resources.virtual_ip.network_interfaces import alternative_name_fault
 from hasys.v1 import objects_pb2
 
 LINK_GRACE_SECONDS = 1.0

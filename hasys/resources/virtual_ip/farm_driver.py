@@ -18,10 +18,10 @@ from pathlib import Path
 
 import anyio
 
-from hasys.api.schema.addresses import interface_on
+from hasys.api.schema.virtual_ip_interfaces import interface_on
 from hasys.linux.netlink import ETHERNET, Link
 from hasys.model import compat
-from hasys.model.farms import is_instance, multicast_mac
+from hasys.model.farm_names import is_instance, multicast_mac
 from hasys.resources import spec_defaults
 from hasys.resources.driver import Driver, DriverContext, FenceTarget, SharedAddressTarget, State, TemporaryError
 from hasys.resources.virtual_ip.addresses import AddressTable, AssignedAddress

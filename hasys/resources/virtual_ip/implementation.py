@@ -5,9 +5,9 @@ from __future__ import annotations
 import functools
 from typing import TYPE_CHECKING
 
-from hasys.api.schema.addresses import applies_to_node, interface_on
 from hasys.api.schema.kinds import virtual_ip
-from hasys.model.farms import is_instance
+from hasys.api.schema.virtual_ip_interfaces import applies_to_node, interface_on
+from hasys.model.farm_names import is_instance
 from hasys.resources import spec_defaults
 from hasys.resources.driver import Driver, DriverContext
 from hasys.resources.implementation import (

@@ -10,7 +10,7 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from hasys.linux.netlink import Link, attach_filter
-from hasys.model.farms import MULTICAST_PROBE_PROTOCOL, multicast_mac
+from hasys.model.farm_names import MULTICAST_PROBE_PROTOCOL, multicast_mac
 from hasys.model.icmp import checksum
 
 ETHERTYPE = 0x88B5

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 
 from hasys.linux import drbd
 from hasys.linux.drbd import DrbdPaths
-from hasys.model.drbd import Volume
+from hasys.model.drbd_status import Volume
 from hasys.model.errors import HasysError
 from hasys.resources.system_commands import CommandHung, CommandRunner
 

@@ -12,8 +12,8 @@ from typing import Protocol
 
 import anyio
 
-from hasys.model.database_replicas import Change, Lead, Pair
-from hasys.model.drbd import Volume
+from hasys.model.database_replica_record import Change, Lead, Pair
+from hasys.model.drbd_status import Volume
 from hasys.model.errors import HasysError, NotFound, Refused
 from hasys.resources.driver import ResourceInstance
 from hasys.resources.postgresql.interfaces import ReplicaRecordStore

@@ -16,8 +16,8 @@ from hasys.linux.disks import device as devices
 from hasys.linux.disks import kernel_holders
 from hasys.linux.disks.device import Disk
 from hasys.linux.disks.related_mounts import is_mount_of
-from hasys.model import compat, mounts
-from hasys.model.mounts import Mount
+from hasys.model import compat, mount_table
+from hasys.model.mount_table import Mount
 from hasys.resources.system_commands import CommandHung, CommandRunner
 
 PROBE_TIMEOUT_SECONDS = 1.0
@@ -57,9 +57,9 @@ class MountManager:
         """The last text of the mount table and its parsed form. The table is read every second but rarely changes."""
 
     def table(self) -> tuple[Mount, ...]:
-        text = Path(mounts.MOUNTINFO_PATH).read_text(errors="surrogateescape")
+        text = Path(mount_table.MOUNTINFO_PATH).read_text(errors="surrogateescape")
         if text != self._cached_table[0]:
-            self._cached_table = text, mounts.parse_mountinfo(text)
+            self._cached_table = text, mount_table.parse_mountinfo(text)
         return self._cached_table[1]
 
     def disk(self, device: str) -> Disk:
@@ -154,7 +154,7 @@ class MountManager:
             return UnmountResult()
         lines = output.strip().splitlines() or ["its unmount waits for the disk"]
         blocker = lines[-1][:MAX_ERROR_CHARS]
-        return UnmountResult(blocker, mounts.PROCESSES_LINE in lines or compat.has_processes(blocker))
+        return UnmountResult(blocker, mount_table.PROCESSES_LINE in lines or compat.has_processes(blocker))
 
     async def has_failed(self, mount: Mount) -> bool:
         """Return whether the file system has shut down or lost its disk without the mount table showing it."""

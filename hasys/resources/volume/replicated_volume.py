@@ -20,7 +20,7 @@ from collections.abc import Callable
 import anyio
 
 from hasys.linux.drbd import VolumeDown
-from hasys.model.drbd import FAILED_DISK_STATES, Volume
+from hasys.model.drbd_status import FAILED_DISK_STATES, Volume
 from hasys.model.errors import HasysError
 from hasys.resources import spec_defaults
 from hasys.resources.driver import DriverContext, PermanentError, TemporaryError

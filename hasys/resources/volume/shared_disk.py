@@ -17,12 +17,12 @@ from anyio import to_thread
 from hasys.linux.disks.device import Disk, is_removed, number_of
 from hasys.linux.disks.related_mounts import is_mount_of
 from hasys.model import compat
-from hasys.model import mounts as tables
-from hasys.model.mounts import Mount
+from hasys.model import mount_table as tables
+from hasys.model.mount_table import Mount
 from hasys.resources import spec_defaults
 from hasys.resources.application import output_files, script_runner
 from hasys.resources.application.process import CommandSpec
-from hasys.resources.application.service import ServicePaths
+from hasys.resources.application.service_interface import ServicePaths
 from hasys.resources.driver import (
     Driver,
     DriverContext,

@@ -11,7 +11,7 @@ from hasys.model.errors import HasysError, Unavailable, Unknown
 from hasys.store.etcd.client import QuotaExceeded
 from hasys.store.etcd.election import Election
 from hasys.store.etcd.keys import MAX_VALUE_BYTES, build_absence_check, build_entry_txns, pack_commands
-from hasys.store.etcd.log import TXN_TIMEOUT_SECONDS, EtcdLog
+from hasys.store.etcd.log_follower import TXN_TIMEOUT_SECONDS, EtcdLog
 from hasys.store.etcd.v3 import rpc_pb2 as pb
 from hasys.store.interfaces import ApplyResult
 from hasys.store.log.proposals import OutcomeCallback

@@ -10,7 +10,7 @@ from contextlib import suppress
 
 from hasys.config import Member, NodeConfig
 from hasys.model.errors import HasysError, Refused, Unavailable, Unknown
-from hasys.model.records import RECOVERY_JUMP
+from hasys.model.placement_records import RECOVERY_JUMP
 from hasys.model.timing import Timing, format_seconds
 from hasys.store.etcd import snapshots
 from hasys.store.etcd.appender import Appender
@@ -26,8 +26,8 @@ from hasys.store.etcd.keys import (
     revision_equals,
     value_equals,
 )
-from hasys.store.etcd.log import TXN_TIMEOUT_SECONDS, EtcdLog, LogCallbacks
-from hasys.store.etcd.maintenance import MaintenanceMonitor
+from hasys.store.etcd.log_follower import TXN_TIMEOUT_SECONDS, EtcdLog, LogCallbacks
+from hasys.store.etcd.maintenance_warnings import MaintenanceMonitor
 from hasys.store.etcd.membership import EtcdMembership
 from hasys.store.etcd.peer_monitor import PeerMonitor, quorum_critical_members, server_errors
 from hasys.store.etcd.retired_log import retire_local_log
@@ -41,7 +41,7 @@ from hasys.store.interfaces import (
     StateMachine,
 )
 from hasys.store.leader.reachability import merge_faults
-from hasys.store.log.listeners import Listeners
+from hasys.store.log.event_callbacks import Listeners
 from hasys.store.log.membership import Membership
 from hasys.store.log.proposals import ProposalQueue
 

@@ -9,7 +9,8 @@ from contextlib import suppress
 
 from hasys.config import EtcdConfig, NodeConfig
 from hasys.model.errors import HasysError, Refused
-from hasys.model.records import RECOVERY_JUMP
+from hasys.model.placement_records import RECOVERY_JUMP
+from hasys.store.backup_restore import Backup, check_all_stopped, prepare_state, store_members
 from hasys.store.etcd.client import EtcdClient, TlsFiles
 from hasys.store.etcd.election import LeaderRecord
 from hasys.store.etcd.engine import EtcdEngine
@@ -25,9 +26,8 @@ from hasys.store.etcd.keys import (
 )
 from hasys.store.etcd.v3 import rpc_pb2 as pb
 from hasys.store.log.membership import Membership
-from hasys.store.restore import Backup, check_all_stopped, prepare_state, store_members
 from hasys.store.state_machine import ClusterStateMachine
-from hasys.store.write_hold import ETCD_PREFIX, build_backup
+from hasys.store.store_hold_backup import ETCD_PREFIX, build_backup
 from hasys.v1 import store_pb2
 
 TXN_TIMEOUT_SECONDS = 10.0

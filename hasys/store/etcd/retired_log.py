@@ -10,7 +10,7 @@ from hasys.model.errors import HasysError, Refused
 from hasys.store.etcd.client import EtcdClient
 from hasys.store.etcd.keys import KeyLayout, get
 from hasys.store.etcd.v3 import rpc_pb2 as pb
-from hasys.store.log.files import LogDirectory
+from hasys.store.log.file_operations import LogDirectory
 from hasys.store.raft.journal import JOURNAL_FILE
 from hasys.store.sites.generations import archive_log
 

@@ -8,7 +8,7 @@ import zlib
 from hasys.model.errors import Unavailable
 from hasys.store.etcd.election import LeaderRecord
 from hasys.store.etcd.keys import SnapshotManifest, delete, prefix_end, put, split_into_chunks, value_equals
-from hasys.store.etcd.log import TXN_TIMEOUT_SECONDS, EtcdLog
+from hasys.store.etcd.log_follower import TXN_TIMEOUT_SECONDS, EtcdLog
 from hasys.store.etcd.v3 import rpc_pb2 as pb
 from hasys.store.interfaces import StateMachine
 

@@ -12,8 +12,8 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from hasys.api.schema.kinds import Ref
-from hasys.config.members import member_from
-from hasys.lease.node_facts import NodeFacts
+from hasys.config.member_conversion import member_from
+from hasys.lease.guard_observations import NodeFacts
 from hasys.model import cluster_view as model
 from hasys.model.timing import Timing
 from hasys.store.interfaces import ConsensusEngine, EngineStatus

@@ -14,18 +14,18 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from hasys.config import TAKEOVER_POLICIES, NodeConfig
-from hasys.model import cluster_level, events
+from hasys.model import cluster_level, event_catalog
 from hasys.model.cluster_view import ClusterView
 from hasys.model.errors import HasysError
 from hasys.placement.decide import evaluate_in_steps
 from hasys.placement.decision import Change, Decision, Event
 from hasys.placement.decision_builder import DecisionBuilder
-from hasys.placement.failover_timing import explain_handover
+from hasys.placement.failover_timing_breakdown import explain_handover
 from hasys.store import bootstrap
 from hasys.store.interfaces import ConsensusEngine, LeadershipProof
 from hasys.store.leader.cluster_view import EMPTY_METRICS, LeaderTerm, MetricsSource, ViewBuilder
 from hasys.store.leader.decision_writer import build_command, build_events_command
-from hasys.store.leader.farm_instances import FarmReconciler
+from hasys.store.leader.farm_instance_controller import FarmReconciler
 from hasys.store.leader.lease_server import LeaseServer
 from hasys.store.state_machine import ClusterStateMachine, ObjectChange
 from hasys.v1 import objects_pb2 as pb
@@ -270,7 +270,7 @@ class Controllers:
             group = view.groups.get(name)
             if group is not None and group.assignment.epoch == epoch and group.assignment.node == node:
                 cause = explain_handover(group.assignment, view.nodes.get(group.assignment.previous_node), name)
-                message = events.format_message("GroupGranted", group=name, node=node, cause=cause)
+                message = event_catalog.format_message("GroupGranted", group=name, node=node, cause=cause)
                 records.append((Event("GroupGranted", message, name, node, epoch, cause=cause), now - granted_at))
         return build_events_command(records, self._config.name) if records else None
 

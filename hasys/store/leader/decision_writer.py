@@ -8,12 +8,12 @@ from math import inf
 
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from hasys.api.schema.convert import duration, event_time
 from hasys.api.schema.kinds import Ref, copy_object, unwrap
-from hasys.model import events
-from hasys.model.records import FencingRecord, Record
+from hasys.api.schema.protobuf_conversion import duration, event_time
+from hasys.model import event_catalog
+from hasys.model.placement_records import FencingRecord, Record
 from hasys.placement.decision import Change, Event, FenceRequest, RecordWrite
-from hasys.store.records import write_record
+from hasys.store.record_conversion import write_record
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2
@@ -102,7 +102,7 @@ def build_event(event: Event, time: Timestamp, clock: str = "") -> pb.Event:
     regarding = pb.Key(kind="Group", name=event.group) if event.group else pb.Key(kind="Node", name=event.node)
     elapsed = event.duration
     return pb.Event(
-        type=events.get_reason(event.reason).severity.value,
+        type=event_catalog.get_reason(event.reason).severity.value,
         reason=event.reason,
         message=event.message,
         actor=event.actor,
@@ -129,6 +129,6 @@ def build_events_command(timed_events: Sequence[tuple[Event, float]], clock: str
 
 def cluster_event(reason: str, **parts: str) -> pb.Event:
     """Return an event about the cluster as a whole. ``parts`` fills the placeholders of the reason's message."""
-    event = build_event(Event(reason, events.format_message(reason, **parts)), event_time())
+    event = build_event(Event(reason, event_catalog.format_message(reason, **parts)), event_time())
     event.regarding.CopyFrom(pb.Key(kind="Cluster", name=parts.get("name", "")))
     return event

@@ -20,7 +20,7 @@ from hasys.config import Member, NodeConfig
 from hasys.lease import connectivity_probe, wire
 from hasys.lease.assignments import Assignments
 from hasys.lease.grantor import Grantor
-from hasys.lease.node_facts import NodeFacts
+from hasys.lease.guard_observations import NodeFacts
 from hasys.model.timing import Timing
 from hasys.store.interfaces import ConsensusEngine
 from hasys.store.leader.duplicate_members import DuplicateDetector

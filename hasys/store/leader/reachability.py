@@ -17,7 +17,7 @@ from dataclasses import dataclass
 
 from hasys.config import Member
 from hasys.lease.connectivity_probe import NetworkPath, ProbeRequest
-from hasys.model.networks import LARGE_PACKETS_LOST, LostTraffic, PathFault
+from hasys.model.network_faults import LARGE_PACKETS_LOST, LostTraffic, PathFault
 from hasys.store.interfaces import EngineStatus, ReconfigurableEngine
 from hasys.v1 import api_pb2 as api
 

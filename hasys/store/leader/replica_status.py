@@ -10,9 +10,9 @@ from collections.abc import Iterator
 
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from hasys.api.schema import convert
+from hasys.api.schema import protobuf_conversion
 from hasys.model.cluster_view import ClusterView
-from hasys.model.directory_replicas import RESYNCING
+from hasys.model.in_sync_set import RESYNCING
 from hasys.model.rates import format_bytes
 from hasys.model.timing import format_seconds
 from hasys.placement.node_conditions import condition_of
@@ -36,7 +36,7 @@ def replica_views(
     group: pb.Group, directory: pb.ReplicatedDirectory, view: ClusterView | None, now: Timestamp | None = None
 ) -> Iterator[api.CopyView]:
     """Yield the replica status for each node of the group."""
-    now = now or convert.now()
+    now = now or protobuf_conversion.now()
     record, reports = group.status.directories, directory.status.copies
     primary = reports.get(record.writer)
     secondaries = primary.directory.others if primary is not None and primary.state == "Writing" else {}
@@ -112,7 +112,7 @@ def _add_age(replica: api.CopyView, progress: pb.OtherCopy, now: Timestamp) -> N
     age -= age % _age_step(age)
     if not progress.current:
         replica.until.CopyFrom(progress.until)
-    replica.age.CopyFrom(convert.duration(age))
+    replica.age.CopyFrom(protobuf_conversion.duration(age))
 
 
 def _add_progress(replica: api.CopyView, progress: pb.OtherCopy, dirty_count: int) -> None:
@@ -125,7 +125,7 @@ def _add_progress(replica: api.CopyView, progress: pb.OtherCopy, dirty_count: in
     # older nodes send no estimate
     seconds = progress.seconds_left or (progress.bytes_left / progress.rate if progress.rate else 0)
     if seconds:
-        replica.time_left.CopyFrom(convert.duration(round(seconds)))
+        replica.time_left.CopyFrom(protobuf_conversion.duration(round(seconds)))
     if progress.HasField("still_since"):
         replica.still_since.CopyFrom(progress.still_since)
 

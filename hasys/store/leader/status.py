@@ -9,31 +9,31 @@ from dataclasses import replace
 from google.protobuf.duration_pb2 import Duration
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from hasys.api.schema import convert
-from hasys.api.schema.addresses import applies_to_node
-from hasys.api.schema.convert import seconds
+from hasys.api.schema import protobuf_conversion
 from hasys.api.schema.kinds import RESOURCE_KINDS, kind_name, resource_in
 from hasys.api.schema.monitor_rules import monitor_type
+from hasys.api.schema.protobuf_conversion import seconds
+from hasys.api.schema.virtual_ip_interfaces import applies_to_node
 from hasys.config import NodeConfig
-from hasys.lease.node_facts import NodeFacts
+from hasys.lease.guard_observations import NodeFacts
 from hasys.model import compat
 from hasys.model.cluster_view import ClusterView, Group, Node, Operation
-from hasys.model.codes import Code
-from hasys.model.farms import node_of
-from hasys.model.networks import LostTraffic, PathFault
-from hasys.model.records import NodeState, Phase
-from hasys.placement import networks
+from hasys.model.farm_names import node_of
+from hasys.model.message_codes import Code
+from hasys.model.network_faults import LostTraffic, PathFault
+from hasys.model.placement_records import NodeState, Phase
+from hasys.placement import network_fault_failover
 from hasys.placement.farms import instances_by_node
 from hasys.placement.node_conditions import NO_AGENT, NodeCondition, condition_of
 from hasys.placement.redundancy import explain_not_redundant
 from hasys.placement.roles import ACTIVE, explain_not_standby, role_of
 from hasys.store.interfaces import ConsensusEngine, EngineStatus, site_recovery_hint
 from hasys.store.leader import farm_status, replica_status
-from hasys.store.leader.assignments import AssignmentCache
+from hasys.store.leader.assignment_cache import AssignmentCache
 from hasys.store.leader.controllers import Controllers
-from hasys.store.leader.farm_instances import blocking_instance
+from hasys.store.leader.farm_instance_controller import blocking_instance
 from hasys.store.leader.lease_server import LeaseServer
-from hasys.store.leader.start_duration import max_start_duration
+from hasys.store.leader.max_start_duration import max_start_duration
 from hasys.store.leader.status_cache import GroupStatusCache, GroupStatusInputs
 from hasys.store.metrics import CommitLatencies, StoreMetrics
 from hasys.store.state_machine import ClusterStateMachine
@@ -139,7 +139,7 @@ class StatusBuilder:
             quorum=status.quorum,
             voters=len(status.voters),
             profile=cluster.spec.profile if cluster else self._config.profile,
-            time=convert.now(),
+            time=protobuf_conversion.now(),
             policy=self._config.policy,
             commits=self.commits.view() if view is not None else None,
             silent=_rounded_duration(status.leaderless_seconds) if status.leaderless_seconds else None,
@@ -172,7 +172,7 @@ class StatusBuilder:
             result.message, result.message_code = f"its store does not answer: {certificate_error}", ""
         if condition is NO_AGENT and info.seen.message:
             result.message += f": {info.seen.message}"
-        for fault in networks.node_faults(name, view):
+        for fault in network_fault_failover.node_faults(name, view):
             result.networks[fault.interface] = fault.text
             result.message = result.message or fault.text
         result.lost.extend(self.get_lost_paths(name))
@@ -182,7 +182,7 @@ class StatusBuilder:
             result.message = f"{compat.NOT_REACHED} {', '.join(unreachable)}{network_advice(unreachable)}"
             result.message_code = Code.PATH_FAULT
         result.message = result.message or (self._engine.status().message if name == self._name else "")
-        if not result.message and (warning := _certificate_warning(node.status, convert.now().ToSeconds())):
+        if not result.message and (warning := _certificate_warning(node.status, protobuf_conversion.now().ToSeconds())):
             result.message, result.message_code = warning, Code.CERTIFICATE_EXPIRING
         metrics = self.metrics.get(name)
         if metrics is not None and not condition.is_lost:
@@ -336,7 +336,7 @@ def _is_drill_overdue(group: pb.Group) -> bool:
     if not group.spec.HasField("drill"):
         return False
     last = group.status.drill.began if group.status.drill.HasField("began") else group.metadata.created
-    return convert.now().seconds > last.seconds + 2 * seconds(group.spec.drill.every)
+    return protobuf_conversion.now().seconds > last.seconds + 2 * seconds(group.spec.drill.every)
 
 
 def _resource_status(obj: pb.Object, assignment: pb.Assignment) -> api.ResourceView:
@@ -421,4 +421,4 @@ def mark_unconfirmed(report: api.ResourceView | api.MonitorView, condition: Node
 
 
 def _rounded_duration(value: float) -> Duration:
-    return convert.duration(round(max(0.0, value), 3))
+    return protobuf_conversion.duration(round(max(0.0, value), 3))

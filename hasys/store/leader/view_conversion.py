@@ -5,19 +5,25 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any
 
-from hasys.api.schema.addresses import interface_on as interface_on
-from hasys.api.schema.convert import seconds, seconds_of
-from hasys.api.schema.farms import runs_directly
+from hasys.api.schema.farm_expansion import runs_directly
+from hasys.api.schema.field_rules import fill_defaults
 from hasys.api.schema.kinds import RESOURCE_KINDS, Ref, resource_in, resource_kind
-from hasys.api.schema.rules import fill_defaults
-from hasys.lease.node_facts import NodeFacts
+from hasys.api.schema.protobuf_conversion import seconds, seconds_of
+from hasys.api.schema.virtual_ip_interfaces import interface_on as interface_on
+from hasys.lease.guard_observations import NodeFacts
 from hasys.model import cluster_view as model
 from hasys.model import compat
 from hasys.model.log_format import one_line
 from hasys.model.monitor_findings import Finding, MonitorAction
-from hasys.model.networks import LostNetworks
+from hasys.model.network_faults import LostNetworks
 from hasys.store.leader import preconditions
-from hasys.store.records import fencing_record, group_record, node_record, operation_record, replica_metadata_of
+from hasys.store.record_conversion import (
+    fencing_record,
+    group_record,
+    node_record,
+    operation_record,
+    replica_metadata_of,
+)
 from hasys.v1 import objects_pb2 as pb
 
 RUN_TIMEOUT_SECONDS = 60.0

@@ -14,7 +14,7 @@ from dataclasses import dataclass, replace
 from google.protobuf.message import DecodeError
 
 from hasys.config import Member
-from hasys.config.members import member_from
+from hasys.config.member_conversion import member_from
 from hasys.v1 import raft_pb2 as pb
 
 _SNAPSHOT_MAGIC = b"hasys members 1\n"

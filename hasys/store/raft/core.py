@@ -17,7 +17,6 @@ from hasys.config import Member
 from hasys.model.timing import Timing
 from hasys.store.interfaces import ApplyResult, LeadershipProof, StateMachine
 from hasys.store.log.membership import Membership
-from hasys.store.raft.admission import Admission
 from hasys.store.raft.competing_sites import CompetingSites
 from hasys.store.raft.elections import Elections
 from hasys.store.raft.follower import Follower, ProposalForwarder
@@ -35,6 +34,7 @@ from hasys.store.raft.log import (
 from hasys.store.raft.membership_changes import MembershipChanger
 from hasys.store.raft.progress import Progress, ProgressTracker
 from hasys.store.raft.state import RaftState
+from hasys.store.raft.voting_admission import Admission
 from hasys.v1 import raft_pb2 as pb
 
 

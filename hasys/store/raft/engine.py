@@ -28,8 +28,8 @@ from hasys.store.interfaces import (
 )
 from hasys.store.leader.reachability import merge_faults
 from hasys.store.log.connections import TlsContexts
-from hasys.store.log.files import LogDirectory
-from hasys.store.log.listeners import Listeners, wait_for_call
+from hasys.store.log.event_callbacks import Listeners, wait_for_call
+from hasys.store.log.file_operations import LogDirectory
 from hasys.store.log.membership import Membership, StartupInfo
 from hasys.store.log.proposals import ProposalQueue
 from hasys.store.log.shutdown_reasons import DiskFailed, YieldToSite
@@ -37,7 +37,7 @@ from hasys.store.log.timer import DeadlineTimer
 from hasys.store.log.transport import Transport, TransportCallbacks
 from hasys.store.raft.core import RaftCore
 from hasys.store.raft.journal import OpenedJournal, WriteJob, open_journal
-from hasys.store.sites.takeover_check import TakeoverCheck
+from hasys.store.sites.takeover_check_time import TakeoverCheck
 from hasys.v1 import raft_pb2 as pb
 
 _Result = TypeVar("_Result")

@@ -25,7 +25,7 @@ from google.protobuf.message import DecodeError
 
 from hasys.store.log import file_format
 from hasys.store.log.file_format import CorruptData, SnapshotFile, SyncMarker
-from hasys.store.log.files import LogDirectory, replace_atomically
+from hasys.store.log.file_operations import LogDirectory, replace_atomically
 from hasys.v1 import raft_pb2 as pb
 
 JOURNAL_FILE = "journal"

@@ -18,26 +18,26 @@ from itertools import chain, count
 
 from google.protobuf.message import DecodeError
 
-from hasys.api.schema.convert import now
+from hasys.api.schema.protobuf_conversion import now
 from hasys.config import NodeConfig
-from hasys.config.members import member_from
+from hasys.config.member_conversion import member_from
 from hasys.model import cluster_level
 from hasys.model.cluster_view import Group
-from hasys.model.directory_replicas import SITE_GENERATION_STEP
 from hasys.model.errors import Refused
-from hasys.model.records import RECOVERY_JUMP
+from hasys.model.in_sync_set import SITE_GENERATION_STEP
+from hasys.model.placement_records import RECOVERY_JUMP
 from hasys.placement.node_selection import rank_nodes
+from hasys.store.backup_restore import advance_generation
 from hasys.store.leader.view_conversion import group_of
-from hasys.store.log import files as log_files
+from hasys.store.log import file_operations as log_files
 from hasys.store.log.file_format import CorruptData, SnapshotFile
-from hasys.store.log.files import LogDirectory
+from hasys.store.log.file_operations import LogDirectory
 from hasys.store.log.membership import Membership, MembershipTracker, StartupInfo, pack_snapshot
 from hasys.store.raft.journal import JOURNAL_FILE, MARKERS_FILE, SNAPSHOT_FILE, Journal, load_journal
 from hasys.store.raft.log import ENTRY_COMMAND, RaftLog
-from hasys.store.records import group_record, write_record
-from hasys.store.restore import advance_generation
+from hasys.store.record_conversion import group_record, write_record
 from hasys.store.sites.replica_selection import choose_recovery_node, is_in_sync
-from hasys.store.sites.takeover_check import TakeoverCheck
+from hasys.store.sites.takeover_check_time import TakeoverCheck
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import histories_pb2 as pb
 from hasys.v1 import objects_pb2, store_pb2

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from hasys.model.cluster_view import Group
-from hasys.placement.directories import is_inconsistent, is_modified
+from hasys.placement.directory_replica_eligibility import is_inconsistent, is_modified
 from hasys.placement.node_selection import rank_nodes
 
 _UNUSABLE_STATES = ("Broken", "Copying", "Rewinding")

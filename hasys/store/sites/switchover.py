@@ -10,15 +10,15 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from hasys.api.schema.convert import now
 from hasys.api.schema.kinds import Ref, copy_object, wrap
-from hasys.model import events
+from hasys.api.schema.protobuf_conversion import now
+from hasys.model import event_catalog
 from hasys.model.cluster_view import ClusterView, Group
-from hasys.placement import destinations, directories, node_selection
+from hasys.placement import destination_sync, directory_replica_eligibility, node_selection
 from hasys.placement.decision import Event
 from hasys.placement.node_conditions import condition_of
 from hasys.store.leader.decision_writer import build_event
-from hasys.store.records import group_record, write_record
+from hasys.store.record_conversion import group_record, write_record
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import store_pb2
 
@@ -52,15 +52,15 @@ def _find_obstacle(node: str, group: Group, view: ClusterView, *, prepared: bool
     """
     prepared = prepared and view.prepares_moves
     if reason := node_selection.find_obstacle(
-        node, destinations.assume_prepared(group, node, view) if prepared else group, view
+        node, destination_sync.assume_prepared(group, node, view) if prepared else group, view
     ):
         return reason
     if (
         not prepared
-        and directories.can_receive_final_batch(node, group, view)
+        and directory_replica_eligibility.can_receive_final_batch(node, group, view)
         and node != _last_batch_receiver(group, view)
     ):
-        return directories.explain_incomplete(node, group, view)
+        return directory_replica_eligibility.explain_incomplete(node, group, view)
     return node_selection.find_preflight_problem(node, group, view) if group.assignment.node else ""
 
 
@@ -69,7 +69,9 @@ def choose_destination(group: Group, site: str, view: ClusterView) -> str:
     eligible = [node for node in _site_nodes(group, site, view) if not _find_obstacle(node, group, view, prepared=True)]
 
     def rank(node: str) -> tuple[bool, bool]:
-        incomplete = bool(group.outdated_reason(node) or directories.explain_incomplete(node, group, view))
+        incomplete = bool(
+            group.outdated_reason(node) or directory_replica_eligibility.explain_incomplete(node, group, view)
+        )
         return node != group.record.destination, incomplete
 
     return min(eligible, key=rank, default="")
@@ -133,7 +135,7 @@ def prepare_destinations(machine: ClusterStateMachine, site: str, view: ClusterV
         if stored is None or not group.has_data or group.assignment.node in ("", node):
             continue
         before = group_record(stored.group.status)
-        after = destinations.with_destination(before, node, view.wall_time)
+        after = destination_sync.with_destination(before, node, view.wall_time)
         if after is not before:
             obj = copy_object(stored)
             write_record(after, obj, now())
@@ -155,7 +157,10 @@ def build_final_entry(
     cause = f"by {actor}"
     event = build_event(
         Event(
-            "SiteMoved", events.format_message("SiteMoved", node=successor, cause=cause), node=successor, cause=cause
+            "SiteMoved",
+            event_catalog.format_message("SiteMoved", node=successor, cause=cause),
+            node=successor,
+            cause=cause,
         ),
         now(),
     )

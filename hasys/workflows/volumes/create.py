@@ -26,7 +26,7 @@ from hasys.model.volume_plan import (
 )
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.progress import ProgressCallback, ignore_progress
-from hasys.workflows.servers import eligible_nodes
+from hasys.workflows.server_selection import eligible_nodes
 from hasys.workflows.volumes.remote_steps import MAX_STEP_SECONDS, list_volumes, run_remote_step
 
 if TYPE_CHECKING:

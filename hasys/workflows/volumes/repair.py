@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Any
 
-from hasys.model.drbd import PRIMARY, STAND_ALONE, Peer
+from hasys.model.drbd_status import PRIMARY, STAND_ALONE, Peer
 from hasys.model.errors import Refused, TimedOut
 from hasys.model.volume_plan import SPLIT_BRAIN, format_size
 from hasys.workflows.progress import ProgressCallback, ignore_progress

@@ -24,8 +24,8 @@ from hasys.directories.protocol.changes import (
     Written,
     XattrChanged,
 )
-from hasys.directories.protocol.interfaces import ApplyError, Touched, TouchedDirectory, TouchedRange
 from hasys.directories.protocol.primary import Primary
+from hasys.directories.protocol.storage_interfaces import ApplyError, Touched, TouchedDirectory, TouchedRange
 from tests.sim.directories.filesystem import BLOCK_BYTES, PUNCH_HOLE, FakeObjectStore, cells
 from tests.sim.directories.history import Branch, History
 

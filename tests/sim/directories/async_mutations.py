@@ -11,10 +11,10 @@ from unittest.mock import patch
 from hasys.directories.protocol.async_receiver import AsyncReceiver
 from hasys.directories.protocol.async_sender import AsyncSender
 from hasys.directories.protocol.changes import Written
-from hasys.directories.protocol.interfaces import ApplyError
 from hasys.directories.protocol.messages import ToReceiver
 from hasys.directories.protocol.receiver_session import ReceiverSession
 from hasys.directories.protocol.replica_set import ReplicaSet
+from hasys.directories.protocol.storage_interfaces import ApplyError
 
 _original_spool_message, _original_final_pass = ReceiverSession._spool_message, AsyncSender._run_final_pass
 

@@ -7,8 +7,8 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from hasys.directories.protocol.primary import Primary
-from hasys.model.directory_replicas import initial_set
 from hasys.model.errors import Refused
+from hasys.model.in_sync_set import initial_set
 
 if TYPE_CHECKING:
     from tests.sim.directories.world import Node, World

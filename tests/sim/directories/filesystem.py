@@ -16,7 +16,7 @@ from stat import S_IFDIR, S_IFMT, S_IFREG, S_ISDIR, S_ISREG
 from types import MappingProxyType
 from typing import Any
 
-from hasys.directories.protocol import interfaces, object_ids
+from hasys.directories.protocol import object_ids, storage_interfaces
 from hasys.directories.protocol.changes import (
     ROOT,
     STAGING,
@@ -32,7 +32,8 @@ from hasys.directories.protocol.changes import (
     Written,
     XattrChanged,
 )
-from hasys.directories.protocol.interfaces import (
+from hasys.directories.protocol.object_diff import creation_change, digest
+from hasys.directories.protocol.storage_interfaces import (
     ApplyError,
     DigestDepth,
     DirEntry,
@@ -41,7 +42,6 @@ from hasys.directories.protocol.interfaces import (
     NoSpaceError,
     ObjectState,
 )
-from hasys.directories.protocol.object_diff import creation_change, digest
 
 BLOCK_BYTES = 4
 HOLE = bytes(BLOCK_BYTES)
@@ -207,7 +207,7 @@ class Disk:
 class FakeObjectStore:
     """One process's handle on a :class:`Disk`.
 
-    It implements :class:`hasys.directories.protocol.interfaces.ObjectStore`.
+    It implements :class:`hasys.directories.protocol.storage_interfaces.ObjectStore`.
     """
 
     def __init__(self, disk: Disk, later: Callable[[float, Callable[[], None]], None]) -> None:
@@ -285,7 +285,7 @@ class FakeObjectStore:
             links = sum(n == number for i in self.disk.tree.inodes.values() for n in i.names.values())
         data = (
             _read_bytes(inode, 0, inode.size)
-            if depth == DigestDepth.DATA and inode.size <= interfaces.SMALL_FILE_BYTES
+            if depth == DigestDepth.DATA and inode.size <= storage_interfaces.SMALL_FILE_BYTES
             else b""
         )
         return DirEntry(
@@ -344,7 +344,12 @@ class FakeObjectStore:
     def read_small_file(self, directory: ObjectId, entry: DirEntry) -> tuple[ObjectState, bytes] | None:
         number = self._names(directory).get(entry.name, -1)
         inode = self.disk.tree.inodes.get(number)
-        if inode is None or inode.id != entry.id or not S_ISREG(inode.mode) or inode.size > interfaces.SMALL_FILE_BYTES:
+        if (
+            inode is None
+            or inode.id != entry.id
+            or not S_ISREG(inode.mode)
+            or inode.size > storage_interfaces.SMALL_FILE_BYTES
+        ):
             return None
         return _object_state(inode), _read_bytes(inode, 0, inode.size)
 

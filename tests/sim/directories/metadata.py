@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from hasys.directories.protocol.environment import Callback, Checkpoint, IntentRecord
-from hasys.model.directory_replicas import ReplicaMetadata
+from hasys.model.in_sync_set import ReplicaMetadata
 
 
 @dataclass

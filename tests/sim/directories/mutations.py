@@ -19,14 +19,14 @@ from hasys.directories.protocol.block_resync import BlockResync
 from hasys.directories.protocol.changes import ObjectId, Written
 from hasys.directories.protocol.environment import Callback, Checkpoint, StoreResponse
 from hasys.directories.protocol.in_sync_set import InSyncSet
-from hasys.directories.protocol.interfaces import ApplyError
 from hasys.directories.protocol.messages import StartCheckpoint
 from hasys.directories.protocol.peer import Peer, PeerState
 from hasys.directories.protocol.primary import Primary
 from hasys.directories.protocol.receiver_session import ReceiverSession
 from hasys.directories.protocol.replica_set import ReplicaSet
-from hasys.model import directory_replicas
-from hasys.model.directory_replicas import CopySet, Drop, ReplicaMetadata
+from hasys.directories.protocol.storage_interfaces import ApplyError
+from hasys.model import in_sync_set
+from hasys.model.in_sync_set import CopySet, Drop, ReplicaMetadata
 from tests.sim.directories.metadata import FakeMetadataFiles
 from tests.sim.directories.store import FakeAgent, FakeStore
 from tests.sim.directories.world import Node
@@ -42,7 +42,7 @@ def _in_sync_ignoring_incarnation(self: CopySet, incarnations: dict[str, str]) -
     return frozenset(set(self.members) & set(incarnations))
 
 
-_original_apply_begin = directory_replicas._apply_begin
+_original_apply_begin = in_sync_set._apply_begin
 
 
 def _begin_ignoring_hold(record: CopySet, *args: Any) -> CopySet:
@@ -167,16 +167,14 @@ def _skip_settle(self: FakeAgent, copy_set: CopySet) -> StoreResponse:
     return StoreResponse(copy_set)
 
 
-def _begin_on_same_timeline(record: CopySet, begin: directory_replicas.Begin, *args: Any) -> CopySet:
+def _begin_on_same_timeline(record: CopySet, begin: in_sync_set.Begin, *args: Any) -> CopySet:
     return replace(_original_apply_begin(record, begin, *args), line=record.line or begin.line)
 
 
-_original_apply_report = directory_replicas._apply_report
+_original_apply_report = in_sync_set._apply_report
 
 
-def _accept_report_from_any_node(
-    record: CopySet, report: directory_replicas.Report, node: str, _assigned: str
-) -> CopySet:
+def _accept_report_from_any_node(record: CopySet, report: in_sync_set.Report, node: str, _assigned: str) -> CopySet:
     return _original_apply_report(record, report, node, None)
 
 
@@ -202,10 +200,10 @@ TAKEOVER_MUTATIONS: dict[str, tuple[str, int, Mutation]] = {
     "who goes on alone says so on the disk first": (ARBITER, 23, _patcher(FakeStore, "mark", _skip_arbiter_mark)),
     "who is left behind hears of it first": (ALONE_ALLOWED, 20, _patcher(FakeAgent, "settle", _skip_settle)),
     "who takes over draws a new line": (
-        ALONE_ALLOWED, 11, _patcher(directory_replicas, "_apply_begin", _begin_on_same_timeline),
+        ALONE_ALLOWED, 11, _patcher(in_sync_set, "_apply_begin", _begin_on_same_timeline),
     ),
     "the word of who has the group counts": (
-        ALONE_ALLOWED, 0, _patcher(directory_replicas, "_apply_report", _accept_report_from_any_node),
+        ALONE_ALLOWED, 0, _patcher(in_sync_set, "_apply_report", _accept_report_from_any_node),
     ),
     "what was decided alone is over once the store went on": (
         ALONE_ALLOWED, 20, _patcher(ReplicaMetadata, "newest_set", _always_prefer_newer_generation),
@@ -236,7 +234,7 @@ MUTATIONS: dict[str, Mutation] = {
     "nothing is confirmed before the store's answer": _patcher(InSyncSet, "request", _drop_before_response),
     "one process touches a copy": _patcher(Node, "end_process", _keep_old_process),
     "two nodes: nobody begins before the last writer gave the set back": _patcher(
-        directory_replicas, "_apply_begin", _begin_ignoring_hold
+        in_sync_set, "_apply_begin", _begin_ignoring_hold
     ),
     "two nodes: what was decided alone is told before the next begin": _patcher(
         InSyncSet, "_has_unreported_changes", lambda self, known: False

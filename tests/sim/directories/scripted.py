@@ -17,7 +17,7 @@ from hasys.directories.protocol.changes import (
     Renamed,
     Written,
 )
-from hasys.directories.protocol.interfaces import Touched, TouchedDirectory, TouchedRange
+from hasys.directories.protocol.storage_interfaces import Touched, TouchedDirectory, TouchedRange
 from tests.sim.directories.application import Application
 from tests.sim.directories.filesystem import BLOCK_BYTES, cells
 from tests.sim.directories.world import Node, World

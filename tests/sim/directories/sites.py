@@ -8,7 +8,7 @@ from functools import partial
 
 from hasys.directories.protocol.environment import Checkpoint
 from hasys.directories.protocol.primary import Primary
-from hasys.model.directory_replicas import SITE_GENERATION_STEP
+from hasys.model.in_sync_set import SITE_GENERATION_STEP
 from tests.sim.directories.connections import skip_serialization
 from tests.sim.directories.filesystem import cells
 from tests.sim.directories.history import Branch, History, State, Violation

@@ -11,7 +11,8 @@ from functools import partial
 
 from hasys.config import ARBITER, TAKEOVER_POLICIES
 from hasys.directories.protocol.environment import StoreResponse
-from hasys.model.directory_replicas import (
+from hasys.model.errors import Refused
+from hasys.model.in_sync_set import (
     SUPERSEDE_GENERATION_STEP,
     Add,
     Begin,
@@ -22,7 +23,6 @@ from hasys.model.directory_replicas import (
     Settle,
     apply_change,
 )
-from hasys.model.errors import Refused
 from tests.sim.directories.clock import Clock, Process
 
 REQUEST_TIMEOUT_SECONDS = 2.0

@@ -12,7 +12,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from hasys.config import ALONE_ALLOWED, ARBITER, TAKEOVER_POLICIES
-from hasys.model.directory_replicas import Add, Change, CopySet, GiveBack, Report, resolve_divergence
+from hasys.model.in_sync_set import Add, Change, CopySet, GiveBack, Report, resolve_divergence
 from tests.sim.directories.filesystem import HOLE, Tree, cells
 from tests.sim.directories.history import Branch, History, Violation
 

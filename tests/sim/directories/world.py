@@ -24,8 +24,8 @@ from hasys.directories.protocol.environment import LocalReplica
 from hasys.directories.protocol.peer import ReplicationLimits
 from hasys.directories.protocol.primary import Primary
 from hasys.directories.protocol.receiver import Receiver
-from hasys.model.directory_replicas import Begin, Change, CopySet, ReplicaMetadata
 from hasys.model.errors import Refused
+from hasys.model.in_sync_set import Begin, Change, CopySet, ReplicaMetadata
 from tests.sim.directories.application import Application
 from tests.sim.directories.clock import Clock, Process
 from tests.sim.directories.connections import Endpoint, connect, skip_serialization

@@ -19,7 +19,7 @@ from hasys.lease.holder import LeaseHolder
 from hasys.lease.holder_state import HolderState, QuorumOverride
 from hasys.lease.wire import KeepAlive
 from hasys.model.errors import Refused
-from hasys.model.farms import farm_of, is_instance
+from hasys.model.farm_names import farm_of, is_instance
 from tests.sim.grants import rights
 from tests.sim.grants.consensus import Store
 from tests.sim.grants.guard import Guard

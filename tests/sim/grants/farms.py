@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 
-from hasys.lease.buckets import BucketTracker
+from hasys.lease.bucket_ownership import BucketTracker
 from hasys.lease.effects import SetBuckets
-from hasys.lease.farm_instances import FarmInstances
-from hasys.lease.farms import FarmGrantor
+from hasys.lease.farm_grants import FarmGrantor
 from hasys.lease.grantor import Grantor
+from hasys.lease.guard_observations import LeadershipProof
 from hasys.lease.holder import LeaseHolder
-from hasys.lease.node_facts import LeadershipProof
+from hasys.lease.open_buckets import FarmInstances
 from hasys.lease.wire import Grant, KeepAlive
 from hasys.model.buckets import ALL_BUCKETS
-from hasys.model.farms import instance_name, is_instance
+from hasys.model.farm_names import instance_name, is_instance
 from hasys.placement.bucket_distribution import distribute_buckets
 from tests.sim.grants.arbiter import ArbiterSimulation
 from tests.sim.grants.consensus import Store

@@ -26,7 +26,7 @@ from hasys.lease.holder_state import HolderState, PlannedGroup, QuorumOverride
 from hasys.lease.rights import Right
 from hasys.lease.wire import Grant, KeepAlive
 from hasys.model.errors import Refused
-from hasys.model.farms import is_instance
+from hasys.model.farm_names import is_instance
 from tests.sim.grants import rights
 from tests.sim.grants.kernel import FilterModel, Kernel, LeaseExpired
 from tests.sim.grants.state import ClusterState

@@ -12,7 +12,7 @@ from hasys.lease.grantor import Grantor
 from hasys.lease.holder import LeaseHolder
 from hasys.lease.wire import Grant, KeepAlive
 from hasys.model.buckets import ALL_BUCKETS
-from hasys.model.farms import instance_name
+from hasys.model.farm_names import instance_name
 from hasys.model.timing import LEGACY_PROFILES
 from hasys.store.interfaces import LeadershipProof
 from tests.sim.grants.world import Violation

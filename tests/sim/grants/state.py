@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 
 from hasys.lease.assignments import Assignments, GroupAssignment
-from hasys.model.farms import farm_of, instance_name, is_instance
+from hasys.model.farm_names import farm_of, instance_name, is_instance
 from hasys.model.timing import Timing
 
 ALL_NODES = frozenset({"n1", "n2", "n3"})

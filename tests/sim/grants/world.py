@@ -8,7 +8,7 @@ import random
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from hasys.model.farms import farm_of
+from hasys.model.farm_names import farm_of
 from hasys.model.timing import RHO
 
 

@@ -13,7 +13,7 @@ from hasys.lease.wire import KeepAlive
 from hasys.model.errors import Refused, Unavailable
 from hasys.model.timing import RHO
 from hasys.store.interfaces import ApplyResult
-from hasys.store.leader.assignments import AssignmentCache
+from hasys.store.leader.assignment_cache import AssignmentCache
 from hasys.store.raft import leader
 from hasys.store.raft.core import RaftCore
 from hasys.store.raft.journal import OpenedJournal, WriteJob, open_journal

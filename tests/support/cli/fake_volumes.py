@@ -59,4 +59,4 @@ def respond_ready(step: str, node: str, arguments: dict[str, Any]) -> dict[str, 
 
 
 def use_cluster(monkeypatch: pytest.MonkeyPatch, cluster: FakeCluster) -> None:
-    monkeypatch.setattr("hasys.cli.session.connect", lambda: cluster)
+    monkeypatch.setattr("hasys.cli.cluster_connection.connect", lambda: cluster)

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from hasys.guard.dependencies import FileWriter
 from hasys.guard.plan_entries import AddressEntry, CgroupEntry
 from hasys.guard.protocol import Plan
 from hasys.guard.state_file import AgentProcess, PersistentState
+from hasys.guard.system_interfaces import FileWriter
 from tests.unit.guard.fakes import GuardHarness
 
 IP = AddressEntry("eth0", "10.77.0.100", "web-ip")

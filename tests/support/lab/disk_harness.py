@@ -14,11 +14,11 @@ import anyio.lowlevel
 
 from hasys.linux.disks.device import is_in_use, number_of
 from hasys.linux.disks.related_mounts import is_mount_of
+from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application.cgroup import Cgroup, node_cgroup_path
 from hasys.resources.application.output_files import OutputFiles
-from hasys.resources.application.service import ServicePaths
+from hasys.resources.application.service_interface import ServicePaths
 from hasys.resources.driver import DriverContext, ResourceInstance, State
-from hasys.resources.runtime_records import RuntimeRecords
 from hasys.resources.volume.mounts import MountManager
 from hasys.resources.volume.shared_disk import SharedDiskDriver
 from hasys.v1 import objects_pb2 as pb

@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 import anyio
 
 from hasys.linux.netlink import Link
-from hasys.monitors.commands import CommandResult
+from hasys.monitors.command_runner import CommandResult
 from hasys.v1 import objects_pb2 as pb
 
 

@@ -12,8 +12,8 @@ from hasys.model.cluster_view import (
     GroupObservation,
     Operation,
 )
-from hasys.model.directory_replicas import CopySet, ReplicaMetadata
-from hasys.model.records import Assignment, GroupRecord
+from hasys.model.in_sync_set import CopySet, ReplicaMetadata
+from hasys.model.placement_records import Assignment, GroupRecord
 from hasys.model.timing import PROFILES
 from tests.unit.placement.builders import make_node
 from tests.unit.placement.decisions import DecisionSummary, decide

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from hasys.model.cluster_view import Candidate, ClusterView, Group, Node, Resource, ResourceState
-from hasys.model.records import Assignment, GroupRecord, Phase
+from hasys.model.placement_records import Assignment, GroupRecord, Phase
 from hasys.model.timing import PROFILES
 from hasys.placement.bucket_distribution import distribute_buckets
 from tests.unit.placement.builders import make_node

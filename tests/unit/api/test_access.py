@@ -13,11 +13,11 @@ from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 
 from hasys.api.client import Client
-from hasys.api.client.auth import CERTIFICATE_KEY, FORWARDED_KEY, MANAGER, USER, Caller
+from hasys.api.client.caller_authentication import CERTIFICATE_KEY, FORWARDED_KEY, MANAGER, USER, Caller
 from hasys.api.client.impersonation import ON_BEHALF_KEY, UserIdentity
-from hasys.api.schema.access import Role
 from hasys.api.schema.errors import Denied, Invalid, Relist
 from hasys.api.schema.kinds import KINDS, Ref
+from hasys.api.schema.user_roles import Role
 from hasys.api.schema.validation import check_objects
 from hasys.api.server.authorization import Authorizer
 from hasys.api.server.call_context import CallContext, RpcMethod, service_methods

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from hasys.api.schema import addresses
+from hasys.api.schema import virtual_ip_interfaces
 from hasys.api.schema.kinds import virtual_ip
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
@@ -24,7 +24,7 @@ def test_address_applies_to_listed_nodes_or_to_all_by_default(
     nodes: tuple[str, ...], expected: tuple[str, str]
 ) -> None:
     spec = pb.VirtualIPSpec(address="10.0.0.9/24", nodes=nodes, interface=pb.Interface(name="eth0"))
-    assert tuple(addresses.interface_on(spec, node) for node in ("n1", "dr1")) == expected
+    assert tuple(virtual_ip_interfaces.interface_on(spec, node) for node in ("n1", "dr1")) == expected
 
 
 def test_address_nodes_are_rejected_outside_group_and_in_farms() -> None:
@@ -38,5 +38,5 @@ def test_address_nodes_are_rejected_outside_group_and_in_farms() -> None:
 
 def test_per_node_interface_overrides_default_interface() -> None:
     spec = pb.VirtualIPSpec(interface=pb.Interface(name="eth0", per_node={"n2": "ens3"}))
-    assert [addresses.interface_on(spec, node) for node in ("n1", "n2")] == ["eth0", "ens3"]
-    assert addresses.interface_on(pb.VirtualIPSpec(), "n1") == ""
+    assert [virtual_ip_interfaces.interface_on(spec, node) for node in ("n1", "n2")] == ["eth0", "ens3"]
+    assert virtual_ip_interfaces.interface_on(pb.VirtualIPSpec(), "n1") == ""

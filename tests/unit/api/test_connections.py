@@ -14,7 +14,7 @@ import pytest
 
 from hasys.api.client import retry
 from hasys.api.client.tls import MAX_CONNECTION_AGE_MS, SERVER_OPTIONS
-from hasys.api.server import forwarding, grpc_server, resources
+from hasys.api.server import forwarding, grpc_server, resources_service
 from hasys.reconciler.store_client import AgentReport, StoreClient
 from hasys.store import node_watches
 from hasys.v1 import objects_pb2 as pb
@@ -98,7 +98,7 @@ async def test_agent_watch_narrows_in_large_cluster_and_widens_in_small_one(
 async def test_agent_reconnects_are_spread_out_in_large_cluster(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, rate: int, max_delay: float
 ) -> None:
-    monkeypatch.setattr(resources, "MAX_REPORTS_PER_SECOND", rate)
+    monkeypatch.setattr(resources_service, "MAX_REPORTS_PER_SECOND", rate)
     bounds, paused = list[float](), asyncio.Event()
 
     def uniform(low: float, high: float) -> float:

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
+from hasys.api.schema.field_rules import fill_defaults
 from hasys.api.schema.kinds import KINDS
 from hasys.api.schema.manifest import load
-from hasys.api.schema.rules import fill_defaults
 from hasys.api.schema.validation import check_objects
 from hasys.api.server.address_conflicts import infer_interfaces
 from hasys.store.metrics import StoreMetrics

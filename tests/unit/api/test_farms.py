@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from hasys.api.schema.deletion import check_deletion
+from hasys.api.schema.deletion_checks import check_deletion
 from hasys.api.schema.kinds import Ref, copy_object, ref_of
 from hasys.api.schema.operation_validation import check_operation
 from hasys.api.schema.validation import check_objects

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from hasys.api.schema.formats import check_cgroup
+from hasys.api.schema.string_formats import check_cgroup
 
 
 @pytest.mark.parametrize(

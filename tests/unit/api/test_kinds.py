@@ -21,28 +21,29 @@ NOT_GENERIC = ("cli/commands/new/", "importing/", "lab/")
 ALLOWED: dict[str, tuple[str, ...]] = {
     "VirtualIP": (
         # An address is unique in the cluster, is filtered by the guard, and is shown in the status of its group.
-        "api/schema/addresses.py", "api/schema/resource_claims.py", "api/server/address_conflicts.py",
+        "api/schema/virtual_ip_interfaces.py", "api/schema/resource_claims.py", "api/server/address_conflicts.py",
         "drill/runner.py", "manager/cluster_state.py", "reconciler/address_", "reconciler/release.py",
-        "resources/preflight.py", "resources/registry.py", "resources/spec_defaults.py", "store/indexes.py",
+        "resources/preflight.py", "resources/registry.py", "resources/spec_defaults.py", "store/indexed_objects.py",
         "store/leader/status.py", "store/leader/view_conversion.py", "store/transaction.py",
         # Farms, monitors, sites and two other kinds refer to addresses.
-        "api/schema/farms.py", "api/server/local_groups.py", "reconciler/farms.py", "api/schema/monitor_rules.py",
+        "api/schema/farm_expansion.py", "api/server/no_quorum_groups.py",
+        "reconciler/farm_address_info.py", "api/schema/monitor_rules.py",
         "monitors/", "cli/commands/site_checklist.py", "modules/site_addresses.py", "api/schema/kinds/dns_name.py",
         "reconciler/dns_targets.py", "api/schema/kinds/load_balancer.py",
         # 'hasys init' offers a first address.
         "cli/init_prompts.py",
     ),
     # The agent unmounts a block device that is mounted on the wrong node.
-    "SharedDisk": ("reconciler/readiness.py", "reconciler/release.py"),
+    "SharedDisk": ("reconciler/standby_readiness.py", "reconciler/release.py"),
     # These three kinds have replicas, which have records, reports, checks and commands of their own.
     "ReplicatedVolume": (
-        "api/schema/monitor_rules.py", "api/server/database_replicas.py", "cli/commands/volume/",
-        "monitors/agent_state.py", "node/doctor/", "reconciler/readiness.py", "reconciler/release.py",
-        "resources/registry.py", "store/leader/view_conversion.py", "store/restore.py", "workflows/volumes/",
+        "api/schema/monitor_rules.py", "api/server/replica_record_updates.py", "cli/commands/volume/",
+        "monitors/agent_state.py", "node/doctor/", "reconciler/standby_readiness.py", "reconciler/release.py",
+        "resources/registry.py", "store/leader/view_conversion.py", "store/backup_restore.py", "workflows/volumes/",
         "node/volumes/",
     ),
     "PostgreSQL": (
-        "api/schema/quorum_rules.py", "api/server/agent_reports.py", "api/server/database_replicas.py",
+        "api/schema/quorum_rules.py", "api/server/agent_reports.py", "api/server/replica_record_updates.py",
         "cli/commands/what_if.py", "cli/output/site_data_loss.py", "cli/output/stale_status.py", "node/doctor/",
         "reconciler/drills.py", "reconciler/replicas/", "resources/registry.py", "store/leader/status.py",
         "store/leader/view_conversion.py",
@@ -51,16 +52,16 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "api/schema/quorum_rules.py", "api/server/agent_reports.py", "cli/commands/directory.py", "directories/",
         "node/doctor/", "reconciler/drills.py", "reconciler/replicas/", "resources/registry.py",
         "store/leader/replica_status.py", "store/leader/status.py", "store/leader/view_conversion.py",
-        "store/restore.py",
+        "store/backup_restore.py",
     ),
     # A drill starts a systemd of its own for units.
     "SystemdUnit": ("reconciler/drills.py",),
     # An edit on a node is saved to the store.
-    "ConfigFile": ("api/server/config_files.py",),
+    "ConfigFile": ("api/server/config_file_edits.py",),
     # A replicated directory must know whether NFS exports it.
     "Share": ("reconciler/replicas/",),
     # The agent supplies the health checks of servers, and the addresses of a name.
-    "LoadBalancer": ("monitors/backend_checks.py", "resources/registry.py"),
+    "LoadBalancer": ("monitors/load_balancer_checks.py", "resources/registry.py"),
     "DnsName": ("cli/commands/site_checklist.py", "node/doctor/", "reconciler/dns_targets.py", "resources/registry.py"),
 }  # fmt: skip
 """For each kind, the prefixes of the other paths that may name it, because they implement one feature."""

@@ -9,11 +9,11 @@ from typing import cast
 import pytest
 
 from hasys.api.server.call_context import CallContext
-from hasys.api.server.maintenance import MAX_MEMBERS, MAX_VOTERS, MaintenanceService
+from hasys.api.server.maintenance_service import MAX_MEMBERS, MAX_VOTERS, MaintenanceService
 from hasys.config import Member, NodeConfig
-from hasys.config.members import spec_of
+from hasys.config.member_conversion import spec_of
 from hasys.model.errors import Refused
-from hasys.store.member_directory import MemberDirectory
+from hasys.store.member_discovery import MemberDirectory
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves

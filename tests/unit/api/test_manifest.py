@@ -11,9 +11,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from hasys.api.schema.errors import Fault
+from hasys.api.schema.field_rules import fill_defaults
 from hasys.api.schema.kinds import KINDS, Ref
 from hasys.api.schema.manifest import load, to_json, to_yaml
-from hasys.api.schema.rules import fill_defaults
 from hasys.model.errors import Refused
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves

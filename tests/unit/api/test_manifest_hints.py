@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 import yaml
 
-from hasys.api.schema.formats import check_label, check_service_unit
 from hasys.api.schema.manifest_hints import suggest_list, suggest_name
+from hasys.api.schema.string_formats import check_label, check_service_unit
 
 
 @pytest.mark.parametrize(

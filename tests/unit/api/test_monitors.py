@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from hasys.api.client.auth import Caller
+from hasys.api.client.caller_authentication import Caller
 from hasys.api.schema import monitor_rules
-from hasys.api.schema.deletion import check_deletion
+from hasys.api.schema.deletion_checks import check_deletion
+from hasys.api.schema.field_rules import fill_defaults
 from hasys.api.schema.kinds import Ref
 from hasys.api.schema.manifest import load
-from hasys.api.schema.rules import fill_defaults
 from hasys.api.schema.validation import check_objects
 from hasys.api.server.agent_reports import plan_report
 from hasys.model.errors import Refused

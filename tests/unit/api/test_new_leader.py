@@ -8,7 +8,7 @@ import pytest
 
 from hasys.api.schema.errors import Invalid
 from hasys.api.schema.kinds import Ref, copy_object
-from hasys.api.server import resources
+from hasys.api.server import resources_service
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2
@@ -48,10 +48,10 @@ async def test_apply_wait_is_bounded_and_skipped_for_lost_node(
 ) -> None:
     client = await cluster.client()
     objects = [group("web", "n1"), without_interface()]
-    monkeypatch.setattr(resources, "REPORT_WAIT_SECONDS", 1000)
+    monkeypatch.setattr(resources_service, "REPORT_WAIT_SECONDS", 1000)
     with pytest.raises(Invalid, match="n1 has no interface"):
         await client.apply(objects)
-    monkeypatch.setattr(resources, "REPORT_WAIT_SECONDS", 0.01)
+    monkeypatch.setattr(resources_service, "REPORT_WAIT_SECONDS", 0.01)
     mark_ready(cluster, "n1")
     with pytest.raises(Invalid, match="n1 has no interface"):
         await client.apply(objects)

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from hasys.api.schema.errors import Denied, Invalid
-from hasys.api.server import nodes
+from hasys.api.server import node_diagnostics_service
 from hasys.linux.syscalls import pidfd_open
 from hasys.model.errors import NotFound, Refused
 from hasys.v1 import monitors_pb2 as mpb
@@ -47,7 +47,7 @@ def fake_helper(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Replace the helper program that inspects the machine with ``HELPER_SCRIPT``."""
     file = tmp_path / "tells.py"
     file.write_text(HELPER_SCRIPT)
-    monkeypatch.setattr(nodes, "HELPER_COMMAND", (sys.executable, str(file)))
+    monkeypatch.setattr(node_diagnostics_service, "HELPER_COMMAND", (sys.executable, str(file)))
 
 
 @pytest.mark.parametrize("server", ["n1", "n2"], ids=["the leader", "another"])
@@ -109,7 +109,7 @@ async def test_node_cannot_query_other_nodes(cluster: Cluster) -> None:
 
 
 async def test_helper_failure_is_reported_as_error(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(nodes, "HELPER_COMMAND", ("false",))
+    monkeypatch.setattr(node_diagnostics_service, "HELPER_COMMAND", ("false",))
     with pytest.raises(Refused, match="could not say"):
         await (await cluster.client()).inventory("n1")
 

@@ -7,9 +7,9 @@ from dataclasses import fields
 
 import pytest
 
-from hasys.api.schema.convert import duration, timing_of
 from hasys.api.schema.errors import Denied, Invalid
 from hasys.api.schema.kinds import Ref
+from hasys.api.schema.protobuf_conversion import duration, timing_of
 from hasys.model.cluster_level import BASE_LEVEL, LEVEL
 from hasys.model.errors import Conflict, NotFound
 from hasys.model.timing import PROFILES, Timing

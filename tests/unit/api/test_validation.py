@@ -11,14 +11,14 @@ from google.protobuf.message import DecodeError
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from hasys.api.schema.deletion import check_deletion
+from hasys.api.schema.cycle_detection import find_cycle
+from hasys.api.schema.deletion_checks import check_deletion
+from hasys.api.schema.field_rules import fill_defaults
 from hasys.api.schema.kinds import Ref, copy_object, ref_of
 from hasys.api.schema.operation_validation import check_operation
 from hasys.api.schema.quorum_rules import check_etcd, check_voters
-from hasys.api.schema.rules import fill_defaults
-from hasys.api.schema.start_order import find_cycle
 from hasys.api.schema.validation import check_objects
-from hasys.model.farms import MAX_INSTANCES_PER_NODE
+from hasys.model.farm_names import MAX_INSTANCES_PER_NODE
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1.store_pb2 import Mutation

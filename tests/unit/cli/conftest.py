@@ -55,5 +55,5 @@ def cluster_dir(hasys: Run, tmp_path: Path) -> Path:
 def cluster(monkeypatch: pytest.MonkeyPatch) -> FakeCluster:
     """Return the fake cluster that every command in the test connects to."""
     fake = FakeCluster()
-    monkeypatch.setattr("hasys.cli.session.connect", lambda: fake)
+    monkeypatch.setattr("hasys.cli.cluster_connection.connect", lambda: fake)
     return fake

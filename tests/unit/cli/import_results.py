@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+from hasys.api.schema.field_rules import fill_defaults
 from hasys.api.schema.manifest import load
-from hasys.api.schema.rules import fill_defaults
 from hasys.api.schema.validation import check_objects
 from hasys.importing.result import ImportResult
 from hasys.v1 import objects_pb2 as pb

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 
 from hasys.api.server import ApiServer
 from hasys.config import Member, NodeConfig
-from hasys.config.reading import load
+from hasys.config.node_yaml_parser import load
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.store.watch import WatchHub
 from hasys.v1 import api_pb2

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from hasys.config import reading as node_config
+from hasys.config import node_yaml_parser as node_config
 from hasys.node import pki
 from hasys.node.pki import CertificateAuthority, common_name, organizational_unit, read_certificate
 from tests.unit.cli.conftest import Run

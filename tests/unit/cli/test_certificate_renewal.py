@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from hasys.config import NodeConfig
-from hasys.config.reading import load
+from hasys.config.node_yaml_parser import load
 from hasys.model.errors import Unavailable
 from hasys.node import certificate_renewal
 from hasys.node.certificate_renewal import (

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from hasys.config.reading import load
+from hasys.config.node_yaml_parser import load
 from hasys.monitors.inventory import collect_inventory, inspect_path, list_disks, list_units
 from hasys.node import diagnostics_helper
 from hasys.node.diagnostics_helper import _RoleLog

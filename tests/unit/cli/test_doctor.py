@@ -12,7 +12,7 @@ from types import SimpleNamespace
 import pytest
 
 from hasys.cli.commands.doctor import has_directory_replica
-from hasys.config.reading import load
+from hasys.config.node_yaml_parser import load
 from hasys.guard import arbiter_disk
 from hasys.guard.nft import NftError
 from hasys.linux import cgroup
@@ -20,10 +20,10 @@ from hasys.model.errors import ConfigRefused
 from hasys.node import paths as node_paths
 from hasys.node.doctor import host_checks
 from hasys.node.doctor.dns import check_dns_names
-from hasys.node.doctor.file_owners import check_file_owners
 from hasys.node.doctor.host_checks import BAD, GOOD, WARN, Finding
 from hasys.node.doctor.remote_site_space import check_batch_space
-from hasys.reconciler import disk_cache
+from hasys.node.doctor.uid_gid_consistency import check_file_owners
+from hasys.reconciler import persistent_object_cache
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 from tests.unit.cli.conftest import Run
@@ -68,7 +68,7 @@ def test_files_whose_owner_would_change_after_failover_are_reported(cluster_dir:
     replicas = {"n2": pb.CopyStatus(directory=pb.DirectoryCopy(owners={"user 0": name}))}
     data = pb.ReplicatedDirectory(status=pb.ResourceStatus(copies=replicas))
     cached = api_pb2.ListResponse(objects=[pb.Object(replicated_directory=data)])
-    path = disk_cache.cache_path(config)
+    path = persistent_object_cache.cache_path(config)
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_bytes(cached.SerializeToString())
     finding = check_file_owners(config)
@@ -82,7 +82,7 @@ def test_dns_name_that_this_node_cannot_update_is_reported(cluster_dir: Path) ->
     spec = pb.DnsNameSpec(name="shop.example.com", servers=["127.0.0.1"], key_file=str(cluster_dir / "none.key"))
     group = pb.Group(metadata=pb.Metadata(name="web"), spec=pb.GroupSpec(nodes=[pb.GroupNode(name="n1")]))
     cached = [pb.Object(group=group), pb.Object(dns_name=pb.DnsName(metadata=pb.Metadata(group="web"), spec=spec))]
-    path = disk_cache.cache_path(config)
+    path = persistent_object_cache.cache_path(config)
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_bytes(api_pb2.ListResponse(objects=cached).SerializeToString())
     (finding,) = check_dns_names(config)
@@ -95,7 +95,7 @@ def test_free_space_for_a_batch_is_checked_at_remote_site(
     config, directory = load(cluster_dir / "n1"), pb.ReplicatedDirectory()
     directory.spec.path = str(tmp_path)
     peer_status = directory.status.copies["n2"].directory.others["n1"]
-    path = disk_cache.cache_path(config)
+    path = persistent_object_cache.cache_path(config)
     path.parent.mkdir(parents=True, exist_ok=True)
     for remote, free_gib, state in ((False, 1, None), (True, 10, WARN), (True, 100, GOOD)):
         peer_status.far = remote

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from hasys.config.reading import load
+from hasys.config.node_yaml_parser import load
 from tests.certs import CertificateFiles, issue, make_ca
 from tests.etcd_server import EtcdServer, delete_cluster_keys
 from tests.support.cli.groups import apply_group, group_names

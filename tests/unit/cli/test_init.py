@@ -13,11 +13,11 @@ from cryptography import x509
 from cryptography.x509.verification import PolicyBuilder, Store
 
 from hasys.config import Member
-from hasys.config import reading as node_config
+from hasys.config import node_yaml_parser as node_config
 from hasys.lease.wire import derive_key, parse_secret
 from hasys.model.errors import ConfigRefused
 from hasys.model.timing import PROFILES, timing_settings
-from hasys.node.cluster_plan import api_endpoints, parse_member, plan_cluster
+from hasys.node.init_validation import api_endpoints, parse_member, plan_cluster
 from hasys.node.member_directories import write_cluster
 from hasys.node.pki import CertificateAuthority, common_name, organization, organizational_unit
 from tests.proofs import proves

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from hasys.api.schema.manifest import load
-from hasys.config import reading as node_config
+from hasys.config import node_yaml_parser as node_config
 from tests.unit.cli.conftest import Run
 from tests.unit.cli.fake_systemctl import FakeSystemctl
 from tests.unit.cli.terminal import Terminal

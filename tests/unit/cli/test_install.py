@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from hasys.config import HealthConfig, NodeCommand
-from hasys.config.reading import load
+from hasys.config.node_yaml_parser import load
 from hasys.model.errors import ConfigRefused
 from hasys.node.installer import render_units
 from tests.unit.cli.conftest import Run

@@ -13,7 +13,7 @@ import pytest
 import yaml
 
 from hasys.api.client import load_context
-from hasys.config import reading as node_config
+from hasys.config import node_yaml_parser as node_config
 from hasys.node import invitations as node_invitations
 from hasys.node import join
 from hasys.node.certificate_renewal import read_validity

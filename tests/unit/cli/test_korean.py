@@ -13,9 +13,9 @@ from babel.messages.pofile import read_po
 
 from hasys.api.server.agent_reports import MONITOR_STATES
 from hasys.cli.language import is_korean_selected
-from hasys.model import events
+from hasys.model import event_catalog
 from hasys.model.cluster_view import OperationType, ResourceState, Role
-from hasys.model.records import NodeState, Phase
+from hasys.model.placement_records import NodeState, Phase
 from hasys.util.i18n import CATALOG_PATH, Catalog, korean_catalog
 from tests.unit.cli import degraded_cluster
 from tests.unit.cli.conftest import Run
@@ -33,7 +33,8 @@ MAX_UNTRANSLATED_ERRORS = 20
 PLACEHOLDER = re.compile(r"\{(\w+)\}")
 REASON_SOURCES = (
     "placement", "monitors", "reconciler", "resources", "store/leader/status.py", "store/leader/preconditions.py",
-    "guard/core.py", "guard/two_node_takeover.py", "guard/disks.py", "guard/fence.py", "guard/crash_log.py",
+    "guard/core.py", "guard/two_node_takeover.py", "guard/shared_disk_release.py",
+    "guard/fence.py", "guard/crash_log.py",
     "guard/watchdog.py", "node/doctor/host_checks.py", "cli/commands/doctor.py", "resources/postgresql/driver.py",
 )  # fmt: skip
 """The source files and directories whose messages explain a state."""
@@ -88,15 +89,15 @@ def test_every_state_phase_and_event_type_is_translated(korean: Catalog) -> None
         *ResourceState,
         *Role,
         *OperationType,
-        *events.Severity,
+        *event_catalog.Severity,
         *MONITOR_STATES,
-        *events.CATALOG,
+        *event_catalog.CATALOG,
     ]
     assert [str(word) for word in words if korean.translate(word) == word] == [], FIX_HINT
 
 
 def test_every_event_message_is_translated(korean: Catalog) -> None:
-    messages = [SourceMessage(row.name, row.template) for row in events.CATALOG.values()]
+    messages = [SourceMessage(row.name, row.template) for row in event_catalog.CATALOG.values()]
     assert list(_untranslated(messages, korean)) == [], FIX_HINT
 
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from hasys.config import NodeConfig
-from hasys.config.reading import load
+from hasys.config.node_yaml_parser import load
 from hasys.node.machine_identity import filter_local_addresses, wait_for_own_address
 from tests.proofs import proves
 from tests.unit.cli.conftest import Run

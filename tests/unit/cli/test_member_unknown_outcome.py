@@ -56,7 +56,7 @@ def membership(monkeypatch: pytest.MonkeyPatch) -> FakeMembership:
         return target
 
     fake = FakeMembership()
-    monkeypatch.setattr("hasys.cli.session.connect", lambda: fake)
+    monkeypatch.setattr("hasys.cli.cluster_connection.connect", lambda: fake)
     monkeypatch.setattr(member, "_create_member_dir", create_member_dir)
     return fake
 

@@ -9,7 +9,7 @@ import pytest
 
 from hasys.cli.commands.doctor import _check_quarantine
 from hasys.config import CONFIG_VARIABLE
-from hasys.config.reading import load
+from hasys.config.node_yaml_parser import load
 from hasys.node.doctor.host_checks import WARN
 from hasys.util.quarantine import Origin, Quarantine
 

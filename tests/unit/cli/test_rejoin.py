@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from hasys.config.reading import load
+from hasys.config.node_yaml_parser import load
 from hasys.node import invitations
 from tests.ports import free_port
 from tests.unit.cli.conftest import Run

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from hasys.config.reading import load
+from hasys.config.node_yaml_parser import load
 from hasys.model.timing import PROFILES
-from hasys.node.roles import max_restart_delay
+from hasys.node.process_roles import max_restart_delay
 from tests.unit.cli.conftest import Run
 
 

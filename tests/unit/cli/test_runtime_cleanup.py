@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from hasys.config import NodeConfig
-from hasys.config.reading import load
+from hasys.config.node_yaml_parser import load
 from hasys.guard.protocol import Plan
 from hasys.guard.state_file import PersistentState, StateFile
 from hasys.node import runtime_cleanup

@@ -7,13 +7,13 @@ import contextlib
 
 import pytest
 
-from hasys.cli import session
+from hasys.cli import cluster_connection
 
 
 def test_only_grpc_error_from_earlier_session_is_suppressed(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr(session, "connect", contextlib.nullcontext)
+    monkeypatch.setattr(cluster_connection, "connect", contextlib.nullcontext)
     closed, message = RuntimeError("Event loop is closed"), "Exception in callback PollerCompletionQueue._handle_events"
 
     async def report_errors(cluster: object) -> None:
@@ -21,5 +21,5 @@ def test_only_grpc_error_from_earlier_session_is_suppressed(
         loop.call_exception_handler({"message": message, "exception": closed})
         loop.call_exception_handler({"message": "Exception in callback ours()", "exception": closed})
 
-    session.run_with_client(report_errors)
+    cluster_connection.run_with_client(report_errors)
     assert [record.message.splitlines()[0] for record in caplog.records] == ["Exception in callback ours()"]

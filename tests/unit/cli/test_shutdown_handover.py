@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from hasys.config import CommonStart, NodeConfig
-from hasys.config.reading import load
+from hasys.config.node_yaml_parser import load
 from hasys.model.errors import ConfigRefused, Unreached
 from hasys.node import shutdown_handover
 from hasys.v1 import objects_pb2 as pb

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from hasys.config.reading import load
+from hasys.config.node_yaml_parser import load
 from hasys.model.errors import HasysError
 from hasys.node import shutdown_handover
 from tests.unit.cli import virtual_time

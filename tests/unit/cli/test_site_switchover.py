@@ -7,7 +7,7 @@ from typing import cast
 
 import pytest
 
-from hasys.cli.session import ClusterClient
+from hasys.cli.cluster_connection import ClusterClient
 from hasys.model.errors import Refused
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb

@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 from google.protobuf.duration_pb2 import Duration
 
-from hasys.api.schema.convert import format_elapsed
+from hasys.api.schema.protobuf_conversion import format_elapsed
 from hasys.model.cluster_view import ResourceState
-from hasys.model.records import NodeState, Phase
+from hasys.model.placement_records import NodeState, Phase
 from tests import ROOT
 from tests.proofs import proves
 from tests.unit.cli.conftest import Run

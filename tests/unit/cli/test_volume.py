@@ -13,8 +13,8 @@ import click
 import pytest
 
 from hasys.api.schema.errors import Invalid
+from hasys.api.schema.field_rules import fill_defaults
 from hasys.api.schema.kinds import Ref, ref_of
-from hasys.api.schema.rules import fill_defaults
 from hasys.api.schema.validation import check_objects
 from hasys.cli.commands.volume import commands
 from hasys.model import volume_plan

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from hasys.api.schema.kinds import Ref
-from hasys.model.drbd import Peer, Volume
+from hasys.model.drbd_status import Peer, Volume
 from hasys.model.errors import Refused
 from hasys.node.volumes import host as volumes_host
 from hasys.node.volumes import repair as volumes_repair

@@ -13,7 +13,7 @@ from hasys.directories import native
 from hasys.directories.fs.tree import ID_XATTR, Tree
 from hasys.directories.protocol import object_diff
 from hasys.directories.protocol.changes import ROOT, Attributes, Created, Written
-from hasys.directories.protocol.interfaces import SMALL_FILE_BYTES, ApplyError, DigestDepth, ObjectState
+from hasys.directories.protocol.storage_interfaces import SMALL_FILE_BYTES, ApplyError, DigestDepth, ObjectState
 from hasys.directories.storage.object_store import DiskStore
 from tests.support.directories.inline_loop import InlineLoop
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from hasys.directories.storage import bypass_detection
-from hasys.model import mounts
+from hasys.model import mount_table
 
 ROOT_MOUNT = "1 0 8:1 / / rw shared:1 - ext4 /dev/sda1 rw"
 VIEW_MOUNT = "3 1 8:1 /srv /srv ro shared:1 - ext4 /dev/sda1 rw"
@@ -27,15 +27,15 @@ VIEW_MOUNT = "3 1 8:1 /srv /srv ro shared:1 - ext4 /dev/sda1 rw"
     ],
 )
 def test_writable_bind_mount_of_replicated_files_is_reported(view: str, mount: str, source: str | None) -> None:
-    table = mounts.parse_mountinfo(f"{ROOT_MOUNT}\n2 1 {mount} - ext4 /dev/sda1 rw\n{view}")
+    table = mount_table.parse_mountinfo(f"{ROOT_MOUNT}\n2 1 {mount} - ext4 /dev/sda1 rw\n{view}")
     message = bypass_detection.describe_bind_mounts({"/srv": ["cache"]}, table)
     assert message.startswith(f"{source} is also mounted at /run/ftp") if source else not message
 
 
 def test_bind_mount_is_reported_when_directory_is_its_own_file_system() -> None:
     own = f"{ROOT_MOUNT}\n2 1 8:2 / /srv rw shared:2 - ext4 /dev/sda2 rw"
-    assert not bypass_detection.describe_bind_mounts({"/srv": []}, mounts.parse_mountinfo(own))
-    table = mounts.parse_mountinfo(f"{own}\n3 1 8:2 /uploads /run/ftp rw shared:2 - ext4 /dev/sda2 rw")
+    assert not bypass_detection.describe_bind_mounts({"/srv": []}, mount_table.parse_mountinfo(own))
+    table = mount_table.parse_mountinfo(f"{own}\n3 1 8:2 /uploads /run/ftp rw shared:2 - ext4 /dev/sda2 rw")
     assert bypass_detection.describe_bind_mounts({"/srv": []}, table).startswith(
         "/srv/uploads is also mounted at /run/ftp"
     )

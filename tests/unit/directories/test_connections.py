@@ -22,7 +22,7 @@ from hasys.directories.protocol.changes import Written
 from hasys.directories.protocol.messages import Alive, Ping
 from hasys.directories.protocol.wire import pack
 from hasys.directories.worker.agent_channel import bind_private_socket
-from hasys.directories.worker.connections import ConnectError, TlsLink, accept, dial
+from hasys.directories.worker.peer_connections import ConnectError, TlsLink, accept, dial
 from tests.certs import CertificateFiles, ClusterCa, issue, make_ca
 from tests.ports import free_port
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from hasys.directories import control_protocol
-from hasys.model.directory_replicas import Add, CopySet, Drop, ReplicaMetadata
+from hasys.model.in_sync_set import Add, CopySet, Drop, ReplicaMetadata
 from hasys.util import dataclass_json
 
 COPY_SET = CopySet({"n1": "boot-7", "n2": "boot-9"}, writer="n1", epoch=3, begun=4, generation=6, line="ab")

@@ -38,7 +38,7 @@ from hasys.directories.fuse.protocol import (
     WRITE_KILL_SUIDGID,
     Op,
 )
-from hasys.directories.protocol import interfaces, wire
+from hasys.directories.protocol import storage_interfaces, wire
 from hasys.directories.protocol.changes import Removed, Written
 from hasys.directories.protocol.dirty_set import DirtySet
 from hasys.directories.protocol.environment import Buffer, LocalReplica
@@ -47,8 +47,8 @@ from hasys.directories.protocol.peer import Peer, PeerState
 from hasys.directories.protocol.primary import Primary
 from hasys.directories.storage.object_store import DiskStore
 from hasys.directories.worker.tls_socket import TLS_RECORD_BYTES
-from hasys.model.directory_replicas import ReplicaMetadata
 from hasys.model.errors import HasysError
+from hasys.model.in_sync_set import ReplicaMetadata
 from tests.sim.directories.metadata import FakeMetadataFiles, MetadataDirectory
 
 EXTENT_BYTES = 4 << 20  # Simulations in the same process reduce the product's constant.
@@ -261,7 +261,7 @@ def test_c_constants_match_python() -> None:
     for name, value in constants.items():
         assert re.search(rf"#define {name} +{value}\b", text), name
     # Simulations change the constant at run time.
-    (extent,) = re.findall(r"^EXTENT_BYTES = (.+)$", Path(interfaces.__file__).read_text(), re.MULTILINE)
+    (extent,) = re.findall(r"^EXTENT_BYTES = (.+)$", Path(storage_interfaces.__file__).read_text(), re.MULTILINE)
     assert f"#define EXTENT_BYTES ({extent})" in text
     assert f"#define BUFFER_BYTES (({MAX_IO_BYTES >> 20} << 20) + {BUFFER_BYTES - MAX_IO_BYTES})" in text
 

@@ -13,8 +13,8 @@ from hasys.directories import control_protocol
 from hasys.directories.storage.local_replica import OpenReplica
 from hasys.directories.storage.metadata_file import MetadataFile
 from hasys.directories.storage.metadata_writer import MetadataWriter
-from hasys.model.directory_replicas import CopySet, ReplicaMetadata
 from hasys.model.errors import Refused
+from hasys.model.in_sync_set import CopySet, ReplicaMetadata
 from tests.proofs import proves
 from tests.support.directories.manual_loop import ManualLoop
 

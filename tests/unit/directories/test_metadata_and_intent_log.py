@@ -15,8 +15,8 @@ from hasys.directories.storage import write_intent_log
 from hasys.directories.storage.metadata_file import MetadataFile
 from hasys.directories.storage.metadata_writer import MetadataWriter
 from hasys.directories.storage.write_intent_log import IntentLogFile
-from hasys.model.directory_replicas import CopySet, ReplicaMetadata
 from hasys.model.errors import Refused
+from hasys.model.in_sync_set import CopySet, ReplicaMetadata
 from tests.support.directories.manual_loop import ManualLoop
 
 A, B, C = (Checkpoint(name, bytes(15) + name) for name in (b"a", b"b", b"c"))

@@ -7,10 +7,10 @@ from collections.abc import Iterator
 
 import pytest
 
-from hasys.linux.disks import device, kernel
+from hasys.linux.disks import device, disk_operations
 from hasys.linux.disks.device import Disk
-from hasys.linux.disks.kernel import LinuxDiskOperations
-from hasys.model.mounts import Mount, parse_mountinfo
+from hasys.linux.disks.disk_operations import LinuxDiskOperations
+from hasys.model.mount_table import Mount, parse_mountinfo
 
 DISK = Disk("/dev/sdb", "8:9999", 5)
 MOUNTED = parse_mountinfo("22 1 254:0 / / rw - ext4 /dev/vda rw\n30 22 8:9999 / /srv/data rw - ext4 /dev/sdb rw\n")
@@ -57,7 +57,7 @@ def test_new_disk_with_same_device_number_is_not_touched(
 ) -> None:
     monkeypatch.setattr(device, "is_in_use", lambda _: True)
     monkeypatch.setattr(device, "seq_of", lambda _: 6)
-    monkeypatch.setattr(kernel.mount_namespaces, "unmount", lambda _: pytest.fail("it is not ours"))
+    monkeypatch.setattr(disk_operations.mount_namespaces, "unmount", lambda _: pytest.fail("it is not ours"))
     mount_tables[0] = parse_mountinfo(
         "22 1 254:0 / / rw - ext4 /dev/vda rw\n30 22 8:9999 / /backup rw - ext4 /dev/sdb rw\n"
     )

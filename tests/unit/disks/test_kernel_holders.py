@@ -8,7 +8,7 @@ import pytest
 
 from hasys.linux.disks import kernel_holders
 from hasys.linux.disks.process_holders import OpenFile, _is_dead_or_hung
-from hasys.model.mounts import parse_mountinfo
+from hasys.model.mount_table import parse_mountinfo
 
 
 def test_attached_loop_image_is_reported_with_detach_command(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from hasys.linux.disks.related_mounts import find_related_mounts, layers
-from hasys.model.mounts import parse_mountinfo
+from hasys.model.mount_table import parse_mountinfo
 
 ROOT = "22 1 254:0 / / rw - ext4 /dev/vda rw\n"
 DISK = "30 22 8:16 / /srv/data rw - ext4 /dev/sdb rw\n"

@@ -17,13 +17,13 @@ from hasys.config import WatchdogConfig
 from hasys.guard import report_journal
 from hasys.guard.address_filter import AddressFilter, FilterError, FilterStats
 from hasys.guard.core import Guard
-from hasys.guard.dependencies import ArbiterWorker, CrashLogFile, FileWriter, GuardDependencies
 from hasys.guard.event_loop import EventLoop
 from hasys.guard.fence import ReleaseProgress
 from hasys.guard.plan_entries import MountEntry, SharedEntry
 from hasys.guard.protocol import StoreEndpoint
 from hasys.guard.report_journal import Report
 from hasys.guard.state_file import AgentProcess, PersistentState
+from hasys.guard.system_interfaces import ArbiterWorker, CrashLogFile, FileWriter, GuardDependencies
 from hasys.guard.watchdog import WatchdogManager
 from hasys.lease import connectivity_probe
 from hasys.lease.connectivity_probe import ProbeRequest

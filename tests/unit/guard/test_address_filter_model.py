@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from hasys.guard import ruleset
+from hasys.guard import address_filter_ruleset
 from hasys.guard.address_filter import (
     FUSE_SECONDS,
     MARGIN_SECONDS,
@@ -71,10 +71,17 @@ class FakeElements:
         self.expiries = updated
 
     def is_live(self, address: str) -> bool:
-        return self.expiries.get((ruleset.live_set(address), ruleset.address_key(address)), 0.0) > self.clock.now
+        return (
+            self.expiries.get(
+                (address_filter_ruleset.live_set(address), address_filter_ruleset.address_key(address)), 0.0
+            )
+            > self.clock.now
+        )
 
     def expiry(self, address: str) -> float:
-        return self.expiries.get((ruleset.live_set(address), ruleset.address_key(address)), 0.0)
+        return self.expiries.get(
+            (address_filter_ruleset.live_set(address), address_filter_ruleset.address_key(address)), 0.0
+        )
 
 
 class FakeNft:
@@ -125,10 +132,10 @@ def test_address_is_never_unblocked_after_lease_wherever_process_pauses(
         address_filter.extend({"web": lease_ends[-1]})
         if kernel.is_live(WEB):
             assert clock.now <= max(lease_ends)
-    for end in kernel.expiry_history[ruleset.address_key(WEB)]:
+    for end in kernel.expiry_history[address_filter_ruleset.address_key(WEB)]:
         assert end <= max(lease_ends) + 1e-6
     for at, key in kernel.unblocked_at:
-        assert key == ruleset.address_key(WEB)
+        assert key == address_filter_ruleset.address_key(WEB)
         assert at <= lease_ends[0] + 1e-6
 
 
@@ -233,7 +240,7 @@ def test_repair_of_removed_filter_first_blocks_in_one_transaction(clock: Pausing
     address_filter.install({"eth0"}, {"eth1"}, {WEB, DB})
     install_commands = str(calls[0])
     assert WEB in install_commands
-    assert ruleset.format_element(DB) in install_commands
+    assert address_filter_ruleset.format_element(DB) in install_commands
     calls.clear()
     address_filter.repair({"eth0"}, {"eth1"}, clock.read())
     assert calls[0] == f"add table netdev {TABLE}\ndelete table netdev {TABLE}\n{install_commands}"
@@ -267,9 +274,9 @@ def allowing_sets(kernel: FakeElements, address: str) -> set[str]:
     names = {
         name
         for (name, key), end in kernel.expiries.items()
-        if key == ruleset.address_key(address) and end > kernel.clock.now
+        if key == address_filter_ruleset.address_key(address) and end > kernel.clock.now
     }
-    return names - {ruleset.filtered_set(address)}
+    return names - {address_filter_ruleset.filtered_set(address)}
 
 
 def test_farm_instance_and_relay_permissions_are_independent(clock: PausingClock) -> None:

@@ -18,7 +18,7 @@ from hasys.lease.wire import Grant, encode
 from hasys.model import cluster_level
 from hasys.model.buckets import ALL_BUCKETS, to_hex
 from hasys.model.errors import Refused
-from hasys.model.farms import MAX_INSTANCES_PER_NODE
+from hasys.model.farm_names import MAX_INSTANCES_PER_NODE
 from tests.proofs import proves
 from tests.unit.guard.fakes import KEY, TIMING, FakeFarmFilter, FakeFileWriter, GuardHarness
 

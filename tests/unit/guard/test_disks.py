@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from hasys.guard import disks
-from hasys.guard.disks import DiskReleaser, ReleaseProgress
+from hasys.guard import shared_disk_release
 from hasys.guard.plan_entries import MountEntry
+from hasys.guard.shared_disk_release import DiskReleaser, ReleaseProgress
 from hasys.linux.disks.forked_worker import ProgressCallback
 from hasys.linux.disks.release import ReleaseResult
 from tests.proofs import proves
@@ -24,7 +24,7 @@ def hang(*_: object) -> str:
     return ""
 
 
-def kill_worker(worker: disks.ForkedWorker) -> None:
+def kill_worker(worker: shared_disk_release.ForkedWorker) -> None:
     os.kill(worker._pid, signal.SIGKILL)
     assert worker.wait(10)
 
@@ -41,7 +41,7 @@ def release_and_wait(releaser: DiskReleaser) -> ReleaseProgress:
 
 @proves("S1b")
 def test_unresponsive_disk_is_in_use_and_probed_only_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(disks, "_probe", hang)
+    monkeypatch.setattr(shared_disk_release, "_probe", hang)
     releaser = DiskReleaser("n1")
     started_at = time.monotonic()
     assert releaser.is_in_use(DISK)
@@ -61,16 +61,16 @@ def test_stale_probe_result_is_ignored(monkeypatch: pytest.MonkeyPatch, tmp_path
             time.sleep(0.001)
         return str(ReleaseResult.FREE.value)
 
-    monkeypatch.setattr(disks, "_probe", slow_probe)
+    monkeypatch.setattr(shared_disk_release, "_probe", slow_probe)
     assert releaser.is_in_use(DISK)
     (worker,) = releaser._probes.values()
     (tmp_path / "go").touch()
     assert worker.wait(10)
-    now += disks.PROBE_MAX_AGE_SECONDS + 0.1
-    monkeypatch.setattr(disks, "PROBE_WAIT_SECONDS", 10.0)
-    monkeypatch.setattr(disks, "_probe", lambda _: ReleaseResult.IN_USE.value)
+    now += shared_disk_release.PROBE_MAX_AGE_SECONDS + 0.1
+    monkeypatch.setattr(shared_disk_release, "PROBE_WAIT_SECONDS", 10.0)
+    monkeypatch.setattr(shared_disk_release, "_probe", lambda _: ReleaseResult.IN_USE.value)
     assert releaser.is_in_use(DISK)
-    monkeypatch.setattr(disks, "_probe", lambda _: ReleaseResult.FREE.value)
+    monkeypatch.setattr(shared_disk_release, "_probe", lambda _: ReleaseResult.FREE.value)
     assert not releaser.is_in_use(DISK)
 
 
@@ -81,7 +81,7 @@ def test_holder_is_reported_while_release_is_in_progress(monkeypatch: pytest.Mon
         report_progress("process 812 (qemu) hangs in the kernel")
         return hang()
 
-    monkeypatch.setattr(disks, "_release", work)
+    monkeypatch.setattr(shared_disk_release, "_release", work)
     releaser = DiskReleaser("n1", lambda: now)
     assert not releaser.release(DISK).done
     (worker,) = releaser._releases.values()
@@ -90,7 +90,7 @@ def test_holder_is_reported_while_release_is_in_progress(monkeypatch: pytest.Mon
     assert releaser.release(DISK) == ReleaseProgress(
         False, "n1 still uses /dev/sdb: process 812 (qemu) hangs in the kernel"
     )
-    now += disks.UNMOUNT_STALL_SECONDS + 0.1
+    now += shared_disk_release.UNMOUNT_STALL_SECONDS + 0.1
     assert "its unmount waits for the disk" in releaser.release(DISK).text
     kill_worker(worker)
 
@@ -100,7 +100,7 @@ def test_shut_down_file_system_counts_as_released_and_is_reported(monkeypatch: p
         report_progress("in.img on this disk is /dev/loop7: losetup -d /dev/loop7")
         return str(ReleaseResult.SHUT_DOWN.value)
 
-    monkeypatch.setattr(disks, "_release", work)
+    monkeypatch.setattr(shared_disk_release, "_release", work)
     progress = release_and_wait(DiskReleaser("n1"))
     assert progress.done
     begins = "n1 cannot unmount /dev/sdb and was made to stop writing: in.img on this disk is /dev/loop7"
@@ -109,14 +109,16 @@ def test_shut_down_file_system_counts_as_released_and_is_reported(monkeypatch: p
 
 def test_failed_release_worker_is_replaced(monkeypatch: pytest.MonkeyPatch) -> None:
     releaser = DiskReleaser("n1")
-    monkeypatch.setattr(disks, "_release", lambda *_: str(1 // 0))
+    monkeypatch.setattr(shared_disk_release, "_release", lambda *_: str(1 // 0))
     assert not release_and_wait(releaser).done
-    monkeypatch.setattr(disks, "_release", lambda *_: ReleaseResult.FREE.value)
+    monkeypatch.setattr(shared_disk_release, "_release", lambda *_: ReleaseResult.FREE.value)
     assert release_and_wait(releaser) == ReleaseProgress(True)
 
 
 def test_never_permitted_disk_is_in_use_only_when_visibly_mounted(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(disks, "_probe", lambda _: ReleaseResult.IN_USE.value)  # in a lab, by the group's node
+    monkeypatch.setattr(
+        shared_disk_release, "_probe", lambda _: ReleaseResult.IN_USE.value
+    )  # in a lab, by the group's node
     entry = MountEntry("/dev/sdb", "/srv/data", "disk", "8:9999", permitted=False)
     assert not DiskReleaser("n1").is_in_use(entry)
     assert DiskReleaser("n1").release(entry) == ReleaseProgress(True)

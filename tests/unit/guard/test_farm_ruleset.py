@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from hasys.guard.farm.ruleset import bucket_sets, distribution_commands, relay_commands
 from hasys.guard.plan_entries import RelayEntry, SharedEntry
-from hasys.model.farms import multicast_mac
+from hasys.model.farm_names import multicast_mac
 from hasys.model.icmp import checksum
 
 SHARED_ENTRY = SharedEntry("eth0", "fd77::100", "vip", 7)

@@ -12,10 +12,10 @@ from typing import Any
 
 import pytest
 
-from hasys.guard import ipc
+from hasys.guard import socket_server
 from hasys.guard.event_loop import EventLoop
-from hasys.guard.ipc import SOCKET_CHECK_SECONDS, SocketServer
 from hasys.guard.request_handler import AgentChannel, RequestHandler
+from hasys.guard.socket_server import SOCKET_CHECK_SECONDS, SocketServer
 from tests.proofs import proves
 from tests.unit.guard.fakes import GuardHarness
 
@@ -137,7 +137,7 @@ def test_pipelined_requests_are_answered_in_order(harness: IpcHarness) -> None:
 def test_peer_that_does_not_read_is_disconnected_and_guard_keeps_serving(
     harness: IpcHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(ipc, "MAX_UNSENT_BYTES", 4096)
+    monkeypatch.setattr(socket_server, "MAX_UNSENT_BYTES", 4096)
     stalled = harness.connect_agent()
     for _ in range(10_000):
         harness.channel.push({"event": "revoked", "group": "web", "epoch": 1, "reason": "x" * 200})
@@ -157,7 +157,7 @@ def test_removed_socket_file_is_recreated_and_connections_stay_open(harness: Ipc
 
 @proves("T52")
 def test_connections_beyond_limit_are_closed(harness: IpcHarness) -> None:
-    peers = [harness.connect() for _ in range(ipc.MAX_CONNECTIONS + 1)]
+    peers = [harness.connect() for _ in range(socket_server.MAX_CONNECTIONS + 1)]
     assert peers[-1].recv(1) == b""
     assert harness.request(peers[0], op="status")["ok"]
 

@@ -26,8 +26,8 @@ from hasys.guard.protocol import (
     parse_request,
     request_to_json,
 )
-from hasys.model.farms import instance_name
-from hasys.model.networks import FaultLevel, InterfaceFault
+from hasys.model.farm_names import instance_name
+from hasys.model.network_faults import FaultLevel, InterfaceFault
 from tests.proofs import proves
 
 names = st.from_regex(r"[a-z0-9]([a-z0-9-]{0,20}[a-z0-9])?", fullmatch=True)

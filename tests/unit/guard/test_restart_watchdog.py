@@ -7,7 +7,7 @@ from contextlib import contextmanager
 
 from hasys.guard.plan_entries import CgroupEntry
 from hasys.guard.protocol import Plan
-from hasys.guard.restart_watchdog import MAX_INTERVAL_SECONDS, RestartWatchdog
+from hasys.guard.restart_fencer import MAX_INTERVAL_SECONDS, RestartWatchdog
 from hasys.guard.state_file import AgentProcess, PersistentState, StoredPlan
 from tests.unit.guard.fakes import FakeMachine
 

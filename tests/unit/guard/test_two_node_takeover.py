@@ -13,7 +13,7 @@ from hasys.guard.protocol import Plan, Standby, StandbyGroup, parse_request, req
 from hasys.guard.state_file import PersistentState, StateFile, StoredOverride
 from hasys.lease.holder import ISOLATION_TTLS
 from hasys.lease.wire import LeaderHint, encode
-from hasys.model.networks import FaultLevel, InterfaceFault
+from hasys.model.network_faults import FaultLevel, InterfaceFault
 from tests.proofs import proves
 from tests.support.guard.token_harness import TokenHarness
 from tests.unit.guard.fakes import KEY, TIMING

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from hasys.lease.assignments import Assignments, GroupAssignment
 from hasys.lease.effects import Extend, Permit, Revoke, SetBuckets
-from hasys.lease.farms import FarmGrantor
+from hasys.lease.farm_grants import FarmGrantor
 from hasys.lease.wire import KeepAlive
 from hasys.model.buckets import ALL_BUCKETS
 from hasys.model.timing import with_drift

@@ -14,8 +14,8 @@ from hasys.lease import wire
 from hasys.lease.wire import DatagramRefused, Grant, GuardHealth, KeepAlive, LeaderHint, decode, derive_key, encode
 from hasys.model.buckets import ALL_BUCKETS
 from hasys.model.errors import Refused
-from hasys.model.farms import MAX_INSTANCES_PER_NODE
-from hasys.model.networks import FaultLevel, InterfaceFault
+from hasys.model.farm_names import MAX_INSTANCES_PER_NODE
+from hasys.model.network_faults import FaultLevel, InterfaceFault
 from tests.proofs import proves
 
 SECRET = bytes(range(32))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from google.protobuf.duration_pb2 import Duration
 
-from hasys.model.events import CATALOG
+from hasys.model.event_catalog import CATALOG
 from hasys.v1 import objects_pb2 as pb
 
 T0 = 1_780_000_000

@@ -7,12 +7,12 @@ from typing import Any, cast
 
 import pytest
 
-from hasys.api.schema.access import Permissions, Role
 from hasys.api.schema.errors import Denied
+from hasys.api.schema.user_roles import Permissions, Role
 from hasys.manager.acknowledgements import AcknowledgementStore
 from hasys.manager.auth.accounts import AccountStore, User
+from hasys.manager.cluster_registry import ClusterRegistry
 from hasys.manager.cluster_state import ClusterState
-from hasys.manager.clusters import ClusterRegistry
 from hasys.manager.database import Database
 from hasys.manager.history.event_store import EventStore
 from hasys.manager.rpc_dispatch import Requester

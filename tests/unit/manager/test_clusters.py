@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from hasys.manager import clusters
-from hasys.manager.clusters import ClusterRegistry
+from hasys.manager import cluster_registry
+from hasys.manager.cluster_registry import ClusterRegistry
 from hasys.node.member_directories import write_client_dir
 from hasys.node.pki import CertificateAuthority, common_name, read_certificate
 
@@ -30,6 +30,6 @@ def test_cluster_keeps_its_id_when_manager_enrolls_again(tmp_path: Path, monkeyp
         assert common_name(read_certificate(watched.find("shop").client.context.certificate)) == "second"
         await watched.close()
 
-    monkeypatch.setattr(clusters, "join_manager", join)
+    monkeypatch.setattr(cluster_registry, "join_manager", join)
     asyncio.run(enroll())
     assert sorted(path.name for path in tmp_path.iterdir()) == ["shop", "shop-2"]

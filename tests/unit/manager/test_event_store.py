@@ -9,7 +9,7 @@ import pytest
 from hasys.manager.database import Database
 from hasys.manager.history.event_store import ALL_TIME, EventStore, StoredEvent, TimeSpan
 from hasys.manager.history.search_query import parse_query
-from hasys.model.events import Severity
+from hasys.model.event_catalog import Severity
 from tests.proofs import proves
 from tests.unit.manager.event_builders import T0, event
 

@@ -18,12 +18,12 @@ import pytest
 from hasys.api.schema.errors import Denied
 from hasys.manager.data_directory import DataDirectory
 from hasys.manager.database import Database
-from hasys.manager.notifier.coordinator import MANAGER_SENDER, Coordinator
+from hasys.manager.notifier.manager_endpoint import Notifiers
 from hasys.manager.notifier.peers import query_peer, serve_peers
 from hasys.manager.notifier.process import FallbackNotifier
 from hasys.manager.notifier.protocol import Invitation, parse_token, seal, unseal
 from hasys.manager.notifier.registry import NotifierRegistry
-from hasys.manager.notifier.service import Notifiers
+from hasys.manager.notifier.sender_selection import MANAGER_SENDER, Coordinator
 from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Refused

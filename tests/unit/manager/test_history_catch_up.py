@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from hasys.manager.clusters import ClusterRegistry
+from hasys.manager.cluster_registry import ClusterRegistry
 from hasys.manager.database import Database
 from hasys.manager.history.event_store import ALL_TIME, MATCH_ALL, EventStore
 from hasys.manager.history.recorder import EventRecorder

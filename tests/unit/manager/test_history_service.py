@@ -16,8 +16,8 @@ from google.protobuf.timestamp_pb2 import Timestamp
 
 from hasys.api.schema.errors import Invalid
 from hasys.manager.auth.accounts import AccountStore, User
+from hasys.manager.cluster_registry import ClusterRegistry
 from hasys.manager.cluster_state import ClusterState
-from hasys.manager.clusters import ClusterRegistry
 from hasys.manager.database import Database
 from hasys.manager.history.event_store import EventStore, StoredEvent, TimeSpan
 from hasys.manager.history.export import export_events

@@ -10,10 +10,10 @@ from typing import Any, cast
 import pytest
 from starlette.websockets import WebSocket
 
-from hasys.api.schema.access import Permissions, Role
+from hasys.api.schema.user_roles import Permissions, Role
 from hasys.manager.auth.accounts import User
+from hasys.manager.cluster_registry import ClusterRegistry
 from hasys.manager.cluster_state import ClusterState
-from hasys.manager.clusters import ClusterRegistry
 from hasys.manager.live_updates import STALE_SECONDS, stream_updates
 from hasys.manager.routes import SESSION_COOKIE, Routes
 from hasys.manager.rpc_dispatch import Requester

@@ -9,10 +9,10 @@ from typing import cast
 import pytest
 from google.protobuf.duration_pb2 import Duration
 
-from hasys.api.schema.access import Permissions, Role
+from hasys.api.schema.user_roles import Permissions, Role
 from hasys.manager.auth.accounts import User
+from hasys.manager.cluster_registry import WatchedCluster
 from hasys.manager.cluster_state import ClusterState
-from hasys.manager.clusters import WatchedCluster
 from hasys.manager.database import Database
 from hasys.manager.history.event_store import EventStore
 from hasys.manager.history.node_metrics import RETENTION_SECONDS, ROW_SECONDS, SAMPLE_INTERVAL_SECONDS, STEP_SECONDS

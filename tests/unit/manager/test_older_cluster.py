@@ -10,8 +10,8 @@ import pytest
 
 from hasys.api.schema.errors import UnknownKind
 from hasys.api.schema.kinds import KINDS
+from hasys.manager.cluster_registry import WATCHED_KINDS, WatchedCluster
 from hasys.manager.cluster_state import ClusterState
-from hasys.manager.clusters import WATCHED_KINDS, WatchedCluster
 
 pytestmark = pytest.mark.anyio
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from hasys.api.schema.access import Role
 from hasys.api.schema.kinds import KINDS
+from hasys.api.schema.user_roles import Role
 from hasys.manager.cluster_state import ClusterState, SentState
 from hasys.manager.v1 import manager_pb2 as manager_pb
 from hasys.v1 import objects_pb2 as pb

@@ -12,9 +12,9 @@ from typing import Any
 import pytest
 
 from hasys.manager.auth.accounts import User
+from hasys.manager.cluster_api_proxy import Gateway
 from hasys.manager.data_directory import DataDirectory
 from hasys.manager.database import Database
-from hasys.manager.gateway import Gateway
 from hasys.manager.notifications.contacts import Vault
 from hasys.manager.routes import CSRF_HEADER, SESSION_COOKIE, Routes
 from hasys.manager.server import Manager, ManagerSettings

@@ -21,7 +21,7 @@ from hasys.manager.auth.accounts import AccountStore, User
 from hasys.manager.auth.sessions import SSO_MAX_AGE_SECONDS, NotAuthenticated, SessionStore
 from hasys.manager.auth.sso import ExternalIdentity, SingleSignOn
 from hasys.manager.auth.sso.oidc import LOGIN_TIMEOUT_SECONDS
-from hasys.manager.clusters import ClusterRegistry
+from hasys.manager.cluster_registry import ClusterRegistry
 from hasys.manager.data_directory import DataDirectory
 from hasys.manager.database import Database
 from hasys.manager.rpc_dispatch import Requester

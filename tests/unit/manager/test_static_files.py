@@ -9,7 +9,7 @@ from typing import Any
 import anyio
 import pytest
 
-from hasys.manager.clusters import ClusterRegistry
+from hasys.manager.cluster_registry import ClusterRegistry
 from hasys.manager.routes import Routes
 
 pytestmark = pytest.mark.anyio

@@ -12,8 +12,8 @@ from hasys.config import DNS_LABEL
 from hasys.manager.auth.accounts import AccountStore, User
 from hasys.manager.auth.sessions import SessionStore
 from hasys.manager.auth.sso import ExternalIdentity, SingleSignOn
+from hasys.manager.cluster_registry import ClusterRegistry
 from hasys.manager.cluster_state import ClusterState
-from hasys.manager.clusters import ClusterRegistry
 from hasys.manager.database import Database
 from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.services.users import People

@@ -14,7 +14,7 @@ import yaml
 
 from hasys.api.schema.kinds import ref_of
 from hasys.api.schema.manifest import load
-from hasys.model.readiness import NOT_READY_STATUS
+from hasys.model.not_ready_detection import NOT_READY_STATUS
 from hasys.modules import templates
 from hasys.modules.builtin import LIBRARY_DIR, builtin_modules
 from hasys.resources.driver import Driver

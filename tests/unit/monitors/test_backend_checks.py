@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from hasys.monitors.backend_checks import BackendChecker
+from hasys.monitors.load_balancer_checks import BackendChecker
 from hasys.resources.application.cgroup import Cgroup
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb

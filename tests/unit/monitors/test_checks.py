@@ -13,13 +13,14 @@ import pytest
 
 from hasys.linux.disks import device
 from hasys.model.errors import HasysError
-from hasys.monitors import host_metrics, load, ping, routes, traffic
+from hasys.monitors import cpu_memory_check, default_gateways, host_metrics, ping, traffic
 from hasys.monitors.base import CheckResult, combine_errors
-from hasys.monitors.group import GroupCheck
+from hasys.monitors.cpu_memory_check import CpuCheck, MemoryCheck
+from hasys.monitors.disk_health_check import VolumeCheck
+from hasys.monitors.group_phase_check import GroupCheck
 from hasys.monitors.hasys_processes import HasysCheck
-from hasys.monitors.interface import IpCheck, NetworkCheck, VirtualIPCheck
-from hasys.monitors.load import CpuCheck, MemoryCheck
 from hasys.monitors.mount import MountCheck, read_mounts
+from hasys.monitors.network_interface_check import IpCheck, NetworkCheck, VirtualIPCheck
 from hasys.monitors.ping import PingCheck
 from hasys.monitors.process import ProcessCheck, ProcessCountCheck, ProcessMatcher
 from hasys.monitors.process_table import ProcessInfo, ProcessTable
@@ -27,7 +28,6 @@ from hasys.monitors.script import ScriptCheck
 from hasys.monitors.systemd_unit import ServiceCheck
 from hasys.monitors.threads import ThreadRunner
 from hasys.monitors.traffic import TrafficCheck
-from hasys.monitors.volume import VolumeCheck
 from hasys.v1 import monitors_pb2 as mpb
 from tests.proofs import proves
 from tests.support.monitors.fakes import FakeAgentState, StubRunner, SubprocessRunner
@@ -231,9 +231,9 @@ async def test_ping_check_distinguishes_reachable_and_unreachable_hosts(monkeypa
 
 async def test_gateway_ping_requires_ipv4_default_gateway(monkeypatch: pytest.MonkeyPatch) -> None:
     check = PingCheck(mpb.PingMonitor(gateway=True))
-    monkeypatch.setattr(routes, "read_gateways", lambda: {"eth0": ("127.0.0.1", "fe80::fe")})
+    monkeypatch.setattr(default_gateways, "read_gateways", lambda: {"eth0": ("127.0.0.1", "fe80::fe")})
     assert (await check.run()).ok
-    monkeypatch.setattr(routes, "read_gateways", lambda: {"eth0": ("fe80::fe",)})
+    monkeypatch.setattr(default_gateways, "read_gateways", lambda: {"eth0": ("fe80::fe",)})
     assert (await check.run()).error == "this node has no default gateway"
 
 
@@ -258,13 +258,13 @@ async def test_traffic_is_rate_between_two_samples(monkeypatch: pytest.MonkeyPat
 @proves("C4")
 async def test_cpu_and_memory_usage_are_compared_with_limits(monkeypatch: pytest.MonkeyPatch) -> None:
     readings = iter([(0.0, 0.0), (100.0, 95.0), (200.0, 100.0), (200.0, 100.0)])
-    monkeypatch.setattr(load, "_read_cpu_times", lambda: next(readings))
+    monkeypatch.setattr(cpu_memory_check, "_read_cpu_times", lambda: next(readings))
     check = CpuCheck(mpb.LoadMonitor(limit=90))
     over, under, again = [await check.run() for _ in range(3)]
     assert (over.error, over.value) == ("processor use is at or over 90 %", 95.0)
     assert (under.error, under.value) == ("", 5.0)
     assert again == CheckResult()  # No time has passed, so there is no value.
-    monkeypatch.setattr(load, "memory_percent", lambda: 91.0)
+    monkeypatch.setattr(cpu_memory_check, "memory_percent", lambda: 91.0)
     assert (await MemoryCheck(mpb.LoadMonitor(limit=91)).run()).error == "memory use is at or over 91 %"
     assert (await MemoryCheck(mpb.LoadMonitor(limit=92)).run()).ok
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from hasys.monitors.check_factory import with_defaults
 from hasys.monitors.database_replica import ReplicaCheck
-from hasys.monitors.registry import with_defaults
 from hasys.resources.postgresql.interfaces import ReplicaState, ReplicaStatus
 from hasys.v1 import monitors_pb2 as mpb
 from tests.proofs import proves

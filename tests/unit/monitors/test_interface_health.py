@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 import pytest
 
-from hasys.model.networks import FaultLevel, InterfaceFault
+from hasys.model.network_faults import FaultLevel, InterfaceFault
 from hasys.monitors.interface_health import (
     FLAP_RESET_SECONDS,
     MAX_HOLD_DOWN_SECONDS,

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from hasys.model.arp import ArpClaim
-from hasys.model.networks import FaultLevel, InterfaceFault
+from hasys.model.network_faults import FaultLevel, InterfaceFault
 from hasys.monitors import network_monitor
 from hasys.monitors.interface_health import MAX_MISSED_PROBES
 from hasys.monitors.network_monitor import (

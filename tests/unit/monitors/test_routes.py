@@ -6,7 +6,7 @@ import threading
 from collections.abc import Callable
 from pathlib import Path
 
-from hasys.monitors import routes
+from hasys.monitors import default_gateways
 
 IPV4 = """\
 Iface\tDestination\tGateway \tFlags\tRefCnt\tUse\tMetric\tMask\t\tMTU\tWindow\tIRTT
@@ -26,13 +26,13 @@ fd770000000000000000000000000000 40 {ZERO} 00 {ZERO} 00000100 00000001 00000000 
 def test_only_default_routes_with_gateway_are_returned(tmp_path: Path) -> None:
     (tmp_path / "route").write_text(IPV4)
     (tmp_path / "ipv6_route").write_text(IPV6)
-    assert routes.read_gateways(tmp_path) == {"eth0": ("10.77.0.254", "fe80::fe")}
+    assert default_gateways.read_gateways(tmp_path) == {"eth0": ("10.77.0.254", "fe80::fe")}
 
 
 def test_missing_or_empty_route_tables_yield_no_gateways(tmp_path: Path) -> None:
     (tmp_path / "route").write_text(IPV4.splitlines()[0] + "\n")
-    assert routes.read_gateways(tmp_path) == {}
-    assert routes.read_gateways(tmp_path / "nowhere") == {}
+    assert default_gateways.read_gateways(tmp_path) == {}
+    assert default_gateways.read_gateways(tmp_path / "nowhere") == {}
 
 
 class ScriptedStopEvent(threading.Event):
@@ -55,6 +55,6 @@ def test_wait_ends_when_gateway_changes_but_not_for_other_routes(tmp_path: Path)
     first, second, *_ = IPV4.splitlines(keepends=True)
     irrelevant = [lambda: file.write_text(IPV4), lambda: file.write_text(first + second), lambda: None]
     stop = ScriptedStopEvent(*irrelevant, lambda: file.write_text(IPV4.replace("FE004D0A", "FD004D0A")), lambda: None)
-    assert routes.wait_for_change(gateways, stop, tmp_path) == {"eth0": ("10.77.0.253",)}
+    assert default_gateways.wait_for_change(gateways, stop, tmp_path) == {"eth0": ("10.77.0.253",)}
     assert len(stop.remaining) == 1
-    assert routes.wait_for_change(gateways, ScriptedStopEvent(*irrelevant), tmp_path) == gateways
+    assert default_gateways.wait_for_change(gateways, ScriptedStopEvent(*irrelevant), tmp_path) == gateways

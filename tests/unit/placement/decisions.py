@@ -6,7 +6,7 @@ from dataclasses import replace
 from typing import TypeVar
 
 from hasys.model.cluster_view import ClusterView, Node
-from hasys.model.records import GroupRecord, NodeRecord, OperationRecord
+from hasys.model.placement_records import GroupRecord, NodeRecord, OperationRecord
 from hasys.placement import decide as decide_module
 from hasys.placement.decision import Decision, Event, RecordWrite
 from hasys.placement.node_conditions import NodeCondition, condition_of

@@ -10,10 +10,10 @@ from dataclasses import replace
 import pytest
 
 from hasys.model.cluster_view import Operation, OperationType
-from hasys.model.records import OperationState, Phase
+from hasys.model.placement_records import OperationState, Phase
 from hasys.model.timing import SYNC_TIMEOUT_SECONDS
 from hasys.placement import what_if
-from hasys.placement.destinations import LIFETIME_SECONDS
+from hasys.placement.destination_sync import LIFETIME_SECONDS
 from hasys.placement.redundancy import explain_not_redundant
 from tests.proofs import proves
 from tests.unit.placement.decisions import DecisionSummary, decide

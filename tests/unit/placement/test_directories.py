@@ -17,10 +17,10 @@ from hasys.model.cluster_view import (
     Operation,
     OperationType,
 )
-from hasys.model.directory_replicas import SITE_GENERATION_STEP, CopySet, ReplicaMetadata
-from hasys.model.records import Assignment, GroupRecord, Phase
+from hasys.model.in_sync_set import SITE_GENERATION_STEP, CopySet, ReplicaMetadata
+from hasys.model.placement_records import Assignment, GroupRecord, Phase
 from hasys.model.timing import PROFILES
-from hasys.placement import directories, what_if
+from hasys.placement import directory_replica_eligibility, what_if
 from hasys.store.leader.view_conversion import group_of
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
@@ -34,12 +34,12 @@ def test_d6_failover_goes_only_to_in_sync_replica() -> None:
     lagging = make_group(CopySet({"n1": INCARNATIONS["n1"]}, "n1", 1, 2, 4, "line"))
     reason = "only the copy of its directories on n1 has everything"
     assert decide_for(lagging, unreachable="n1").groups["shop"].assignment.node != "n2"
-    assert directories.find_obstacle("n2", lagging, make_view(lagging)) == reason
+    assert directory_replica_eligibility.find_obstacle("n2", lagging, make_view(lagging)) == reason
 
 
 def test_uncleanly_closed_replica_is_permitted_after_waiting_for_in_sync_ones() -> None:
     rebooted = make_group(reports={"n1": DirectoryReplica(INCARNATIONS["n1"]), "n2": DirectoryReplica(f"{BOOT}.9")})
-    assert "may lack" in directories.find_obstacle("n2", rebooted, make_view(rebooted))
+    assert "may lack" in directory_replica_eligibility.find_obstacle("n2", rebooted, make_view(rebooted))
     assert not decide_for(rebooted).groups["shop"].directories.permitted, "n1 has everything, and is heard"
     bound = PROFILES["default"].failover_bound
     early = decide_for(rebooted, unreachable="n1", since=NOW - bound * 0.9)
@@ -114,10 +114,12 @@ def test_initial_replica_is_the_one_with_files_or_the_operator_choice() -> None:
     new = make_group(CopySet(), {"n1": empty, "n2": filled}, record=GroupRecord())
     assert decide_for(new).groups["shop"].directories.members == {"n2": ""}
     both_filled = replace(new, directory_replicas={"n1": filled, "n2": filled})
-    assert "say whose count" in directories.find_obstacle("n1", both_filled, make_view(both_filled))
+    assert "say whose count" in directory_replica_eligibility.find_obstacle("n1", both_filled, make_view(both_filled))
     assert decide_for(replace(both_filled, first_copy="n1")).groups["shop"].directories.members == {"n1": ""}
     unreported = replace(new, directory_replicas={"n2": filled})
-    assert "not known before n1 can say" in directories.find_obstacle("n2", unreported, make_view(unreported))
+    assert "not known before n1 can say" in directory_replica_eligibility.find_obstacle(
+        "n2", unreported, make_view(unreported)
+    )
 
 
 def test_group_waiting_for_initial_replica_choice_becomes_and_stays_blocked() -> None:
@@ -184,8 +186,8 @@ def test_running_node_gets_time_to_report_its_replica_after_blackout() -> None:
         )
         return record.directories.permitted
 
-    assert permitted(directories.REPORT_GRACE_SECONDS - 1) == ""
-    assert permitted(directories.REPORT_GRACE_SECONDS + 1) == "n2"
+    assert permitted(directory_replica_eligibility.REPORT_GRACE_SECONDS - 1) == ""
+    assert permitted(directory_replica_eligibility.REPORT_GRACE_SECONDS + 1) == "n2"
 
 
 def test_replica_of_site_that_yielded_does_not_replace_in_sync_set() -> None:

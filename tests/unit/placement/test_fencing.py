@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from hasys.model.cluster_view import Candidate, ClusterView, Fencing, Group, Node, Operation, OperationType, Role
-from hasys.model.records import Assignment, FencingRecord, GroupRecord, OperationRecord, OperationState, Phase
+from hasys.model.placement_records import Assignment, FencingRecord, GroupRecord, OperationRecord, OperationState, Phase
 from hasys.model.timing import PROFILES
 from hasys.placement.decision import FenceRequest, RecordWrite
 from tests.proofs import proves

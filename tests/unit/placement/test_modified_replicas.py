@@ -11,9 +11,9 @@ from typing import Any
 import pytest
 
 from hasys.model.cluster_view import DirectoryReplica, Group, Operation, OperationType
-from hasys.model.directory_replicas import CopySet, ReplicaMetadata
-from hasys.model.records import Assignment, GroupRecord
-from hasys.placement import directories
+from hasys.model.in_sync_set import CopySet, ReplicaMetadata
+from hasys.model.placement_records import Assignment, GroupRecord
+from hasys.placement import directory_replica_eligibility
 from tests.support.placement.directories import BOOT, IN_SYNC_SET, INCARNATIONS, decide_for, make_group, make_view
 
 CLEAN = DirectoryReplica(f"{BOOT}.8", ReplicaMetadata(copies=IN_SYNC_SET, line="line"))
@@ -30,7 +30,7 @@ def next_in_sync_set(group: Group) -> CopySet:
 )
 def test_unmodified_replica_is_promoted_instead_of_modified_last_primary(in_sync_set: CopySet) -> None:
     group = make_group(in_sync_set, {"n1": MODIFIED, "n2": CLEAN})
-    assert "was modified" in directories.find_obstacle("n1", group, make_view(group))
+    assert "was modified" in directory_replica_eligibility.find_obstacle("n1", group, make_view(group))
     assert (next_in_sync_set(group).permitted, next_in_sync_set(group).lossy) == ("n2", False)
 
 
@@ -38,7 +38,7 @@ def test_user_must_choose_when_every_replica_is_modified() -> None:
     reports = {"n1": MODIFIED, "n2": MODIFIED}
     assert not next_in_sync_set(make_group(IN_SYNC_SET, reports)).permitted
     chosen = make_group(IN_SYNC_SET.force_primary("n2"), reports)
-    assert not directories.find_obstacle("n2", chosen, make_view(chosen))
+    assert not directory_replica_eligibility.find_obstacle("n2", chosen, make_view(chosen))
     assert next_in_sync_set(chosen).permitted == "n2"
 
 
@@ -59,7 +59,7 @@ def test_report_from_before_resync_is_ignored_once_replica_is_in_sync() -> None:
         IN_SYNC_SET,
         {"n1": DirectoryReplica(INCARNATIONS["n1"]), "n2": replace(MODIFIED, incarnation=INCARNATIONS["n2"])},
     )
-    assert not directories.find_obstacle("n2", group, make_view(group))
+    assert not directory_replica_eligibility.find_obstacle("n2", group, make_view(group))
 
 
 def test_doubtful_replica_is_last_resort_and_starts_new_timeline() -> None:
@@ -99,7 +99,7 @@ def test_recreated_group_starts_on_the_files_the_user_intends(first: str, modifi
 )
 def test_recreated_group_waits_when_choice_of_replica_is_unclear(group: Group, reason: str) -> None:
     assert not next_in_sync_set(group).members
-    assert reason in directories.find_obstacle("n1", group, make_view(group))
+    assert reason in directory_replica_eligibility.find_obstacle("n1", group, make_view(group))
 
 
 def test_first_copy_is_ignored_when_only_store_was_lost() -> None:

@@ -8,7 +8,7 @@ import pytest
 
 from hasys.model.cluster_view import Candidate, ClusterView, Group, GroupObservation, Resource, ResourceState
 from hasys.model.monitor_findings import Finding, MonitorAction
-from hasys.model.records import Assignment, Failure, GroupRecord, Phase
+from hasys.model.placement_records import Assignment, Failure, GroupRecord, Phase
 from hasys.model.timing import PROFILES
 from hasys.placement import node_selection
 from hasys.placement.redundancy import explain_not_redundant

@@ -14,7 +14,7 @@ from hasys.model.cluster_view import (
     Resource,
     ResourceState,
 )
-from hasys.model.records import (
+from hasys.model.placement_records import (
     Assignment,
     Failure,
     GroupRecord,

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from hasys.model.cluster_view import Candidate, ClusterView, Group, Node, NodeObservation, Role
-from hasys.model.networks import FaultLevel, InterfaceFault
-from hasys.model.records import Assignment, GroupRecord, NodeRecord
+from hasys.model.network_faults import FaultLevel, InterfaceFault
+from hasys.model.placement_records import Assignment, GroupRecord, NodeRecord
 from hasys.model.timing import PROFILES
-from hasys.placement.networks import find_better_nodes
+from hasys.placement.network_fault_failover import find_better_nodes
 
 FAULT_AT = 100.0
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from hasys.model.cluster_view import ClusterView, Node, Role
-from hasys.model.records import NodeState
+from hasys.model.placement_records import NodeState
 from hasys.model.timing import PROFILES, Timing
 from hasys.placement.node_conditions import boot_grace, discovery_timeout, lost_at
 from tests.unit.placement.builders import make_node, with_changes

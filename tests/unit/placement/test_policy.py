@@ -7,9 +7,9 @@ from dataclasses import replace
 import pytest
 
 from hasys.model.cluster_view import Candidate, FailoverLimit, Group, Node, Resource, ResourceState
-from hasys.model.networks import LARGE_PACKETS_LOST, FaultLevel, InterfaceFault, LostNetworks
-from hasys.model.records import Assignment, GroupRecord, Phase
-from hasys.placement.policy import ROLE_TABLE, Outcome, Policy, Situation, policy_of, situation_of
+from hasys.model.network_faults import LARGE_PACKETS_LOST, FaultLevel, InterfaceFault, LostNetworks
+from hasys.model.placement_records import Assignment, GroupRecord, Phase
+from hasys.placement.role_table import ROLE_TABLE, Outcome, Policy, Situation, policy_of, situation_of
 from tests.proofs import proves
 from tests.support.placement.views import NOW, make_node, make_view
 from tests.unit.placement.builders import with_changes

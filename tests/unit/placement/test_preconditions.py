@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from hasys.model.cluster_view import Candidate, ClusterView, Group
-from hasys.model.records import Assignment, GroupRecord
+from hasys.model.placement_records import Assignment, GroupRecord
 from hasys.model.timing import PROFILES
 from hasys.placement import node_selection
 from hasys.placement.redundancy import explain_not_redundant

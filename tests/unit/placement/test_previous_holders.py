@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hasys.model.records import Assignment
+from hasys.model.placement_records import Assignment
 from tests.proofs import proves
 
 NODES = ("n1", "n2", "n3", "n4")

@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from hasys.model.cluster_view import Candidate, ClusterView, Group, GroupObservation, Operation, OperationType, Resource
-from hasys.model.records import Assignment, GroupRecord, OperationRecord, OperationState, Phase
+from hasys.model.placement_records import Assignment, GroupRecord, OperationRecord, OperationState, Phase
 from hasys.model.timing import PROFILES
 from hasys.placement.node_conditions import discovery_deadline
 from hasys.placement.redundancy import explain_not_redundant

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from hasys.model.cluster_view import Candidate, ClusterView, Group, Node, Role
-from hasys.model.records import Assignment, GroupRecord, NodeState, Phase
+from hasys.model.placement_records import Assignment, GroupRecord, NodeState, Phase
 from hasys.model.timing import PROFILES
 from hasys.placement.redundancy import STABLE_SECONDS, explain_not_redundant
 from hasys.placement.roles import role_of

@@ -6,7 +6,7 @@ import re
 import subprocess
 import sys
 
-from hasys.placement.policy import Situation
+from hasys.placement.role_table import Situation
 from tests import ROOT
 from tools import decisions
 

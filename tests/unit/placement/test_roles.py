@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from hasys.model.cluster_view import Candidate, ClusterView, Group
-from hasys.model.records import Assignment, Failure, GroupRecord, Phase
+from hasys.model.placement_records import Assignment, Failure, GroupRecord, Phase
 from hasys.model.timing import PROFILES
 from hasys.placement.roles import explain_not_standby, role_of
 from tests.unit.placement.builders import make_node, with_changes

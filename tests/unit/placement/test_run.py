@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from hasys.model.cluster_view import ClusterView, Operation, OperationType
-from hasys.model.records import OperationRecord, OperationState
+from hasys.model.placement_records import OperationRecord, OperationState
 from hasys.placement import operations
 from hasys.placement.decision_builder import DecisionBuilder
 from tests.support.placement.views import NOW, make_node, make_view

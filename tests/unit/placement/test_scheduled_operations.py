@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from hasys.model.cluster_view import Candidate, ClusterView, Group, Operation, OperationType
-from hasys.model.records import Assignment, GroupRecord, NodeState, OperationRecord, OperationState, Phase
+from hasys.model.placement_records import Assignment, GroupRecord, NodeState, OperationRecord, OperationState, Phase
 from hasys.model.timing import PROFILES
 from tests.proofs import proves
 from tests.unit.placement.builders import make_node, with_changes

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from hasys.model.cluster_view import Candidate, ClusterView, Group, Operation, OperationType, Role
-from hasys.model.records import Assignment, GroupRecord, Phase
+from hasys.model.placement_records import Assignment, GroupRecord, Phase
 from hasys.model.timing import PROFILES
 from hasys.placement import what_if
 from hasys.placement.redundancy import explain_not_redundant

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from hasys.model.cluster_view import Candidate, ClusterView, Group, Node, Resource, ResourceState
-from hasys.model.records import Assignment, GroupRecord, Phase, boot_hash
+from hasys.model.placement_records import Assignment, GroupRecord, Phase, boot_hash
 from hasys.model.timing import PROFILES
 from tests.unit.placement import builders
 from tests.unit.placement.decisions import decide

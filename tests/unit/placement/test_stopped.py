@@ -15,7 +15,7 @@ from hasys.model.cluster_view import (
     Resource,
     ResourceState,
 )
-from hasys.model.records import Assignment, GroupRecord, Phase
+from hasys.model.placement_records import Assignment, GroupRecord, Phase
 from hasys.model.timing import PROFILES
 from tests.unit.placement.builders import make_node, with_changes
 from tests.unit.placement.decisions import DecisionSummary, decide

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from hasys.model.cluster_view import ClusterView, Node, NodeObservation
-from hasys.model.records import NodeRecord
+from hasys.model.placement_records import NodeRecord
 from hasys.model.timing import PROFILES
 from hasys.placement.decision_builder import DecisionBuilder
-from hasys.placement.members import reconcile
+from hasys.placement.node_decisions import reconcile
 from tests.proofs import proves
 from tests.unit.placement.builders import make_node, with_changes
 

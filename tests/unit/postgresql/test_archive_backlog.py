@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from hasys.resources.postgresql import archive, control_data
+from hasys.resources.postgresql import control_data, wal_archive_catchup
 from hasys.resources.postgresql.upstream import Upstream
 
 SEGMENT = 1 << 20
@@ -28,4 +28,6 @@ def test_only_complete_segments_are_archived(tmp_path, monkeypatch, written, exp
         control_data, "read_marker", lambda _: control_data.ReplicaMarker(control_data.MarkerKind.PRIMARY, 1)
     )
     upstream = replace(Upstream(15, "system", 2, 2, "", 0, {1: 9 * SEGMENT + 40}), segment_size=SEGMENT)
-    assert archive.pending_files(SimpleNamespace(data=tmp_path), upstream) == [names[number] for number in expected]
+    assert wal_archive_catchup.pending_files(SimpleNamespace(data=tmp_path), upstream) == [
+        names[number] for number in expected
+    ]

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from hasys.model.database_replicas import ReplicaRecord
+from hasys.model.database_replica_record import ReplicaRecord
 from hasys.resources.postgresql import divergence
 from hasys.resources.postgresql.control_data import ControlData
 from hasys.resources.postgresql.divergence import Preserve, WalSpan, diverged_spans, history_spans

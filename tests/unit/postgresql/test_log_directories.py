@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from hasys.resources.postgresql import log_directories
+from hasys.resources.postgresql import log_preservation
 
 
 @pytest.fixture(params=["one file system", "data directory is a mount point"])
@@ -37,9 +37,9 @@ def test_own_logs_replace_cloned_logs_even_after_interrupted_clone(data_dir, nam
     (data_dir / name).mkdir()
     (data_dir / name / "monday.log").write_text("own")
     for _ in range(attempts):
-        log_directories.save(data_dir, name)
+        log_preservation.save(data_dir, name)
         simulate_clone(data_dir, name)
-    log_directories.restore(data_dir)
+    log_preservation.restore(data_dir)
     assert (data_dir / name / "monday.log").read_text() == "own"
     assert list(data_dir.parent.iterdir()) == [data_dir]
 
@@ -48,7 +48,7 @@ def test_own_logs_replace_cloned_logs_even_after_interrupted_clone(data_dir, nam
 def test_directory_with_data_is_never_treated_as_log_directory(data_dir, configured):
     for name in ("base", "pg_wal"):
         (data_dir / name).mkdir()
-    log_directories.save(data_dir, configured)
+    log_preservation.save(data_dir, configured)
     assert list(data_dir.parent.iterdir()) == [data_dir]
 
 
@@ -60,5 +60,5 @@ def test_logs_stay_in_place_when_there_is_no_space_to_save_them(tmp_path, monkey
     (tmp_path / "data/log/monday.log").write_text("own")
     monkeypatch.setattr(Path, "rename", cross_device)
     monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=0))
-    log_directories.save(tmp_path / "data", "log")
+    log_preservation.save(tmp_path / "data", "log")
     assert [file.parent.parent.name for file in tmp_path.rglob("*.log")] == ["data"]

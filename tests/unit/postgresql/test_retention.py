@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from hasys.resources.postgresql.retention import WalSpace, default_settings, measure
+from hasys.resources.postgresql.wal_retention import WalSpace, default_settings, measure
 
 MB, GB = 1 << 20, 1 << 30
 

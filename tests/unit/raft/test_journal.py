@@ -15,7 +15,7 @@ import pytest
 
 from hasys.store.log import file_format
 from hasys.store.log.file_format import SnapshotFile
-from hasys.store.log.files import LogDirectory
+from hasys.store.log.file_operations import LogDirectory
 from hasys.store.raft.journal import JOURNAL_FILE, SNAPSHOT_FILE, Journal, LogItem, open_journal
 from tests.proofs import proves
 from tests.sim.raft_disk import PowerCut, SimulatedDisk

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from hasys.store.log.files import LogDirectory, replace_atomically
+from hasys.store.log.file_operations import LogDirectory, replace_atomically
 from tests.unit.full_disk import limit_file_size
 
 

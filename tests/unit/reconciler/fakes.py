@@ -19,24 +19,24 @@ from hasys.guard.plan_entries import Address, AddressEntry
 from hasys.guard.protocol import Plan
 from hasys.linux.disks.device import Disk
 from hasys.model.errors import Unavailable
-from hasys.model.mounts import Mount
+from hasys.model.mount_table import Mount
 from hasys.reconciler.address_registration import AddressRegistrar
 from hasys.reconciler.cache import ObjectCache
-from hasys.reconciler.group import GroupReconciler
+from hasys.reconciler.group_reconciler import GroupReconciler
 from hasys.reconciler.node_context import NodeContext
 from hasys.reconciler.replicas.postgresql import PostgresContext, PostgresReplicaManager
 from hasys.reconciler.reporter import Reporter
 from hasys.reconciler.store_client import AgentReport, WatchBatch
 from hasys.reconciler.work_queue import WorkQueue
+from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.output_files import OutputFiles
-from hasys.resources.application.service import ServiceExit, ServicePaths
+from hasys.resources.application.service_interface import ServiceExit, ServicePaths
 from hasys.resources.driver import CgroupTarget, Driver, DriverContext, FenceTarget, State, TemporaryError
 from hasys.resources.orphan_cleanup import OrphanCleaner
 from hasys.resources.postgresql.driver import PostgreSQLDriver
 from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, ReplicaStatus
 from hasys.resources.postgresql.replica import PostgresReplica
-from hasys.resources.runtime_records import RuntimeRecords
 from hasys.resources.virtual_ip.addresses import AssignedAddress, Link
 from hasys.resources.virtual_ip.driver import VirtualIPDriver
 from hasys.resources.volume.drbd import DrbdAdmin

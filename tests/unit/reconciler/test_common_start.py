@@ -9,12 +9,12 @@ import pytest
 
 from hasys.config import CommonStart
 from hasys.reconciler import common_start
+from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application import script_runner
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.output_files import OutputFiles
 from hasys.resources.application.process import CommandSpec
 from hasys.resources.application.script_runner import ScriptResult
-from hasys.resources.runtime_records import RuntimeRecords
 from tests.proofs import proves
 
 pytestmark = [pytest.mark.anyio, proves("A22")]

@@ -13,13 +13,13 @@ import pytest
 
 from hasys.api.schema.kinds import Resource
 from hasys.directories import control_protocol
-from hasys.model.directory_replicas import ReplicaMetadata
+from hasys.model.in_sync_set import ReplicaMetadata
 from hasys.reconciler.cache import ObjectCache
 from hasys.reconciler.replicas.directory.manager import DirectoryReplicaManager
-from hasys.reconciler.replicas.directory.worker import WorkerSupervisor
+from hasys.reconciler.replicas.directory.worker_supervisor import WorkerSupervisor
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.output_files import OutputFiles
-from hasys.resources.application.service import ServicePaths
+from hasys.resources.application.service_interface import ServicePaths
 from hasys.resources.driver import Driver, DriverContext
 from hasys.resources.noop_driver import NoopDriver
 from hasys.resources.replicated_directory import mount_points

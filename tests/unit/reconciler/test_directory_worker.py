@@ -6,10 +6,10 @@ import anyio
 import pytest
 
 from hasys.directories import control_protocol
-from hasys.directories.client import WorkerGone
 from hasys.directories.control_protocol import Role
-from hasys.model.directory_replicas import CopySet
-from hasys.reconciler.replicas.directory.worker import RETRY_SECONDS, WorkerSupervisor
+from hasys.directories.worker_client import WorkerGone
+from hasys.model.in_sync_set import CopySet
+from hasys.reconciler.replicas.directory.worker_supervisor import RETRY_SECONDS, WorkerSupervisor
 from hasys.resources.replicated_directory import mount_points
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves

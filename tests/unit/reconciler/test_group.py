@@ -12,7 +12,7 @@ import pytest
 from hasys.api.schema import kinds
 from hasys.guard.plan_entries import AddressEntry, MountEntry
 from hasys.guard.protocol import Plan
-from hasys.model.mounts import Mount
+from hasys.model.mount_table import Mount
 from hasys.reconciler.cache import ObjectCache
 from hasys.reconciler.store_client import WatchBatch
 from hasys.reconciler.work_queue import RESYNC_SECONDS

@@ -10,14 +10,14 @@ import pytest
 
 from hasys.api.schema import kinds
 from hasys.config import Member
-from hasys.config.members import spec_of
+from hasys.config.member_conversion import spec_of
 from hasys.guard.client import GuardUnavailable
 from hasys.guard.protocol import StoreEndpoint
 from hasys.model.cluster_level import BASE_LEVEL, LEVEL
 from hasys.model.errors import Refused
 from hasys.reconciler.cache import ObjectCache
-from hasys.reconciler.disk_cache import DiskCache, read
-from hasys.reconciler.members import MemberSender
+from hasys.reconciler.membership_sender import MemberSender
+from hasys.reconciler.persistent_object_cache import DiskCache, read
 from hasys.reconciler.store_client import WatchBatch
 from hasys.v1 import objects_pb2 as pb
 

@@ -4,7 +4,7 @@ import anyio
 import pytest
 
 from hasys.api.schema.kinds import wrap
-from hasys.model.database_replicas import Pair
+from hasys.model.database_replica_record import Pair
 from hasys.model.errors import Refused
 from hasys.reconciler.cache import ObjectCache
 from hasys.reconciler.replicas.postgresql import BROKEN_RETRY_SECONDS

@@ -11,7 +11,7 @@ from hasys.config import NodeCommand
 from hasys.reconciler.cache import ObjectCache
 from hasys.reconciler.reboot import RebootHandler
 from hasys.reconciler.store_client import WatchBatch
-from hasys.resources.runtime_records import RuntimeRecords
+from hasys.resources.adoption_records import RuntimeRecords
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 

@@ -10,11 +10,11 @@ from typing import Any
 import anyio
 import pytest
 
-from hasys.reconciler.remote_commands import RECORD_GROUP, CommandExecutor
+from hasys.reconciler.delegated_operations import RECORD_GROUP, CommandExecutor
 from hasys.reconciler.store_client import AgentReport
+from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.output_files import OutputFiles
-from hasys.resources.runtime_records import RuntimeRecords
 from hasys.v1 import objects_pb2 as pb
 
 pytestmark = pytest.mark.anyio

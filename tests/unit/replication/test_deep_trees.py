@@ -7,9 +7,9 @@ from typing import cast
 from hasys.directories.protocol.change_stream import ChangeStream
 from hasys.directories.protocol.changes import ROOT, ObjectId
 from hasys.directories.protocol.environment import IntentRecord
-from hasys.directories.protocol.interfaces import Location, ObjectStore
 from hasys.directories.protocol.messages import chunk_records
 from hasys.directories.protocol.resync_receiver import LocatedObjects
+from hasys.directories.protocol.storage_interfaces import Location, ObjectStore
 from hasys.directories.protocol.wire import LARGEST, pack
 
 IDS = tuple(level.to_bytes(16, "big") for level in range(2, 3002))

@@ -4,15 +4,7 @@ from types import SimpleNamespace
 
 from hasys.directories.protocol.environment import StoreResponse
 from hasys.directories.protocol.in_sync_set import InSyncSet
-from hasys.model.directory_replicas import (
-    Begin,
-    CopySet,
-    Drop,
-    ReplicaMetadata,
-    Report,
-    apply_offline,
-    merge_offline_changes,
-)
+from hasys.model.in_sync_set import Begin, CopySet, Drop, ReplicaMetadata, Report, apply_offline, merge_offline_changes
 
 
 def test_start_succeeds_when_leader_already_adopted_the_report_from_status():

@@ -8,7 +8,7 @@ from typing import Any
 
 from hasys.directories.protocol.environment import LocalReplica
 from hasys.directories.protocol.primary import Primary
-from hasys.model.directory_replicas import ReplicaMetadata
+from hasys.model.in_sync_set import ReplicaMetadata
 from tests.sim.directories.filesystem import Disk, FakeObjectStore
 from tests.sim.directories.metadata import FakeMetadataFiles, MetadataDirectory
 

@@ -21,7 +21,7 @@ from hasys.directories.protocol.messages import (
 )
 from hasys.directories.protocol.receiver import Receiver
 from hasys.directories.protocol.wire import FrameDecoder
-from hasys.model.directory_replicas import CopySet, ReplicaMetadata
+from hasys.model.in_sync_set import CopySet, ReplicaMetadata
 from tests.sim.directories.filesystem import Disk, FakeObjectStore
 from tests.sim.directories.metadata import FakeMetadataFiles, MetadataDirectory
 

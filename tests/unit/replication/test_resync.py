@@ -22,12 +22,12 @@ from hasys.directories.protocol.changes import (
     Written,
 )
 from hasys.directories.protocol.environment import Checkpoint, IntentRecord
-from hasys.directories.protocol.interfaces import EXTENT_BYTES, ApplyError, DigestDepth, DirEntry
 from hasys.directories.protocol.messages import Listing, ListingReply, ListingStep, Ping, PutObject, ToReceiver
 from hasys.directories.protocol.object_diff import digest
 from hasys.directories.protocol.resync_queue import ALL_EXTENTS, extent_bytes
 from hasys.directories.protocol.resync_receiver import CompactIdSet, LocatedObjects, ResyncReceiver
 from hasys.directories.protocol.resync_sender import ResyncSender
+from hasys.directories.protocol.storage_interfaces import EXTENT_BYTES, ApplyError, DigestDepth, DirEntry
 from tests.proofs import proves
 from tests.sim.directories.filesystem import Disk, FakeObjectStore
 

@@ -9,7 +9,6 @@ import pytest
 
 from hasys.directories.protocol.changes import ROOT, Attributes, Created, Renamed, Written, XattrChanged
 from hasys.directories.protocol.environment import Checkpoint, IntentRecord
-from hasys.directories.protocol.interfaces import DigestDepth, ObjectState
 from hasys.directories.protocol.messages import (
     Applied,
     ApplyFailed,
@@ -22,8 +21,9 @@ from hasys.directories.protocol.messages import (
     PutObject,
     SetChanged,
 )
+from hasys.directories.protocol.storage_interfaces import DigestDepth, ObjectState
 from hasys.directories.protocol.wire import LARGEST, FrameDecoder, Malformed, pack
-from hasys.model.directory_replicas import CopySet
+from hasys.model.in_sync_set import CopySet
 
 ID = bytes(range(16))
 COPY_SET = CopySet({"n1": "life", "n2": ""}, "n1", 3, 7, 9, "line")

@@ -11,16 +11,16 @@ import pytest
 from anyio import to_thread
 
 from hasys.model.errors import Unavailable
+from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application import script_runner
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.output_files import OutputFiles
 from hasys.resources.application.process import CommandSpec
 from hasys.resources.application.script_runner import ScriptResult
-from hasys.resources.application.service import ServicePaths
+from hasys.resources.application.service_interface import ServicePaths
 from hasys.resources.config_file.driver import ConfigFileDriver
 from hasys.resources.config_file.managed_file import BACKUP_SUFFIX, SyncAction, choose_action
 from hasys.resources.driver import DriverContext, ResourceInstance, State
-from hasys.resources.runtime_records import RuntimeRecords
 from hasys.util.quarantine import Quarantine
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb

@@ -7,9 +7,9 @@ from pathlib import Path
 import anyio
 import pytest
 
+from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.delay import DelayDriver
 from hasys.resources.driver import DriverContext, ResourceInstance, State
-from hasys.resources.runtime_records import RuntimeRecords
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 

@@ -9,12 +9,12 @@ from pathlib import Path
 import pytest
 
 from hasys.resources import spec_defaults
+from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application import output_files, process
 from hasys.resources.application.cgroup import Cgroup, find_mount
 from hasys.resources.application.output_files import OutputFiles
-from hasys.resources.application.service import ServicePaths
+from hasys.resources.application.service_interface import ServicePaths
 from hasys.resources.driver import PermanentError, ResourceInstance, TemporaryError
-from hasys.resources.runtime_records import RuntimeRecords
 from hasys.v1 import objects_pb2 as pb
 
 

@@ -13,11 +13,11 @@ import pytest
 from hasys.api.schema import kinds
 from hasys.api.schema.kinds import RESOURCE_KINDS, Resource
 from hasys.api.schema.manifest import load
+from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.output_files import OutputFiles
 from hasys.resources.driver import AddressTarget, CgroupTarget, DriverContext, FuseTarget, MountTarget, ResourceInstance
 from hasys.resources.registry import DriverFactory
-from hasys.resources.runtime_records import RuntimeRecords
 from hasys.resources.systemd_unit.systemctl import Systemctl
 from tests import ROOT
 from tests.proofs import proves

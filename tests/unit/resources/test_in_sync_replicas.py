@@ -8,10 +8,10 @@ from dataclasses import dataclass, field
 import anyio
 import pytest
 
-from hasys.model.database_replicas import Change, Lead, Pair, ReplicaRecord, apply_change
-from hasys.model.drbd import Peer, Volume
+from hasys.model.database_replica_record import Change, Lead, Pair, ReplicaRecord, apply_change
+from hasys.model.drbd_status import Peer, Volume
 from hasys.model.errors import NotFound, Refused, Unavailable
-from hasys.model.records import GroupRecord
+from hasys.model.placement_records import GroupRecord
 from hasys.resources.driver import DriverContext, PermanentError, ResourceInstance
 from hasys.resources.volume.in_sync_replicas import STORE_TIMEOUT_SECONDS, InSyncRecorder
 from hasys.resources.volume.replicated_volume import DrbdReplica

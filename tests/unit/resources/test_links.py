@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import closing
 
 from hasys.linux.netlink import RouteNetlink
-from hasys.resources.virtual_ip.links import list_interfaces
+from hasys.resources.virtual_ip.network_interfaces import list_interfaces
 
 
 def test_agent_and_guard_see_same_interfaces() -> None:

@@ -10,6 +10,7 @@ from pathlib import Path
 import anyio
 import pytest
 
+from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.driver import DriverContext, ResourceInstance, State, TemporaryError
 from hasys.resources.load_balancer.driver import (
     RECONCILE_SECONDS,
@@ -32,7 +33,6 @@ from hasys.resources.load_balancer.ipvs import (
     Operation,
     VirtualService,
 )
-from hasys.resources.runtime_records import RuntimeRecords
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.unit.resources.fake_ipvs import FakeIpvs

@@ -9,7 +9,7 @@ import anyio
 import pytest
 
 from hasys.linux.disks import device
-from hasys.model.mounts import Mount, parse_mountinfo
+from hasys.model.mount_table import Mount, parse_mountinfo
 from hasys.resources.volume.mounts import MountManager
 
 pytestmark = pytest.mark.anyio

@@ -10,12 +10,12 @@ import pytest
 
 from hasys.directories.control_protocol import Role
 from hasys.directories.control_protocol import State as WorkerState
+from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.output_files import OutputFiles
-from hasys.resources.application.service import ServicePaths
+from hasys.resources.application.service_interface import ServicePaths
 from hasys.resources.driver import DriverContext, ResourceInstance, State
 from hasys.resources.replicated_directory.driver import ReplicatedDirectoryDriver
-from hasys.resources.runtime_records import RuntimeRecords
 from hasys.v1 import objects_pb2 as pb
 
 pytestmark = pytest.mark.anyio

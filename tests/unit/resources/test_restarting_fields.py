@@ -11,13 +11,13 @@ from typing import Any, cast
 import anyio
 import pytest
 
+from hasys.api.schema.field_rules import FieldInfo, fields_of
 from hasys.api.schema.kinds import KINDS, RESOURCE_KINDS, copy_object, resource_in
-from hasys.api.schema.rules import FieldInfo, fields_of
+from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.output_files import OutputFiles
 from hasys.resources.driver import Driver, DriverContext, ResourceInstance
 from hasys.resources.registry import DriverFactory
-from hasys.resources.runtime_records import RuntimeRecords
 from hasys.resources.systemd_unit.systemctl import Systemctl
 from hasys.resources.virtual_ip.addresses import AddressTable
 from hasys.resources.volume.mounts import MountManager

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from hasys.model import mounts
+from hasys.model import mount_table
 from hasys.resources.driver import PermanentError
 from hasys.resources.share import NfsExporter
 from hasys.v1 import objects_pb2 as pb
@@ -36,7 +36,7 @@ def server(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> NfsExporter:
     """
     monkeypatch.setattr(NfsExporter, "NFSD_DIR", tmp_path)
     monkeypatch.setattr(NfsExporter, "FLOATING_SERVER_FILE", tmp_path / "moves")
-    monkeypatch.setattr("hasys.resources.share.mount_table", lambda: mounts.parse_mountinfo(MOUNTINFO))
+    monkeypatch.setattr("hasys.resources.share.mount_table", lambda: mount_table.parse_mountinfo(MOUNTINFO))
     (tmp_path / "threads").write_text("8\n")
     for client, device in (("1", "00:3b"), ("2", "08:10")):
         (tmp_path / "clients" / client).mkdir(parents=True)

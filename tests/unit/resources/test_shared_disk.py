@@ -10,7 +10,7 @@ from typing import cast
 import anyio
 import pytest
 
-from hasys.resources.application.service import ServicePaths
+from hasys.resources.application.service_interface import ServicePaths
 from hasys.resources.driver import DriverContext, PermanentError, ResourceInstance
 from hasys.resources.volume.shared_disk import DeviceBusy, SharedDiskDriver
 from hasys.v1 import objects_pb2 as pb

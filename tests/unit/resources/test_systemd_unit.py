@@ -10,11 +10,11 @@ import anyio
 import pytest
 from anyio.lowlevel import checkpoint
 
+from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.output_files import OutputFiles
-from hasys.resources.application.service import ServicePaths
+from hasys.resources.application.service_interface import ServicePaths
 from hasys.resources.driver import CgroupTarget, DriverContext, ResourceInstance, State, TemporaryError
-from hasys.resources.runtime_records import RuntimeRecords
 from hasys.resources.systemd_unit.driver import START_LINK, create_systemd_unit_driver
 from hasys.resources.systemd_unit.systemctl import UnitStatus
 from hasys.resources.systemd_unit.unit_rules import DROP_IN_NAME

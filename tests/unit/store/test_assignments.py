@@ -10,7 +10,7 @@ import pytest
 from hasys.api.schema.kinds import Ref, ref_of
 from hasys.api.schema.lease_overrun import EMERGENCY_RESET_MARGIN
 from hasys.model.timing import LEGACY_PROFILES
-from hasys.store.leader.assignments import AssignmentCache
+from hasys.store.leader.assignment_cache import AssignmentCache
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1.store_pb2 import Mutation
 from tests.proofs import proves

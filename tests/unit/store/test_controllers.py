@@ -8,14 +8,14 @@ from dataclasses import replace
 
 import pytest
 
-from hasys.api.schema.convert import duration
 from hasys.api.schema.kinds import wrap
+from hasys.api.schema.protobuf_conversion import duration
 from hasys.model.cluster_view import ClusterView
 from hasys.model.timing import LEGACY_PROFILES, PROFILES
 from hasys.placement import decide
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.store.leader import cluster_view, controllers
-from hasys.store.leader.assignments import AssignmentCache
+from hasys.store.leader.assignment_cache import AssignmentCache
 from hasys.store.leader.status import StatusBuilder
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import monitors_pb2 as mpb

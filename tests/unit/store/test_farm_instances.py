@@ -9,7 +9,7 @@ from hasys.model.buckets import ALL_BUCKETS, to_hex
 from hasys.model.cluster_view import ClusterView, Node, NodeObservation
 from hasys.model.timing import LEGACY_PROFILES
 from hasys.placement.farms import explain_no_clients
-from hasys.store.leader.farm_instances import FarmReconciler
+from hasys.store.leader.farm_instance_controller import FarmReconciler
 from hasys.store.leader.view_conversion import group_of
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from hasys.api.client.auth import NODE, Caller
+from hasys.api.client.caller_authentication import NODE, Caller
 from hasys.api.schema.kinds import Ref
 from hasys.api.server.agent_reports import plan_report
-from hasys.model.records import FencingRecord, OperationState
+from hasys.model.placement_records import FencingRecord, OperationState
 from hasys.placement.decision import Change, FenceRequest, RecordWrite
 from hasys.store.leader.decision_writer import build_command
 from hasys.store.leader.view_conversion import fencing_of, operation_of

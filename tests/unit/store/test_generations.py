@@ -12,17 +12,17 @@ import pytest
 
 from hasys.api.schema import kinds
 from hasys.config import Member, NodeConfig
-from hasys.model.directory_replicas import SITE_GENERATION_STEP
 from hasys.model.errors import Refused
-from hasys.model.records import RECOVERY_JUMP
+from hasys.model.in_sync_set import SITE_GENERATION_STEP
+from hasys.model.placement_records import RECOVERY_JUMP
 from hasys.model.timing import PROFILES
+from hasys.store.backup_restore import restore
 from hasys.store.bootstrap import record_generation_gap
-from hasys.store.log.files import LogDirectory
+from hasys.store.log.file_operations import LogDirectory
 from hasys.store.log.membership import Membership
 from hasys.store.raft.engine import RaftEngine
 from hasys.store.raft.journal import JOURNAL_FILE, load_journal
-from hasys.store.records import replica_record_of
-from hasys.store.restore import restore
+from hasys.store.record_conversion import replica_record_of
 from hasys.store.sites import generations
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb

@@ -10,7 +10,7 @@ import pytest
 
 from hasys.config import Member
 from hasys.lease.connectivity_probe import NetworkPath, ProbeRequest
-from hasys.model.networks import LARGE_PACKETS_LOST
+from hasys.model.network_faults import LARGE_PACKETS_LOST
 from hasys.store.interfaces import EngineStatus, ReconfigurableEngine
 from hasys.store.leader.reachability import (
     FAULT_DELAY_SECONDS,

@@ -10,12 +10,12 @@ from typing import Any, Union, get_args, get_origin, get_type_hints
 
 import pytest
 
-from hasys.api.schema.convert import event_time
-from hasys.model.directory_replicas import CopySet, ReplicaMetadata
-from hasys.model.records import FencingRecord, GroupRecord, NodeRecord, OperationRecord, Record
+from hasys.api.schema.protobuf_conversion import event_time
+from hasys.model.in_sync_set import CopySet, ReplicaMetadata
+from hasys.model.placement_records import FencingRecord, GroupRecord, NodeRecord, OperationRecord, Record
 from hasys.placement.decision import Change, RecordWrite
 from hasys.store.leader.decision_writer import build_command
-from hasys.store.records import (
+from hasys.store.record_conversion import (
     fencing_record,
     group_record,
     node_record,
@@ -23,7 +23,7 @@ from hasys.store.records import (
     replica_metadata_message,
     replica_metadata_of,
     write_record,
-)  # fmt: skip
+)
 from hasys.v1 import objects_pb2 as pb
 from tests.unit.store.builders import GROUP, CommandLog, group
 

@@ -14,11 +14,11 @@ import pytest
 
 from hasys.config import NodeConfig
 from hasys.model.errors import Refused
-from hasys.model.records import RECOVERY_JUMP
+from hasys.model.placement_records import RECOVERY_JUMP
 from hasys.model.timing import PROFILES
+from hasys.store.backup_restore import Backup, decode_backup, encode_backup, list_managers, prepare_state, restore
 from hasys.store.raft.engine import RaftEngine
-from hasys.store.records import replica_record_of
-from hasys.store.restore import Backup, decode_backup, encode_backup, list_managers, prepare_state, restore
+from hasys.store.record_conversion import replica_record_of
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from hasys.model.records import Phase
+from hasys.model.placement_records import Phase
 from hasys.store.sites.switchover import destinations_at, list_blockers, prepare_destinations
 from tests.proofs import proves
 from tests.unit.placement.decisions import decide

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from hasys.model.cluster_view import Candidate, ClusterView, Group
-from hasys.model.records import Assignment, GroupRecord, Phase
+from hasys.model.placement_records import Assignment, GroupRecord, Phase
 from hasys.model.timing import PROFILES
-from hasys.store.leader.assignments import AssignmentCache
+from hasys.store.leader.assignment_cache import AssignmentCache
 from hasys.store.sites.switchover import build_final_entry, list_blockers
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves

@@ -10,8 +10,8 @@ from collections import Counter
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from hasys.api.schema.cycle_detection import find_cycle
 from hasys.api.schema.kinds import RESOURCE_KINDS, Ref, copy_object, resource_in
-from hasys.api.schema.start_order import find_cycle
 from hasys.store import state_machine as machine_module
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from hasys.model.records import NodeState
+from hasys.model.placement_records import NodeState
 from hasys.placement.node_conditions import NodeCondition
 from hasys.store.leader.status import mark_unconfirmed, network_advice
 from hasys.v1 import api_pb2 as api

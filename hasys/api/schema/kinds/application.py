@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from hasys.api.schema.convert import seconds_of
 from hasys.api.schema.kinds.base import RESTARTS_COLUMN, Column, ResourceKind, format_argv
+from hasys.api.schema.protobuf_conversion import seconds_of
 from hasys.v1 import objects_pb2 as pb
 
 

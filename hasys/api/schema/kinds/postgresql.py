@@ -9,8 +9,8 @@ from hasys.api.schema.kinds.base import Column, Ref, ResourceKind
 from hasys.v1 import objects_pb2 as pb
 
 if TYPE_CHECKING:
-    from hasys.api.schema.pending_state import PendingState
-    from hasys.api.schema.rules import Problem
+    from hasys.api.schema.field_rules import Problem
+    from hasys.api.schema.post_apply_state import PendingState
 
 
 def _check_in_state(ref: Ref, database: pb.PostgreSQL, state: PendingState) -> Iterator[Problem]:

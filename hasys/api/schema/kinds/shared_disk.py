@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from hasys.api.schema.convert import seconds_of
 from hasys.api.schema.kinds.base import Column, ResourceKind
+from hasys.api.schema.protobuf_conversion import seconds_of
 from hasys.v1 import objects_pb2 as pb
 
 KIND = ResourceKind[pb.SharedDisk](

@@ -11,6 +11,7 @@ from pathlib import Path
 import click
 
 from hasys.api.schema.manifest import Manifests
+from hasys.cli.cluster_connection import run_with_client, timeout_option
 from hasys.cli.commands.apply import ApplyRequest
 from hasys.cli.commands.module import parameters, sources
 from hasys.cli.commands.module.sources import localized
@@ -18,7 +19,6 @@ from hasys.cli.commands.new.replicated_postgresql import local_node_name
 from hasys.cli.commands.new.sites import site_address_option
 from hasys.cli.context import context_option, current_cluster_dir
 from hasys.cli.output.printing import print_message, print_table
-from hasys.cli.session import run_with_client, timeout_option
 from hasys.model.errors import Refused
 from hasys.modules import builtin, signed_archive, templates
 from hasys.modules.definition import Module

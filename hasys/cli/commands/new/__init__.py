@@ -8,7 +8,7 @@ from pathlib import Path
 
 import click
 
-from hasys.api.schema.formats import check_label as label_fault
+from hasys.api.schema.string_formats import check_label as label_fault
 from hasys.cli.commands.new import directory as directories
 from hasys.cli.commands.new import mariadb, replicated_postgresql, shared_disk_postgresql
 from hasys.cli.commands.new.sites import site_address_option

@@ -10,16 +10,16 @@ from pathlib import Path
 
 import click
 
-from hasys.api.schema.formats import check_directory, check_service_unit
+from hasys.api.schema.string_formats import check_directory, check_service_unit
+from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.commands.new.common import format_priorities
 from hasys.cli.commands.new.replicated_postgresql import local_node_name
-from hasys.cli.session import ClusterClient, run_with_client
 from hasys.config import ALONE_ALLOWED
 from hasys.model.errors import Refused
 from hasys.resources.replicated_directory import mount_points
 from hasys.util.files import PUBLIC_MODE, write_new
 from hasys.workflows.group_addresses import GroupAddresses, VirtualAddress, resolve_addresses
-from hasys.workflows.servers import check_servers, eligible_nodes
+from hasys.workflows.server_selection import check_servers, eligible_nodes
 
 _MANIFEST = """\
 # {path}, replicated on {nodes}: hasys apply -f {file} --wait

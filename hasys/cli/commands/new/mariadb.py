@@ -12,13 +12,13 @@ from pathlib import Path
 
 import click
 
+from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.commands.new.common import run_command
-from hasys.cli.session import ClusterClient, run_with_client
 from hasys.model.errors import Refused
 from hasys.node.volumes.provisioning import find_mount_point
 from hasys.util.files import PUBLIC_MODE, replace_file, write_new
 from hasys.workflows.group_addresses import GroupAddresses, VirtualAddress, resolve_addresses
-from hasys.workflows.servers import check_servers
+from hasys.workflows.server_selection import check_servers
 from hasys.workflows.volumes.remote_steps import VolumeInfo, get_volume
 
 MARIADBD = Path("/usr/sbin/mariadbd")

@@ -9,18 +9,18 @@ from pathlib import Path
 
 import click
 
+from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.commands.new.common import format_priorities, run_command, save_password
 from hasys.cli.context import current_cluster_dir
-from hasys.cli.session import run_with_client
 from hasys.model.errors import HasysError, Refused
 from hasys.node.machine_identity import load_local_members
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql import adoption, unlogged
-from hasys.resources.postgresql import installation as clusters
+from hasys.resources.postgresql import cluster_discovery as clusters
 from hasys.resources.postgresql.settings import scram_verifier
 from hasys.util.files import PUBLIC_MODE, write_new
 from hasys.workflows.group_addresses import GroupAddresses, VirtualAddress, parse_virtual_address, resolve_addresses
-from hasys.workflows.servers import check_servers, eligible_nodes
+from hasys.workflows.server_selection import check_servers, eligible_nodes
 
 ALONE_CHOICES = ("GoOn", "Wait")
 POSTGRES_CONFIG_DIR = Path("/etc/postgresql")

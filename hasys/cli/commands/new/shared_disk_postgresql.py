@@ -12,14 +12,14 @@ from pathlib import Path
 
 import click
 
+from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.commands.new.common import format_priorities, newest_postgres_bin, run_command, save_password
-from hasys.cli.session import ClusterClient, run_with_client
 from hasys.linux.disks import device as devices
 from hasys.linux.disks.stable_names import EMPTY_PREFIX_BYTES, stable_name
 from hasys.model.errors import Refused
 from hasys.util.files import PUBLIC_MODE, write_new
 from hasys.workflows.group_addresses import VirtualAddress
-from hasys.workflows.servers import check_servers, eligible_nodes
+from hasys.workflows.server_selection import check_servers, eligible_nodes
 
 _POSTGRESQL_CONF = """
 # Written by 'hasys new postgresql'.

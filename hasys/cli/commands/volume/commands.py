@@ -7,11 +7,11 @@ from typing import Any
 
 import click
 
-from hasys.api.schema.formats import check_label as label_fault
+from hasys.api.schema.string_formats import check_label as label_fault
+from hasys.cli.cluster_connection import DurationParam, run_with_client
 from hasys.cli.context import context_option
 from hasys.cli.name_completion import GROUP, NODE, fetch_object_names
 from hasys.cli.output.printing import output_option, print_message
-from hasys.cli.session import DurationParam, run_with_client
 from hasys.model.volume_plan import DEFAULT_RECONNECT_SECONDS, FILE_SYSTEMS
 
 

@@ -6,9 +6,9 @@ import asyncio
 from collections.abc import Iterator, Sequence
 from typing import Any
 
+from hasys.cli.cluster_connection import ClusterClient
 from hasys.cli.output.printing import print_json, print_message, print_table
-from hasys.cli.session import ClusterClient
-from hasys.model.drbd import STAND_ALONE
+from hasys.model.drbd_status import STAND_ALONE
 from hasys.model.errors import NotFound
 from hasys.model.volume_plan import format_size
 from hasys.workflows.volumes.remote_steps import (

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from hasys.api.schema.formats import check_user_name
+from hasys.api.schema.string_formats import check_user_name
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,7 +9,7 @@ from urllib.parse import urlsplit
 
 import yaml
 
-from hasys.config.reading import read_yaml
+from hasys.config.node_yaml_parser import read_yaml
 from hasys.model.errors import ConfigRefused
 
 _Section = TypeVar("_Section", "OpenID", "Ldap")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import ssl
 from collections.abc import Callable
 
-from hasys.manager.notifications.channels import apprise_services, heartbeat, mail, snmp_trap, syslog, webhook
+from hasys.manager.notifications.channels import apprise_channel, heartbeat, mail, snmp_trap, syslog, webhook
 from hasys.manager.notifications.channels.common import SendError
 from hasys.manager.notifications.message_format import Message
 from hasys.manager.v1 import manager_pb2 as pb
@@ -14,7 +14,7 @@ __all__ = ["SendError", "send"]
 
 _CHANNELS: dict[str, Callable[[pb.Contact, Message], str]] = {
     "mail": mail.send,
-    "service": apprise_services.send,
+    "service": apprise_channel.send,
     "webhook": webhook.send,
     "syslog": syslog.send,
     "trap": snmp_trap.send,

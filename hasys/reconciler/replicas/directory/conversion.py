@@ -9,12 +9,12 @@ from pathlib import Path
 from anyio.abc import TaskGroup
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from hasys.api.schema.convert import seconds
+from hasys.api.schema.protobuf_conversion import seconds
 from hasys.config import TAKEOVER_POLICIES
 from hasys.directories import control_protocol
 from hasys.directories.control_protocol import PeerStatus, Role, Settings, State
 from hasys.model import cluster_level
-from hasys.model.directory_replicas import Add, Begin, CopySet, Drop, GiveBack, Report, Settle
+from hasys.model.in_sync_set import Add, Begin, CopySet, Drop, GiveBack, Report, Settle
 from hasys.model.rates import parse_rate
 from hasys.reconciler.cache import ObjectCache
 from hasys.reconciler.reporter import Reporter
@@ -23,7 +23,7 @@ from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.output_files import OutputFiles
 from hasys.resources.postgresql.interfaces import ReplicaState as DatabaseState
 from hasys.resources.postgresql.interfaces import ReplicaStatus as DatabaseStatus
-from hasys.store.records import in_sync_set_message, replica_metadata_message
+from hasys.store.record_conversion import in_sync_set_message, replica_metadata_message
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 
@@ -68,7 +68,7 @@ class LocalNode:
     def is_two_node(self) -> bool:
         """Whether this is a two-node cluster, whose primary owns the in-sync set.
 
-        See :attr:`hasys.model.directory_replicas.CopySet.kept`.
+        See :attr:`hasys.model.in_sync_set.CopySet.kept`.
         """
         return bool(self.policy)
 

@@ -1,7 +1,7 @@
 """Forward a directory worker's requests to the store, or decide them locally while there is no leader.
 
 In a two-node cluster without a witness, the last primary owns the in-sync set. It gives the set back when the group
-moves to the other node. See :attr:`hasys.model.directory_replicas.CopySet.kept`.
+moves to the other node. See :attr:`hasys.model.in_sync_set.CopySet.kept`.
 """
 
 from __future__ import annotations
@@ -16,7 +16,8 @@ from anyio import to_thread
 from hasys.directories import control_protocol
 from hasys.directories.control_protocol import Role, State
 from hasys.directories.storage.local_replica import marker_file
-from hasys.model.directory_replicas import (
+from hasys.model.errors import HasysError, Refused
+from hasys.model.in_sync_set import (
     SUPERSEDE_GENERATION_STEP,
     Begin,
     Change,
@@ -27,11 +28,10 @@ from hasys.model.directory_replicas import (
     Settle,
     resolve_divergence,
 )
-from hasys.model.errors import HasysError, Refused
 from hasys.reconciler.plan_builder import ref_of
 from hasys.reconciler.replicas.directory import conversion
 from hasys.reconciler.replicas.directory.conversion import DirectoryContext
-from hasys.store.records import in_sync_set_of, replica_metadata_of
+from hasys.store.record_conversion import in_sync_set_of, replica_metadata_of
 from hasys.util.files import ensure_private_directory, replace_file
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb

@@ -6,7 +6,7 @@ import itertools
 
 from hasys.manager.notifications.incidents import IncidentAggregator
 from hasys.manager.v1 import manager_pb2 as pb
-from hasys.model import events
+from hasys.model import event_catalog
 from hasys.v1 import objects_pb2 as objects
 
 MONDAY = 1_766_966_400.0
@@ -18,9 +18,9 @@ def event(reason: str, at: float = MONDAY, group: str = "web", node: str = "n1",
     """Build an event from its catalog entry. ``fields`` overrides the values in the message template."""
     values = {"cause": "", "previous": "n1", "resource": "db", "interface": "eth0", "address": "192.0.2.1", **fields}
     result = objects.Event(
-        reason=reason, type=str(events.get_reason(reason).severity), node=node, cause=str(values["cause"])
+        reason=reason, type=str(event_catalog.get_reason(reason).severity), node=node, cause=str(values["cause"])
     )
-    result.message = events.format_message(reason, group=group, node=node, **values).removesuffix(": ")
+    result.message = event_catalog.format_message(reason, group=group, node=node, **values).removesuffix(": ")
     kind = "Node" if reason.startswith(("Node", "Interface", "Network")) else "Group"
     if reason.startswith(("Monitor", "Resource")):
         result.regarding.kind, result.regarding.group, result.regarding.name = "Monitor", group, str(values["resource"])

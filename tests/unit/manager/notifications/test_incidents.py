@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from hasys.manager.notifications import observed_events
+from hasys.manager.notifications import manager_event_reasons
 from hasys.manager.notifications.incidents import (
     LATE_SECONDS,
     MAX_EVENTS,
@@ -15,7 +15,7 @@ from hasys.manager.notifications.incidents import (
     IncidentAggregator,
 )
 from hasys.manager.v1 import manager_pb2 as pb
-from hasys.model.events import CATALOG, Severity
+from hasys.model.event_catalog import CATALOG, Severity
 from tests.unit.manager.notifications.event_builders import MONDAY, event, failover
 
 
@@ -109,4 +109,4 @@ def test_aggregator_becomes_idle_only_after_problem_is_resolved(aggregator: Inci
 
 def test_resolution_table_uses_only_catalog_and_observed_reasons() -> None:
     reasons = {*RESOLVES, *(reason for resolved in RESOLVES.values() for reason in resolved)}
-    assert sorted(reasons - CATALOG.keys()) == sorted(observed_events.SEVERITIES)
+    assert sorted(reasons - CATALOG.keys()) == sorted(manager_event_reasons.SEVERITIES)

@@ -1,0 +1,239 @@
+"""Authentication of API callers.
+
+The subject of the caller's certificate carries the whole identity: ``O=hasys:<cluster id>, OU=<role>, CN=<name>``.
+"""
+
+from __future__ import annotations
+
+import re
+import ssl
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, replace
+from functools import lru_cache
+from hashlib import sha256
+from urllib.parse import quote, unquote
+
+from hasys.api.client.impersonation import ON_BEHALF_KEY, UserIdentity, decode_user
+from hasys.api.schema import string_formats
+from hasys.api.schema.errors import NO_ROLE, Denied, Invalid, NotAMember
+from hasys.model import compat
+from hasys.v1 import objects_pb2 as pb
+
+ADMIN, NODE, USER, MANAGER = "admin", "node", "person", "manager"
+"""The roles that a certificate can name.
+
+An admin may do everything. A node may read, and may send reports and request operations about itself. A user may do
+what Access objects allow, and a web manager what they allow for the user on whose behalf it calls.
+"""
+
+FORWARDED_KEY = "hasys-forwarded"
+"""The metadata key whose value ``role/name`` names the original caller of a forwarded request.
+
+It is trusted from members that run a store, because those could write the log anyway. A user's name is percent-encoded.
+"""
+CERTIFICATE_KEY = "hasys-certificate"
+"""The metadata key for the fingerprint of the manager certificate behind a forwarded request."""
+REQUEST_ID_KEY = "hasys-request"
+"""The metadata key for the ID of a mutating request.
+
+The client sends the same ID with every attempt, so that the request is applied at most once. Older servers ignore it.
+"""
+_REQUEST_ID = re.compile(r"[0-9a-f]{1,40}")
+
+LEADER_HEALTH_SERVICE = "hasys.leader"
+"""The gRPC health service that reports whether the server knows a leader right now.
+
+The other health services tolerate a short election. Older servers respond with NOT_FOUND.
+"""
+
+
+_ATTRIBUTE = re.compile(
+    r"(?P<key>[A-Za-z0-9.]+)=(?P<value>(?:[^,+\"\\<>;#=]|\\(?:[,+\"\\<>;#= ]|[0-9A-F]{2}))*)(?:,|$)"
+)
+_ESCAPED = re.compile(rb"\\([0-9A-F]{2}|.)", re.DOTALL)
+
+
+@dataclass(frozen=True, slots=True)
+class Caller:
+    """The authenticated caller of a request."""
+
+    role: str
+    name: str
+    forwarded: bool = False
+    """Whether a store forwarded the request for this caller."""
+    user: UserIdentity | None = None
+    """The user whose permissions apply, who has either their own certificate or a manager acting for them."""
+    certificate: str = ""
+    """The fingerprint of the certificate, if the caller is a manager."""
+    authorized: bool = False
+    """Whether the authorizer (:mod:`hasys.api.server.authorization`) has checked the caller's permissions and allowed
+    this call.
+    """
+
+    @property
+    def actor(self) -> str:
+        """The caller's name in events and operations, such as ``admin``, ``agent/n1`` or ``kim via office``."""
+        if self.user is not None and self.role != USER:
+            return f"{self.user.name} via {self.name}"
+        return {NODE: f"agent/{self.name}", MANAGER: f"manager/{self.name}"}.get(self.role, self.name)
+
+    def to_author(self) -> pb.Author | None:
+        """Return the identity to store with a scheduled operation, so that permissions can be rechecked when it starts.
+
+        Return None if the certificate alone confers the permissions.
+        """
+        if self.role == NODE or (self.role == ADMIN and self.user is None):
+            return None
+        user = self.user or UserIdentity("")
+        return pb.Author(
+            role=self.role, name=self.name, certificate=self.certificate, person=user.name,
+            directory_groups=user.groups,
+        )  # fmt: skip
+
+    @classmethod
+    def from_author(cls, author: pb.Author) -> Caller:
+        """Restore the caller that :meth:`to_author` described."""
+        user = UserIdentity(author.person, tuple(author.directory_groups)) if author.person else None
+        return cls(author.role, author.name, user=user, certificate=author.certificate)
+
+    @property
+    def is_unrestricted(self) -> bool:
+        """Whether the call is already authorized, or the caller has an admin certificate and acts for no other user."""
+        return self.authorized or (self.role == ADMIN and self.user is None)
+
+    def require_admin(self, action: str) -> None:
+        """Raise :class:`Denied` unless the caller is unrestricted. ``action`` names the request in the message."""
+        if not self.is_unrestricted:
+            raise Denied(f"{self.actor} may not {action}: use an admin certificate")
+
+    def require_node(self, node: str, action: str) -> None:
+        """Raise :class:`Denied` unless the caller is ``node`` itself or is unrestricted."""
+        if not self.is_unrestricted and (self.role, self.name) != (NODE, node):
+            raise Denied(f"{self.actor} may not {action} for node {node!r}: use that node's certificate")
+
+    def forwarding_metadata(self) -> list[tuple[str, str]]:
+        """Return the metadata that identifies this caller to the leader when a follower forwards the request."""
+        name = quote(self.name, safe="") if self.role == USER else self.name
+        metadata = [(FORWARDED_KEY, f"{self.role}/{name}")]
+        if self.certificate:
+            metadata.append((CERTIFICATE_KEY, self.certificate))
+        if self.user is not None and self.role != USER:
+            metadata.append((ON_BEHALF_KEY, self.user.encode()))
+        return metadata
+
+
+class Authenticator:
+    """The component that identifies the callers of one cluster by their certificates."""
+
+    def __init__(self, cluster_id: str, members: Mapping[str, bool]) -> None:
+        """``members`` maps the name of each member to whether it runs a store."""
+        self._organization = f"hasys:{cluster_id}"
+        self._members = dict(members)
+
+    def set_members(self, members: Mapping[str, bool]) -> None:
+        self._members = dict(members)
+
+    def authenticate(
+        self,
+        subject: bytes | None,
+        forwarded: str | None = None,
+        *,
+        pem: bytes | None = None,
+        certificate: str = "",
+        on_behalf: str | bytes | None = None,
+    ) -> Caller:
+        """Return the caller that presented a certificate.
+
+        Raise :class:`Denied` or ``Invalid`` if it is not acceptable.
+
+        ``subject`` is the certificate's subject in RFC 2253 form, and ``pem`` is the whole certificate. The remaining
+        arguments are the metadata values with which a store or a manager acts for another caller.
+        """
+        caller = self._from_certificate(subject, pem)
+        if forwarded is not None:
+            caller = self._from_forwarded(caller, forwarded, certificate)
+        if on_behalf is None:
+            return caller
+        if caller.role not in (ADMIN, MANAGER):
+            raise Denied(f"{caller.actor} may not ask for others: that takes the certificate of a manager")
+        return replace(caller, user=decode_user(on_behalf))
+
+    def _from_certificate(self, subject: bytes | None, pem: bytes | None) -> Caller:
+        if subject is None:
+            raise Denied("no client certificate: use the one that 'hasys init' wrote")
+        attributes = parse_subject(subject)
+        if attributes.get("O") != self._organization:
+            raise Denied("the client certificate is of another cluster")
+        role, name = attributes.get("OU", ""), attributes.get("CN", "")
+        if role not in (ADMIN, NODE, USER, MANAGER) or not name:
+            raise Denied(NO_ROLE)
+        if role == NODE and name not in self._members:
+            raise NotAMember(f"node {name!r} {compat.NOT_A_MEMBER}")
+        return _make_caller(role, name, _fingerprint(pem) if role == MANAGER and pem else "")
+
+    def _from_forwarded(self, store: Caller, forwarded: str, certificate: str) -> Caller:
+        """Return the original caller of a request that ``store`` forwarded."""
+        if store.role != NODE or not self._members[store.name]:
+            raise Denied(f"{store.name!r} may not pass on requests of others")
+        role, _, name = forwarded.partition("/")
+        if role not in (ADMIN, NODE, USER, MANAGER) or not name:
+            raise Denied("the passed-on caller cannot be read")
+        name = unquote(name) if role == USER else name
+        return replace(_make_caller(role, name, certificate if role == MANAGER else ""), forwarded=True)
+
+
+def _make_caller(role: str, name: str, certificate: str) -> Caller:
+    if role != USER:
+        return Caller(role, name, certificate=certificate)
+    if string_formats.check_user_name(name):
+        raise Denied("the client certificate names no person")
+    return Caller(role, name, user=UserIdentity(name))
+
+
+@lru_cache(maxsize=64)
+def _fingerprint(pem: bytes) -> str:
+    return sha256(ssl.PEM_cert_to_DER_cert(pem.decode("ascii"))).hexdigest()
+
+
+def get_request_id(metadata: Iterable[tuple[str, str | bytes]] | None) -> str:
+    """Return the ID that the client gave its request, or "" if there is none.
+
+    Raise ``Invalid`` if the ID has an unexpected format, because it becomes part of the replicated state.
+    """
+    for key, value in metadata or ():
+        if key == REQUEST_ID_KEY:
+            if not isinstance(value, str) or not _REQUEST_ID.fullmatch(value):
+                raise Invalid((), f"metadata {REQUEST_ID_KEY}: give up to 40 digits and letters a to f")
+            return value
+    return ""
+
+
+@lru_cache(maxsize=1024)
+def parse_subject(subject: bytes) -> Mapping[str, str]:
+    """Return the attributes of an RFC 2253 subject.
+
+    Return an empty mapping for anything that hasys certificates never contain, such as a repeated attribute, several
+    attributes in one component, or quoting.
+    """
+    text = subject.decode("utf-8", "replace")
+    attributes: dict[str, str] = {}
+    position = 0
+    while position < len(text):
+        match = _ATTRIBUTE.match(text, position)
+        if match is None or match["key"] in attributes:
+            return {}
+        try:
+            value = _ESCAPED.sub(_unescape, match["value"].encode()).decode()
+        except UnicodeDecodeError:
+            return {}
+        if not value.isprintable():
+            return {}
+        attributes[match["key"]] = value
+        position = match.end()
+    return attributes
+
+
+def _unescape(escaped: re.Match[bytes]) -> bytes:
+    """Decode one escape sequence, which is either a byte in hexadecimal or a literal character such as a comma."""
+    sequence = escaped[1]
+    return bytes.fromhex(sequence.decode()) if len(sequence) > 1 else sequence

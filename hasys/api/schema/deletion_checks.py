@@ -1,0 +1,30 @@
+"""Check whether an object may be deleted."""
+
+from __future__ import annotations
+
+from hasys.api.schema import farm_expansion, group_dependencies
+from hasys.api.schema.errors import Fault
+from hasys.api.schema.kinds import KINDS, Ref, resource_in
+from hasys.api.schema.resource_claims import StateReader
+from hasys.v1 import objects_pb2 as pb
+
+
+def check_deletion(ref: Ref, view: StateReader) -> list[Fault]:
+    """Return the faults that prevent the deletion.
+
+    A resource that others start after, or a group that others need, cannot be deleted until those references are gone.
+    """
+    if farm := farm_expansion.owning_farm(ref, pb.Metadata()):
+        return [Fault(ref, "", f"belongs to farm {farm}: change that")]
+    if not KINDS[ref.kind].grouped:
+        return group_dependencies.check_not_needed(ref, view) if ref.kind == "Group" else []
+    dependents = [
+        other.name
+        for other, obj in sorted(view.members_of(ref.group).items())
+        if (member := resource_in(obj)) is not None
+        and ref.name in member.spec.after
+        and not member.metadata.HasField("deleting")
+    ]
+    if not dependents:
+        return []
+    return [Fault(ref, "", f"{', '.join(dependents)} comes after it: change or delete that first")]

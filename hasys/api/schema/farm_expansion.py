@@ -1,0 +1,157 @@
+"""Validate farms and derive their per-node instances. See docs/architecture/farms.md."""
+
+from __future__ import annotations
+
+import ipaddress
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping
+from typing import cast
+
+from google.protobuf.message import Message
+
+from hasys.api.schema.field_rules import Problem, fields_of
+from hasys.api.schema.kinds import Ref, Resource, copy_object, ref_of, resource_in, resource_kind, spec_of, unwrap
+from hasys.model.cluster_level import FARM_STICKY_CHANGES
+from hasys.model.farm_names import MAX_INSTANCES_PER_NODE, farm_of, instance_name, is_instance
+from hasys.model.placement_records import Phase
+from hasys.v1 import objects_pb2 as pb
+
+
+def owning_farm(ref: Ref, meta: pb.Metadata) -> str:
+    """Return the farm from which hasys generated the object, or "". Users must edit that farm instead."""
+    group = ref.group or (ref.name if ref.kind == "Group" else "")
+    return farm_of(group) if is_instance(group) else meta.owner
+
+
+def check_group(group: pb.Group, old: pb.Group | None) -> Iterator[Problem]:
+    """Yield the problems of fields that do not fit the group's mode."""
+    spec = group.spec
+    weights = [node.weight for node in spec.nodes if node.HasField("weight")]
+    if spec.mode != pb.GroupSpec.Farm:
+        if spec.HasField("farm"):
+            yield "spec.farm", "belongs to mode Farm alone"
+        elif weights:
+            yield "spec.nodes", "a weight belongs to mode Farm alone: take it out"
+        return
+    if len(weights) == len(spec.nodes) and not any(weights):
+        yield "spec.nodes", "every weight is 0: no node would get clients; give one of them more"
+    if spec.failover.gates:
+        yield "spec.failover.gates", "a farm has no Standby that could wait: take them out"
+    if old is not None and old.spec.farm.sticky != spec.farm.sticky and not _is_stopped(old):
+        name = group.metadata.name
+        yield "spec.farm.sticky", f"cannot change while clients are served: type 'hasys stop {name}' first"
+
+
+def check_instance_limit(farm: pb.Group, others: Iterable[pb.Group]) -> Iterator[Problem]:
+    """Yield a problem for each node that already serves the maximum number of farms.
+
+    The limit exists because each node reports all of its farms to the leader several times a second.
+    """
+    farm_counts = Counter(
+        node.name for other in others if other.spec.mode == pb.GroupSpec.Farm for node in other.spec.nodes
+    )
+    for index, node in enumerate(farm.spec.nodes):
+        if farm_counts[node.name] >= MAX_INSTANCES_PER_NODE:
+            yield (
+                f"spec.nodes[{index}].name",
+                f"node {node.name!r} serves {MAX_INSTANCES_PER_NODE} farms already: use another one",
+            )
+
+
+def check_member(member: Resource, group: pb.Group) -> Iterator[Problem]:
+    """Yield the problems of a resource that does not fit its group's mode."""
+    obstacle, name = resource_kind(member).farm_obstacle, group.metadata.name
+    if group.spec.mode != pb.GroupSpec.Farm:
+        if isinstance(member, pb.VirtualIP) and member.spec.HasField("way_in"):
+            yield "spec.wayIn", f"group {name!r} is no Farm: take it out"
+    elif obstacle:
+        yield "kind", f"group {name!r} is a Farm: {obstacle}; put it into a group of mode Mirror"
+    elif isinstance(member, pb.VirtualIP):
+        network = ipaddress.ip_interface(member.spec.address).network
+        if network.num_addresses == 1 and member.spec.way_in != pb.Balancer:
+            example = f"{network.network_address}/{24 if network.version == 4 else 64}"
+            yield (
+                "spec.address",
+                f"the nodes of a farm share the address in its network: write that too, as in {example}",
+            )
+
+
+def _is_stopped(group: pb.Group) -> bool:
+    """Return whether no node serves the group until it is started again.
+
+    An instance follows its farm and counts as stopped.
+    """
+    stopped_by_operator = group.status.assignment.stopped and group.status.phase == Phase.STOPPED.value
+    return stopped_by_operator or bool(group.metadata.owner)
+
+
+def forbidden_change(old: pb.Object, new: pb.Object, level: int) -> str:
+    """Return the path of a field that changed although it may not change now, or "". ``level`` is the cluster level."""
+    if old.virtual_ip.spec.address != new.virtual_ip.spec.address:
+        return "spec.address"
+    if old.group.spec.mode != new.group.spec.mode:
+        return "spec.mode"
+    sticky_changed = old.group.spec.farm.sticky != new.group.spec.farm.sticky
+    return (
+        "spec.farm.sticky" if sticky_changed and not (level >= FARM_STICKY_CHANGES and _is_stopped(old.group)) else ""
+    )
+
+
+def runs_directly(group: pb.Group | None, member: pb.Object | Resource) -> bool:
+    """Return whether the group itself runs this member on its assigned node.
+
+    A farm runs only the relay of its addresses. Its instances run everything else.
+    """
+    if group is None or group.spec.mode != pb.GroupSpec.Farm:
+        return True
+    candidate = resource_in(member) if isinstance(member, pb.Object) else member
+    return isinstance(candidate, pb.VirtualIP) and candidate.spec.way_in != pb.Balancer
+
+
+def instance_objects(farm: pb.Group, members: Mapping[Ref, pb.Object], node: str) -> dict[Ref, pb.Object]:
+    """Return the farm's instance on ``node``: first the group, then its resources and monitors."""
+    name, farm_spec = instance_name(farm.metadata.name, node), farm.spec
+    group = pb.Object()
+    group.group.metadata.CopyFrom(pb.Metadata(name=name, owner=farm.metadata.name, labels=farm.metadata.labels))
+    group.group.spec.CopyFrom(
+        pb.GroupSpec(
+            nodes=[pb.GroupNode(name=node)],
+            failover=pb.Failover(stop_timeout=farm_spec.failover.stop_timeout),
+            network=farm_spec.network,
+            farm=farm_spec.farm,
+            needs=farm_spec.needs,
+        )
+    )
+    objects = {ref_of(group): group}
+    for ref, obj in sorted(members.items()):
+        if unwrap(obj).metadata.HasField("deleting"):
+            continue
+        new = copy_object(obj)
+        copied_meta = unwrap(new).metadata
+        meta = pb.Metadata(name=ref.name, group=name, owner=farm.metadata.name, labels=copied_meta.labels)
+        copied_meta.CopyFrom(meta)
+        cast(Message, unwrap(new)).ClearField("status")
+        objects[Ref(ref.kind, name, ref.name)] = new
+    return objects
+
+
+def interrupts_clients(old: pb.Object, new: pb.Object | None) -> bool:
+    """Return whether the change stops a running resource to which clients may be connected.
+
+    ``new`` is None if the object is deleted.
+    """
+    before, after = resource_in(old), resource_in(new) if new is not None else None
+    if before is None or after is None:
+        return before is not None
+    return any(
+        field.rule.restarts and getattr(before.spec, field.name) != getattr(after.spec, field.name)
+        for field in fields_of(spec_of(before).DESCRIPTOR)
+    )
+
+
+def has_same_config(old: pb.Object, new: pb.Object) -> bool:
+    """Return whether two objects have the same spec and labels, which are the parts that the farm determines."""
+    before, after = unwrap(old), unwrap(new)
+    assert not isinstance(before, pb.Event)
+    assert not isinstance(after, pb.Event)
+    return before.spec == after.spec and before.metadata.labels == after.metadata.labels

@@ -1,0 +1,86 @@
+"""Compute a user's role in each group from the Access objects.
+
+The functions are pure, so that a client that displays permissions gets the same result as the servers that enforce
+them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
+from enum import IntEnum
+from unicodedata import normalize
+
+from hasys.api.schema.field_rules import Problem
+from hasys.model.farm_names import farm_of
+from hasys.v1 import objects_pb2 as pb
+
+
+class Role(IntEnum):
+    """A user's role in a group. Each role includes the permissions of the roles before it."""
+
+    NOBODY = -1
+    VIEWER = pb.Access.Viewer
+    OPERATOR = pb.Access.Operator
+    EDITOR = pb.Access.Editor
+    ADMINISTRATOR = pb.Access.Administrator
+
+    def __str__(self) -> str:
+        return self.name.capitalize()
+
+
+@dataclass(frozen=True, slots=True)
+class Permissions:
+    """The roles of one user."""
+
+    global_role: Role = Role.NOBODY
+    """The role in all groups and for objects that belong to no group."""
+    group_roles: Mapping[str, Role] = field(default_factory=dict)
+    """Additional roles in specific groups."""
+
+    def role_in(self, name: str) -> Role:
+        """Return the role in a group, which need not exist. An empty name stands for objects outside any group."""
+        return max(self.global_role, self.group_roles.get(farm_of(name), Role.NOBODY))
+
+    def can_view(self, group: str) -> bool:
+        return self.role_in(group) >= Role.VIEWER
+
+    @property
+    def highest_role(self) -> Role:
+        return max(self.global_role, *self.group_roles.values(), Role.NOBODY)
+
+
+def applies_to(access: pb.Access, user: str, directory_groups: Collection[str] = ()) -> bool:
+    """Return whether the Access names this user or one of the user's directory groups.
+
+    Names are normalized first, because Hangul has two encodings that look the same.
+    """
+    subject = normalize("NFC", access.spec.person or access.spec.directory_group)
+    return any(normalize("NFC", name) == subject for name in ((user,) if access.spec.person else directory_groups))
+
+
+def compute_permissions(
+    accesses: Iterable[pb.Access], groups: Iterable[pb.Group], ceiling: Role = Role.ADMINISTRATOR
+) -> Permissions:
+    """Combine the Access objects that apply to a user into that user's permissions.
+
+    ``groups`` are all existing groups. ``ceiling`` is the highest role of the manager that acts for the user.
+    """
+    global_role, group_metadata, group_roles = Role.NOBODY, [group.metadata for group in groups], dict[str, Role]()
+    for access in accesses:
+        spec, role = access.spec, min(Role(access.spec.role), ceiling)
+        if not spec.groups and not spec.labels:
+            global_role = max(global_role, role)
+        labelled = [meta.name for meta in group_metadata if spec.labels and spec.labels.items() <= meta.labels.items()]
+        for name in (*spec.groups, *labelled):
+            group_roles[name] = max(group_roles.get(name, role), role)
+    return Permissions(global_role, group_roles)
+
+
+def check(message: pb.Access | pb.Manager) -> Iterator[Problem]:
+    """Yield the cross-field problems of an Access or a Manager whose individual fields are valid."""
+    if isinstance(message, pb.Manager):
+        if message.spec.ceiling == pb.Access.Administrator:
+            yield "spec.ceiling", "a manager may be an Editor at most: administrators type their commands"
+    elif message.spec.role == pb.Access.Administrator and (message.spec.groups or message.spec.labels):
+        yield "spec.role", "an Administrator is one for everything: leave groups and labels out"

@@ -1,0 +1,69 @@
+"""Turn the primary's request to change the in-sync set of a group's directories into a mutation.
+
+As in :mod:`hasys.api.server.replica_record_updates`, the record is stored in the Group object next to the assignment,
+and is written only if the object is unchanged since it was read.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from hasys.api.schema.kinds import Ref
+from hasys.api.schema.protobuf_conversion import now
+from hasys.config import TAKEOVER_POLICIES
+from hasys.model.errors import NotFound, Refused
+from hasys.model.in_sync_set import Add, Begin, Change, Drop, GiveBack, Report, Settle, apply_change
+from hasys.store.record_conversion import group_record, in_sync_set_of, write_record
+from hasys.store.state_machine import ClusterStateMachine
+from hasys.v1 import api_pb2, store_pb2
+from hasys.v1 import objects_pb2 as pb
+
+
+def plan_set_change(
+    request: api_pb2.ChangeCopySetRequest, machine: ClusterStateMachine, policy: str = ""
+) -> tuple[store_pb2.Mutation | None, api_pb2.ChangeCopySetResponse]:
+    """Return the mutation, or None if the change is refused, and the response.
+
+    The response carries the new record, or the current one after a refusal. ``policy`` is the policy of a two-node
+    cluster without a witness.
+    """
+    stored = machine.get(Ref("Group", "", request.group))
+    if stored is None:
+        raise NotFound(f"group {request.group[:80]!r} does not exist")
+    record = group_record(stored.group.status)
+    assignment, change = record.assignment, _change_of(request)
+    response = api_pb2.ChangeCopySetResponse(copies=stored.group.status.directories)
+    if isinstance(change, Begin) and (assignment.node, assignment.epoch) != (request.node, request.epoch):
+        requester = f"{request.node} at epoch {request.epoch}"
+        response.refused = (
+            f"{request.group} is not on {requester}: {assignment.node or 'nobody'} has epoch {assignment.epoch}"
+        )
+        return None, response
+    try:
+        assigned = assignment.node if policy in TAKEOVER_POLICIES else None
+        updated = apply_change(record.directories, change, request.node, request.epoch, request.generation, assigned)
+    except Refused as e:
+        response.refused = str(e)
+        return None, response
+    new = pb.Object()
+    new.CopyFrom(stored)
+    write_record(replace(record, directories=updated), new, now())
+    response.copies.CopyFrom(new.group.status.directories)
+    return store_pb2.Mutation(put_status=new, expect_version=stored.group.metadata.resource_version), response
+
+
+def _change_of(request: api_pb2.ChangeCopySetRequest) -> Change:
+    match request.WhichOneof("change"):
+        case "begin":
+            return Begin(request.begin.life, request.begin.line, request.begin.on_oath, request.begin.keeps)
+        case "add":
+            return Add(request.add.node, request.add.life)
+        case "drop":
+            return Drop(tuple(request.drop.nodes))
+        case "settle":
+            return Settle(request.settle.above)
+        case "report":
+            return Report(in_sync_set_of(request.report.copies), request.report.since)
+        case "give_back":
+            return GiveBack(in_sync_set_of(request.give_back.copies))
+    raise Refused("the request names no change that this version knows")

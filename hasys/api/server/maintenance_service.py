@@ -1,0 +1,287 @@
+"""The Maintenance service, with which administrators manage members, sites and backups."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import ipaddress
+from collections.abc import AsyncIterator, Callable, Iterator
+
+from hasys.api.schema.errors import Invalid
+from hasys.api.schema.kinds import wrap
+from hasys.api.schema.protobuf_conversion import now
+from hasys.api.server.call_context import CallContext, CommandWriter
+from hasys.config import API_PORT, DNS_LABEL, LEASE_PORT, MAX_MEMBERS, MAX_VOTERS, RAFT_PORT, Member, NodeConfig
+from hasys.config.member_conversion import member_from, spec_of
+from hasys.model import cluster_level
+from hasys.model.cluster_view import ClusterView
+from hasys.model.errors import NotFound, Refused, Unavailable
+from hasys.store.interfaces import ReconfigurableEngine
+from hasys.store.member_discovery import MemberDirectory
+from hasys.store.sites import switchover
+from hasys.store.state_machine import ClusterStateMachine
+from hasys.v1 import api_pb2, store_pb2
+from hasys.v1 import objects_pb2 as pb
+
+MEMBER_CHANGE_TIMEOUT = 10.0
+"""The seconds that a membership change may wait for a majority."""
+CONFIRM_TIMEOUT = 2.0
+"""The seconds that a backup waits for a majority to confirm that this member leads."""
+BACKUP_CHUNK_BYTES = 256 * 1024
+"""The size of one data message of a backup."""
+
+
+class MaintenanceService:
+    """The handlers of the Maintenance service. They run only on the leader."""
+
+    def __init__(
+        self, config: NodeConfig, machine: ClusterStateMachine, engine: ReconfigurableEngine,
+        directory: MemberDirectory, writer: CommandWriter, view: Callable[[], ClusterView | None] = lambda: None,
+    ) -> None:  # fmt: skip
+        self._config = config
+        self._machine = machine
+        self._engine = engine
+        self._directory = directory
+        self._writer = writer
+        self._view = view
+        self._active_backups = 0
+
+    # ------------------------------------------------------------ members
+    async def list_members(self, request: api_pb2.ListMembersRequest, call: CallContext) -> api_pb2.ListMembersResponse:
+        return api_pb2.ListMembersResponse(members=self._member_views(), cluster_id=self._config.cluster_id)
+
+    async def add_member(self, request: api_pb2.AddMemberRequest, call: CallContext) -> api_pb2.ChangeMemberResponse:
+        """Add a member or change its addresses. Raise ``Invalid`` or ``Refused`` if that is not possible."""
+        call.caller.require_admin("change the members")
+        member = self._validated_member(request)
+        if self._directory.get(member.name) is None:
+            self._check_no_two_node_policy()
+        if member.site and self._machine.level < cluster_level.SITES:
+            raise Refused(cluster_level.unsupported_message("another site", cluster_level.SITES))
+        if member.has_store:
+            await self._engine.add_member(member, timeout=MEMBER_CHANGE_TIMEOUT)
+            call.committed = True
+            self._directory.refresh()
+        else:
+            await self._put_observer(member, call)
+        return self._change_response()
+
+    async def _put_observer(self, member: Member, call: CallContext) -> None:
+        stored = self._machine.node(member.name)
+        spec = spec_of(member, drained=stored.spec.drained if stored is not None else False)
+        node = pb.Node(metadata=pb.Metadata(name=member.name), spec=spec)
+        await self._writer.write(call, [store_pb2.Mutation(put_spec=wrap(node), expect_absent=stored is None)])
+
+    async def remove_member(
+        self, request: api_pb2.RemoveMemberRequest, call: CallContext
+    ) -> api_pb2.ChangeMemberResponse:
+        """Remove a member. If it is the leader, it transfers leadership first and the caller must retry."""
+        call.caller.require_admin("change the members")
+        member = self._directory.get(request.name)
+        if member is None:
+            if not self._engine.is_membership_committed():  # this may be a retry of the pending removal
+                raise Unavailable("a change of the members is not committed yet: ask again")
+            raise NotFound(f"{request.name[:80]!r} is no member of this cluster")
+        self._check_no_two_node_policy()
+        self._check_not_in_use(member.name)
+        if not member.has_store:
+            await self._writer.write(call, [store_pb2.Mutation(delete=pb.Key(kind="Node", name=member.name))])
+            return self._change_response()
+        if member.name == self._config.name:
+            await self._step_down()
+        await self._engine.remove_member(member.name, timeout=MEMBER_CHANGE_TIMEOUT)
+        call.committed = True
+        self._directory.refresh()
+        return self._change_response()
+
+    async def _step_down(self) -> None:
+        name = self._config.name
+        self._engine.check_removal(name)  # before leadership moves
+        await self._engine.transfer_leadership()
+        raise Unavailable(f"{name} led and hands over: ask the new leader")
+
+    def _check_not_in_use(self, name: str) -> None:
+        for obj in self._machine.list("Group"):
+            group = obj.group.metadata.name
+            assignment = obj.group.status.assignment
+            if name == assignment.node:
+                raise Refused(f"group {group!r} runs on {name}: 'hasys drain {name}' first")
+            if name in (assignment.previous_node, *(holder.node for holder in assignment.earlier)):
+                raise Refused(
+                    f"group {group!r} left {name}, which may still have something of it: wait until it has let go, or,"
+                    f" if it is off for sure, 'hasys fence-confirm {name}'"
+                )
+            if any(node.name == name for node in obj.group.spec.nodes):
+                raise Refused(f"group {group!r} can run on {name}: take it out of its spec.nodes first")
+
+    def _validated_member(self, request: api_pb2.AddMemberRequest) -> Member:
+        name, spec = request.name, request.spec
+        if not DNS_LABEL.match(name):
+            raise Invalid((), f"{name[:80]!r} is no DNS label: use a-z, 0-9 and '-', at most 63 characters")
+        spec.api_port, spec.raft_port = spec.api_port or API_PORT, spec.raft_port or RAFT_PORT
+        spec.lease_port = spec.lease_port or LEASE_PORT
+        if not 1 <= len(spec.addresses) <= 8 or len(set(spec.addresses)) != len(spec.addresses):
+            raise Invalid((), f"{name}: give 1 to 8 different addresses, one per network")
+        for address in spec.addresses:
+            try:
+                ipaddress.ip_address(address)
+            except ValueError:
+                raise Invalid((), f"{name}: {address[:60]!r} is no IP address") from None
+        if max(spec.api_port, spec.raft_port, spec.lease_port) > 65535:
+            raise Invalid((), f"{name}: a port is larger than 65535")
+        if spec.role not in pb.NodeSpec.Role.values():
+            roles = ", ".join(pb.NodeSpec.Role.keys())
+            raise Invalid((), f"{name}: role {spec.role} is unknown: use one of {roles}")
+        existing = self._directory.get(name)
+        spec.copies = existing.copies if existing is not None else bool(spec.site) and spec.role == pb.NodeSpec.Observer
+        member = member_from(name, spec)
+        self._check_against_members(member)
+        return member
+
+    def _check_against_members(self, member: Member) -> None:
+        others = [m for m in self._directory.members if m.name != member.name]
+        existing = self._directory.get(member.name)
+        if existing is not None:
+            existing.check_update(member)
+        if existing is None and len(others) >= MAX_MEMBERS:
+            raise Refused(f"{len(others)} members: at most {MAX_MEMBERS}")
+        if existing is None and member.is_voter and sum(m.is_voter for m in others) >= MAX_VOTERS:
+            raise Refused(f"{MAX_VOTERS} voters are the most: add {member.name} as an Observer")
+        for other in others:
+            for address in set(member.addresses) & set(other.addresses):
+                if {member.api_port, member.raft_port, member.lease_port} & {
+                    other.api_port, other.raft_port, other.lease_port
+                }:  # fmt: skip
+                    raise Refused(f"{other.name} uses {address} with one of these ports already")
+
+    def _check_no_two_node_policy(self) -> None:
+        """Refuse membership changes under a two-node policy, because all guards and stores must always follow the same
+        rules.
+        """
+        if self._config.policy:
+            raise Refused(
+                f"policy {self._config.policy} is for two nodes, these two: for others stop both, make a new cluster"
+                " with 'hasys init' and apply the manifests there"
+            )
+
+    def _change_response(self) -> api_pb2.ChangeMemberResponse:
+        return api_pb2.ChangeMemberResponse(members=self._member_views(), warnings=self._quorum_warnings())
+
+    def _quorum_warnings(self) -> list[str]:
+        learners = self._engine.learners()
+        voters = [m.name for m in self._directory.members if m.is_voter and m.name not in learners]
+        future_voters = len(voters) + len(learners)
+        if future_voters == 2:
+            return ["two voters: the loss of either stops every change and failover; add a third, a witness will do"]
+        if future_voters % 2 == 0:
+            return [
+                f"{future_voters} voters survive no more losses than {future_voters - 1}: add one more, or remove one"
+            ]
+        return []
+
+    def _member_views(self) -> list[api_pb2.MemberView]:
+        return [
+            api_pb2.MemberView(
+                name=m.name, role=m.role, state=self._member_state(m), addresses=m.addresses,
+                api_port=m.api_port, raft_port=m.raft_port, lease_port=m.lease_port, site=m.site, copies=m.copies,
+            )
+            for m in sorted(self._directory.members, key=lambda m: (m.role == "Observer", m.name))
+        ]  # fmt: skip
+
+    def _member_state(self, member: Member) -> str:
+        if not member.has_store or (not member.is_voter and member.name in self._engine.status().connected):
+            return "Observer"
+        if member.name == self._config.name:
+            return "Leader"
+        if member.name in self._engine.learners():
+            return "Joining"
+        return "Follower" if member.name in self._engine.live_voters() else "Silent"
+
+    # ------------------------------------------------------------ sites
+    async def confirm_site(self, request: api_pb2.ConfirmSiteRequest, call: CallContext) -> api_pb2.ConfirmSiteResponse:
+        """Allow groups that could also run at another site to start. Raise ``Refused`` if another site is serving."""
+        call.caller.require_admin("say that no other site serves")
+        return api_pb2.ConfirmSiteResponse(silent=self._engine.confirm_no_takeover())
+
+    async def yield_site(self, request: api_pb2.YieldSiteRequest, call: CallContext) -> api_pb2.YieldSiteResponse:
+        """Make this site yield to another one. Raise ``Refused`` if no other site is serving."""
+        call.caller.require_admin("end a site")
+        if self._machine.level < cluster_level.SITE_TAKEOVER:
+            raise Refused(cluster_level.unsupported_message("the end of a site", cluster_level.SITE_TAKEOVER))
+        return api_pb2.YieldSiteResponse(to=self._engine.yield_to_site())
+
+    async def move_site(self, request: api_pb2.MoveSiteRequest, call: CallContext) -> api_pb2.MoveSiteResponse:
+        """Switch over to the site of the given member. Raise ``Refused`` if the member cannot lead there."""
+        call.caller.require_admin("move everything to another site")
+        if self._machine.level < cluster_level.SITE_SWITCHOVER:
+            raise Refused(cluster_level.unsupported_message("a move to another site", cluster_level.SITE_SWITCHOVER))
+        if self._machine.successor == request.to and not request.check:
+            return api_pb2.MoveSiteResponse()  # a retry after a lost response
+        member, view = self._directory.get(request.to), self._view()
+        if member is None:
+            raise NotFound(f"{request.to[:80]!r} is no member of this cluster")
+        engine_status = self._engine.status()
+        if member.site == self._machine.primary_site and not (
+            self._machine.generations_behind or engine_status.generations_behind
+        ):
+            raise Refused(f"{member.name} stands at the site that leads already")
+        if not member.has_store or not member.runs_groups:
+            raise Refused(f"{member.name} cannot lead its site: name a node there that copies the log")
+        if view is None:
+            raise Unavailable("this server does not lead any more: ask again")
+        assume_prepared = request.check and request.plan
+        obstacles = list(
+            switchover.list_blockers(member.site, view, groups_run=request.check, prepared=assume_prepared)
+        )
+        if member.name not in (self._config.name, *engine_status.connected):
+            obstacles.insert(0, f"the store of {member.name} is not reached")
+        if engine_status.competitor:  # after the switchover, this site would serve nothing and yield to it
+            obstacles.insert(0, f"{engine_status.competitor} has taken over and serves too: hasys site yield")
+        if request.check:
+            response = api_pb2.MoveSiteResponse(
+                waits=obstacles, destinations=switchover.destinations_at(member.site, view)
+            )
+            if request.prepare and (mutations := switchover.prepare_destinations(self._machine, member.site, view)):
+                await self._writer.write(call, mutations)
+            return response
+        if not obstacles:
+            final_entry = switchover.build_final_entry(
+                self._machine, member.name, call.caller.actor, engine_status.generations_behind
+            )
+            await self._writer.write(call, final_entry)
+        return api_pb2.MoveSiteResponse(waits=obstacles)
+
+    # ------------------------------------------------------------ backup
+    async def backup(self, request: api_pb2.BackupRequest, call: CallContext) -> AsyncIterator[api_pb2.BackupResponse]:
+        """Stream a consistent snapshot of the state. Backups run one at a time, because each holds a copy in memory."""
+        call.caller.require_admin("read a backup")
+        if self._active_backups:
+            raise Refused("another backup is being read: one at a time")
+        self._active_backups += 1
+        try:
+            await self._engine.confirm_leadership(timeout=CONFIRM_TIMEOUT)
+            revision, status = self._machine.revision, self._engine.status()
+            data, digest = await _join_and_hash(self._machine.snapshot_parts())
+            header = api_pb2.BackupHeader(
+                cluster=self._config.cluster, cluster_id=self._config.cluster_id, time=now(), size=len(data),
+                resource_version=revision, term=status.term, number=status.generation,
+            )  # fmt: skip
+            yield api_pb2.BackupResponse(header=header)
+            for start in range(0, len(data), BACKUP_CHUNK_BYTES):
+                yield api_pb2.BackupResponse(data=data[start : start + BACKUP_CHUNK_BYTES])
+            yield api_pb2.BackupResponse(sha256=digest)
+        finally:
+            self._active_backups -= 1
+
+
+async def _join_and_hash(parts: Iterator[bytes]) -> tuple[bytes, bytes]:
+    """Return the concatenated parts and their SHA-256.
+
+    Yield to the event loop between parts, because the same loop renews leases.
+    """
+    chunks, hasher = [], hashlib.sha256()
+    for part in parts:
+        chunks.append(part)
+        hasher.update(part)
+        await asyncio.sleep(0)
+    return b"".join(chunks), hasher.digest()

@@ -1,0 +1,273 @@
+"""The Nodes service, which returns a machine's inventory, one-off monitor results and the logs of its hasys processes.
+
+Each store answers for its own machine through a helper process, which can hang without harming the store. Calls for
+other machines are forwarded. No leader is needed, because these calls are used for troubleshooting.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import sys
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping
+from typing import Any
+
+import grpc
+from google.protobuf.message import DecodeError
+
+from hasys.api.client.caller_authentication import Caller
+from hasys.api.client.tls import CHANNEL_OPTIONS, TlsIdentity
+from hasys.api.schema.errors import Invalid, from_status, to_status
+from hasys.api.schema.kinds import Ref
+from hasys.api.schema.validation import check_objects
+from hasys.api.server.call_context import CallContext, RpcMethod
+from hasys.api.server.forwarding import Forwarder, grpc_target
+from hasys.api.server.stream_limits import StreamLimiter
+from hasys.config import Member, NodeConfig
+from hasys.model.errors import HasysError, NotFound, Refused, Unavailable, Unknown
+from hasys.store.state_machine import ClusterStateMachine
+from hasys.v1 import api_pb2 as api
+from hasys.v1 import objects_pb2 as pb
+
+HELPER_COMMAND = (sys.executable, "-P", "-m", "hasys.node.diagnostics_helper")
+"""The helper program that inspects the machine."""
+MAX_PATHS = 100
+"""The maximum number of paths in one inventory request."""
+DEFAULT_LOG_LINES = 100
+"""The number of log lines returned if the request does not specify one."""
+MAX_LOG_LINES = 100_000
+INVENTORY_TIMEOUT = 12.0
+"""The timeout of an inventory, in seconds."""
+TRY_MONITOR_TIMEOUT = 18.0
+"""The timeout of a one-off monitor check, in seconds. The check itself may take eight of them."""
+MAX_CONCURRENT_HELPERS = 2
+"""The number of inventories and monitor checks that run concurrently. Further requests wait."""
+LOG_CHUNK_BYTES = 64 * 1024
+"""The amount of log text read for one response."""
+
+
+class NodesService:
+    """The handlers of the Nodes service for this machine."""
+
+    def __init__(self, config: NodeConfig, streams: StreamLimiter, machine: ClusterStateMachine) -> None:
+        self._config = config
+        self._streams = streams
+        self._machine = machine
+        self._helper_slots = asyncio.Semaphore(MAX_CONCURRENT_HELPERS)
+
+    async def inventory(self, request: api.InventoryRequest, call: CallContext) -> api.InventoryResponse:
+        """Return the machine's current inventory. Raise ``Refused`` if it cannot be collected in time."""
+        call.caller.require_admin("look into machines")
+        invalid = [path for path in request.paths if not path.startswith("/") or "\0" in path]
+        if invalid or len(request.paths) > MAX_PATHS:
+            raise Invalid(
+                (), f"paths: at most {MAX_PATHS}, each from / on" + (f", not {invalid[0][:80]!r}" if invalid else "")
+            )
+        async with (
+            self._helper_slots,
+            self._run_helper("inventory", "--", str(self._config.path), *request.paths) as child,
+        ):
+            try:
+                async with asyncio.timeout(INVENTORY_TIMEOUT):
+                    output, _ = await child.communicate()
+                return api.InventoryResponse.FromString(output if child.returncode == 0 else b"\xff")
+            except (TimeoutError, DecodeError):
+                raise Refused(f"{self._config.name} could not say within {INVENTORY_TIMEOUT:g} s what it has") from None
+
+    async def try_monitor(self, request: api.TryMonitorRequest, call: CallContext) -> api.TryMonitorResponse:
+        """Run a monitor's check once on this machine.
+
+        Raise ``Invalid`` for a spec that could not be stored, ``NotFound`` for an unknown monitor, or ``Refused``.
+        """
+        call.caller.require_admin("try monitors")
+        objects = api.ListResponse(objects=self._monitor_inputs(request)).SerializeToString()
+        async with (
+            self._helper_slots,
+            self._run_helper("monitor", "--", str(self._config.path), with_stdin=True) as child,
+        ):
+            try:
+                async with asyncio.timeout(TRY_MONITOR_TIMEOUT):
+                    output, _ = await child.communicate(objects)
+                return api.TryMonitorResponse.FromString(output if child.returncode == 0 else b"\xff")
+            except (TimeoutError, DecodeError):
+                raise Refused(
+                    f"{self._config.name} could not say within {TRY_MONITOR_TIMEOUT:g} s what it sees"
+                ) from None
+
+    def _monitor_inputs(self, request: api.TryMonitorRequest) -> list[pb.Object]:
+        """Return the monitor, its group with all members, and the group that the monitor watches, if any."""
+        stored = self._machine.get(Ref("Monitor", request.group, request.name))
+        if request.HasField("spec"):
+            monitor = requested_monitor(request)
+            if faults := check_objects([monitor], self._machine):
+                raise Invalid(faults)
+        elif stored is None:
+            raise NotFound(f"Monitor {request.name[:80]!r} does not exist in group {request.group[:80]!r}")
+        else:
+            monitor = stored
+        group = self._machine.group(request.group)
+        if group is None or all(entry.name != self._config.name for entry in group.spec.nodes):
+            raise Refused(f"group {request.group} never runs on {self._config.name}: name one of its nodes")
+        if monitor.monitor.spec.HasField("copy"):
+            raise Refused("the copies of a database are judged all the time: 'hasys status' says how they are")
+        watched_group = self._machine.group(monitor.monitor.spec.group.name)
+        groups = [pb.Object(group=entry) for entry in (group, watched_group) if entry is not None]
+        return [monitor, *groups, *self._machine.members_of(request.group).values()]
+
+    async def logs(self, request: api.LogsRequest, call: CallContext) -> AsyncIterator[api.LogsResponse]:
+        """Stream the log in whole lines, starting with the most recent ones, as fast as the client reads them."""
+        call.caller.require_admin("read logs")
+        lines = str(min(request.lines or DEFAULT_LOG_LINES, MAX_LOG_LINES))
+        follow = ["--follow"] if request.follow else []
+        with self._streams.track(call.caller):
+            async with self._run_helper("log", *follow, "--", str(self._config.path), lines) as child:
+                assert child.stdout is not None
+                partial_line = b""
+                while block := await child.stdout.read(LOG_CHUNK_BYTES):
+                    complete, newline, partial_line = (partial_line + block).rpartition(b"\n")
+                    if complete or newline:
+                        yield api.LogsResponse(text=complete + newline)
+                if partial_line:
+                    yield api.LogsResponse(text=partial_line)
+
+    @contextlib.asynccontextmanager
+    async def _run_helper(self, *args: str, with_stdin: bool = False) -> AsyncIterator[asyncio.subprocess.Process]:
+        """Run ``hasys.node.diagnostics_helper`` for the duration of the context. With ``with_stdin``, its input is a
+        pipe.
+        """
+        devnull, pipe = asyncio.subprocess.DEVNULL, asyncio.subprocess.PIPE
+        child = await asyncio.create_subprocess_exec(
+            *HELPER_COMMAND, *args, stdin=pipe if with_stdin else devnull, stdout=pipe, stderr=devnull
+        )
+        try:
+            yield child
+        finally:
+            with contextlib.suppress(ProcessLookupError):
+                child.kill()
+
+
+class NodesRouter:
+    """The gRPC handlers of the Nodes service on every member, which serve a call locally or forward it to its node."""
+
+    def __init__(
+        self,
+        config: NodeConfig,
+        authenticate: Callable[[Any], Caller],
+        forwarder: Forwarder,
+        methods: Iterable[RpcMethod],
+    ) -> None:
+        self._config = config
+        self._authenticate = authenticate
+        self._forwarder = forwarder
+        self._members: Mapping[str, Member] = {m.name: m for m in config.members}
+        self._identity = TlsIdentity(config.ca, config.certificate, config.key)
+        self.handlers = {
+            method.path: grpc.unary_unary_rpc_method_handler(self._unary_handler(method))
+            if method.stream is None
+            else grpc.unary_stream_rpc_method_handler(self._stream_handler(method))
+            for method in methods
+        }
+
+    def set_members(self, members: Iterable[Member]) -> None:
+        self._members = {m.name: m for m in members}
+
+    def _unary_handler(self, method: RpcMethod) -> Callable[[bytes, Any], Any]:
+        serve = method.serve
+        assert serve is not None
+
+        async def handle(raw: bytes, context: Any) -> bytes:
+            try:
+                request, caller = _parse_request(method, raw), self._authenticate(context)
+                if self._is_local(request.node):
+                    response = await serve(request, CallContext(caller, context.time_remaining()))
+                    return response.SerializeToString()
+                if not self._config.me.has_store:
+                    return await self._forwarder.unary(method.path, raw, caller, context)
+                remaining = context.time_remaining()
+                async with self._channel(request.node) as channel:
+                    forwarded: bytes = await channel.unary_unary(method.path, None, None)(
+                        raw,
+                        timeout=2 * INVENTORY_TIMEOUT if remaining is None else remaining,
+                        metadata=caller.forwarding_metadata(),
+                    )
+                return forwarded
+            except grpc.aio.AioRpcError as e:
+                await context.abort(*to_status(_forwarding_error(request.node, e)))
+            except HasysError as e:
+                await context.abort(*to_status(e))
+            raise AssertionError("unreachable")
+
+        return handle
+
+    def _stream_handler(self, method: RpcMethod) -> Callable[[bytes, Any], Any]:
+        stream = method.stream
+        assert stream is not None
+
+        async def handle(raw: bytes, context: Any) -> AsyncIterator[bytes]:
+            try:
+                request, caller = _parse_request(method, raw), self._authenticate(context)
+                if self._is_local(request.node):
+                    async with contextlib.aclosing(
+                        stream(request, CallContext(caller, context.time_remaining()))
+                    ) as responses:  # type: ignore[type-var]
+                        async for response in responses:
+                            yield response.SerializeToString()
+                elif not self._config.me.has_store:
+                    async for item in self._forwarder.stream(method.path, raw, caller, context):
+                        yield item
+                else:
+                    async with self._channel(request.node) as channel:
+                        call = channel.unary_stream(method.path, None, None)(raw, metadata=caller.forwarding_metadata())
+                        async for item in call:
+                            yield item
+            except grpc.aio.AioRpcError as e:
+                await context.abort(*to_status(_forwarding_error(request.node, e)))
+            except HasysError as e:
+                await context.abort(*to_status(e))
+
+        return handle
+
+    def _is_local(self, node: str) -> bool:
+        """Return whether the call is for this node. Raise ``NotFound`` if the name is not a member's."""
+        if node in ("", self._config.name):
+            return True
+        if node not in self._members:
+            raise NotFound(f"Node {node[:80]!r} does not exist")
+        return False
+
+    @contextlib.asynccontextmanager
+    async def _channel(self, node: str) -> AsyncIterator[grpc.aio.Channel]:
+        """Open a channel to the node for a single call. These calls are too rare to justify keeping it."""
+        self._identity.reload()
+        options = [*CHANNEL_OPTIONS, ("grpc.ssl_target_name_override", node)]
+        async with grpc.aio.secure_channel(
+            grpc_target(self._members[node]), self._identity.client_credentials(), options=options
+        ) as channel:
+            yield channel
+
+
+def requested_monitor(request: api.TryMonitorRequest) -> pb.Object:
+    """Return the Monitor object that the request describes."""
+    metadata = pb.Metadata(name=request.name, group=request.group)
+    return pb.Object(monitor=pb.Monitor(metadata=metadata, spec=request.spec))
+
+
+def _parse_request(method: RpcMethod, raw: bytes) -> Any:
+    try:
+        return method.request.FromString(raw)
+    except DecodeError:
+        raise Invalid((), "the request cannot be read") from None
+
+
+def _forwarding_error(node: str, error: grpc.aio.AioRpcError) -> HasysError:
+    """Convert the error of a forwarded call.
+
+    The node's own refusals are passed on. A broken connection becomes a refusal too, because a retry through another
+    server would not help.
+    """
+    if error.code() is grpc.StatusCode.UNIMPLEMENTED:
+        return Refused(f"{node} runs a version that cannot say this: finish the upgrade first")
+    converted = from_status(error)
+    if isinstance(converted, Unavailable | Unknown):
+        return Refused(f"{node} does not answer: {error.details() or 'the connection broke'}")
+    return converted

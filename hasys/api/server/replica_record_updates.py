@@ -1,0 +1,60 @@
+"""Turn a node's request to change a database's replica record into a mutation.
+
+The record is stored in the Group object next to the assignment, and both are written only if the object is unchanged
+since it was read. A group therefore never moves to a replica that is being excluded, and a node that has lost the group
+cannot change the record.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from hasys.api.schema.kinds import KINDS, Ref
+from hasys.api.schema.protobuf_conversion import now
+from hasys.model.database_replica_record import Begin, Change, Lead, Pair, ReplicaRecord, apply_change
+from hasys.model.errors import NotFound, Refused
+from hasys.store.record_conversion import group_record, write_record
+from hasys.store.state_machine import ClusterStateMachine
+from hasys.v1 import api_pb2, store_pb2
+from hasys.v1 import objects_pb2 as pb
+
+
+def plan_record_change(
+    request: api_pb2.ChangeCopiesRequest, machine: ClusterStateMachine
+) -> tuple[store_pb2.Mutation, pb.Copies]:
+    """Return the mutation and the resulting record. Raise ``Refused`` if the change is not allowed."""
+    stored = machine.get(Ref("Group", "", request.group))
+    database = machine.get(Ref("PostgreSQL", request.group, request.name))
+    volume = machine.get(Ref("ReplicatedVolume", request.group, request.name))
+    if stored is None or (database is None and (volume is None or machine.level < KINDS["PostgreSQL"].level)):
+        raise NotFound(f"PostgreSQL {request.name[:80]!r} does not exist in group {request.group[:80]!r}")
+    record = group_record(stored.group.status)
+    assignment, first = record.assignment, database.postgresql.spec.first_copy if database is not None else ""
+    if (assignment.node, assignment.epoch) != (request.node, request.epoch):
+        requester = f"{request.node} at epoch {request.epoch}"
+        raise Refused(
+            f"{request.group} is not on {requester}: {assignment.node or 'nobody'} has epoch {assignment.epoch}"
+        )
+    replica_record, change = record.copies.get(request.name, ReplicaRecord()), _change_of(request)
+    if not replica_record.primary and first not in ("", request.node):
+        raise Refused(f"the first copy is that on {first}, not on {request.node} (spec.firstCopy)")
+    if volume is not None and replica_record.system not in ("", volume.replicated_volume.metadata.uid):
+        # the record is of an earlier volume with that name
+        replica_record = replace(replica_record, system="", primary="", partner="")
+    updated = apply_change(replica_record, change, request.node, request.epoch, request.generation)
+    new = pb.Object()
+    new.CopyFrom(stored)
+    write_record(replace(record, copies={**record.copies, request.name: updated}), new, now())
+    mutation = store_pb2.Mutation(put_status=new, expect_version=stored.group.metadata.resource_version)
+    return mutation, new.group.status.copies[request.name]
+
+
+def _change_of(request: api_pb2.ChangeCopiesRequest) -> Change:
+    match request.WhichOneof("change"):
+        case "begin":
+            return Begin(request.begin.known)
+        case "lead":
+            return Lead(request.lead.number, request.lead.system, request.lead.floor)
+        case "pair":
+            return Pair(request.pair.partner, request.pair.floor)
+    raise Refused("the request names no change that this version knows")

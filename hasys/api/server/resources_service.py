@@ -1,0 +1,392 @@
+"""The Resources service: apply, get, list, watch, delete and report."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import aclosing, suppress
+from typing import TypeVar
+
+from hasys.api.schema.deletion_checks import check_deletion
+from hasys.api.schema.errors import Fault, Invalid, Relist, TooLarge, UnknownKind
+from hasys.api.schema.event_filter import compile_filter
+from hasys.api.schema.field_rules import fill_defaults
+from hasys.api.schema.kinds import KINDS, Ref, has_labels, ref_of, resource_in, resource_kind, unwrap
+from hasys.api.schema.protobuf_conversion import expand_timing, seconds
+from hasys.api.schema.quorum_rules import check_etcd, check_voters
+from hasys.api.schema.resource_claims import find_blockers, find_replaced, without_waiting
+from hasys.api.schema.validation import check_objects
+from hasys.api.server.address_conflicts import check_address_conflicts, infer_interfaces, unreported_nodes
+from hasys.api.server.agent_reports import MAX_AGE_SECONDS, Receipt, plan_report
+from hasys.api.server.call_context import CallContext, CommandWriter, check_outcome
+from hasys.api.server.change_events import change_events, has_same_spec
+from hasys.api.server.config_file_edits import keep_stored_content, with_edited_content
+from hasys.api.server.event_list import count_missed, select_events
+from hasys.api.server.in_sync_updates import plan_set_change
+from hasys.api.server.replica_record_updates import plan_record_change
+from hasys.api.server.report_delay import DelayEstimator
+from hasys.api.server.stream_limits import MAX_AGENT_STREAMS, MAX_STREAMS_PER_AGENT, StreamLimiter
+from hasys.model import cluster_level, compat
+from hasys.model.errors import Conflict, HasysError, NotFound
+from hasys.store.metrics import MAX_REPORTS_PER_SECOND, StoreMetrics
+from hasys.store.node_watches import NodeWatches
+from hasys.store.state_machine import ClusterStateMachine
+from hasys.store.watch import WatchHub
+from hasys.v1 import api_pb2, store_pb2
+from hasys.v1 import monitors_pb2 as mpb
+from hasys.v1 import objects_pb2 as pb
+
+MAX_APPLY_OBJECTS = 5_000
+"""The maximum number of objects in one apply request."""
+REPORT_WAIT_SECONDS = 3.5
+"""The time within which every healthy node has reported its interfaces to a new leader."""
+MAX_CONFLICT_ATTEMPTS = 5
+"""How often a write is attempted if the state keeps changing between the read and the commit."""
+_ResponseT = TypeVar("_ResponseT")
+
+
+class ResourcesService:
+    """The handlers of the Resources service. They run only on the leader and are independent of gRPC."""
+
+    def __init__(
+        self,
+        machine: ClusterStateMachine,
+        hub: WatchHub,
+        node_watches: NodeWatches,
+        writer: CommandWriter,
+        streams: StreamLimiter,
+        metrics: StoreMetrics,
+        policy: str = "",
+        *,
+        in_etcd: bool = False,
+    ) -> None:
+        """``policy`` is the policy of a two-node cluster without a witness."""
+        self._machine = machine
+        self._hub = hub
+        self._node_watches = node_watches
+        self._agent_streams = StreamLimiter(MAX_AGENT_STREAMS, MAX_STREAMS_PER_AGENT)
+        self._writer = writer
+        self._streams = streams
+        self._metrics = metrics
+        self._policy, self._in_etcd = policy, in_etcd
+        self._delays = DelayEstimator(time.monotonic)
+
+    # ------------------------------------------------------------ reads
+    async def get(self, request: api_pb2.GetRequest, call: CallContext) -> pb.Object:
+        return self._find(Ref.of_key(request.key))
+
+    async def list(self, request: api_pb2.ListRequest, call: CallContext) -> api_pb2.ListResponse:
+        """Return the objects of a kind and group, and the version from which to watch."""
+        if request.kind and request.kind not in KINDS:
+            raise _unknown_kind(request.kind)
+        version = self._machine.revision
+        if request.labels:  # events have no labels
+            candidates = self._machine.list(request.kind, request.group)
+            objects = [obj for obj in candidates if has_labels(obj, request.labels)][: request.limit or None]
+            return api_pb2.ListResponse(objects=objects, resource_version=version)
+        if not request.HasField("events"):
+            objects = self._machine.list(request.kind, request.group, request.limit)
+            return api_pb2.ListResponse(objects=objects, resource_version=version)
+        matches, missed_count = (
+            compile_filter(request.events),
+            count_missed(self._machine.list("Event"), request.events),
+        )
+        objects = self._machine.list(request.kind, request.group)
+        events = [obj for obj in objects if obj.HasField("event")]
+        others = objects[: len(objects) - len(events)][: request.limit or None]
+        events = await select_events(events, matches, request.limit, oldest=bool(request.events.after))
+        return api_pb2.ListResponse(objects=[*others, *events], resource_version=version, missed_events=missed_count)
+
+    async def watch(self, request: api_pb2.WatchRequest, call: CallContext) -> AsyncIterator[api_pb2.WatchResponse]:
+        """Stream changes as they are committed. Raise ``Relist`` if the requested version is no longer available."""
+        for kind in request.kinds:
+            if kind not in KINDS:
+                raise _unknown_kind(kind)
+        start = getattr(request, "from")  # "from" is a Python keyword
+        filtered = any(field.name != "after" for field, _ in request.events.ListFields())  # "after" only resumes
+        if request.node and (request.group or request.labels or filtered):
+            raise Invalid((), "a watch for a node's agent takes kinds, and no other filter")
+        if request.node and self._node_watches.is_needed:
+            call.caller.require_node(request.node, "watch")
+            if start:
+                raise Relist("in a cluster as large as this one a node hears only what concerns it: list again")
+            with self._agent_streams.track(call.caller):
+                async with aclosing(self._node_watches.watch(request.node, request.kinds)) as responses:
+                    async for response in responses:
+                        yield response
+            return
+        matches, missed_count = None, 0
+        if request.HasField("events"):
+            matches = compile_filter(request.events)
+            missed_count = 0 if start else count_missed(self._machine.list("Event"), request.events)
+        with self._streams.track(call.caller):
+            async for response in self._hub.watch(request.kinds, request.group, start, matches, request.labels):
+                response.missed_events, missed_count = missed_count, 0
+                yield response
+
+    def _find(self, ref: Ref) -> pb.Object:
+        if ref.kind not in KINDS:
+            raise _unknown_kind(ref.kind)
+        obj = self._machine.get(ref)
+        if obj is None:
+            where = f" in group {ref.group!r}" if ref.group else ""
+            raise NotFound(f"{ref.kind} {ref.name!r} does not exist{where}")
+        return obj
+
+    # ------------------------------------------------------------ apply and delete
+    async def apply(self, request: api_pb2.ApplyRequest, call: CallContext) -> api_pb2.ApplyResponse:
+        """Store all objects or none.
+
+        Raise ``Invalid`` with all faults, or ``Conflict`` if an object names a resource version that has changed.
+        """
+        call.caller.require_admin("apply objects")
+        if len(request.objects) > MAX_APPLY_OBJECTS:
+            raise TooLarge(f"{len(request.objects)} objects at once: at most {MAX_APPLY_OBJECTS}")
+        if (version := self._previous_outcome(call)) is not None:
+            return self._replay_apply(request, version)
+        for obj in request.objects:
+            keep_stored_content(obj, self._machine)
+            fill_defaults(obj)
+            if obj.HasField("cluster"):
+                stored = self._machine.cluster()
+                expand_timing(obj.cluster.spec, stored.spec if stored is not None else None)
+        if unreported := unreported_nodes(request.objects, self._machine, self._metrics):
+            await self._metrics.wait_for_reports(unreported, REPORT_WAIT_SECONDS)
+        if faults := list(infer_interfaces(request.objects, self._machine, self._metrics)):
+            raise Invalid(faults)
+        response, mutations = self._plan_apply(request)
+        if request.dry_run or not mutations:
+            response.resource_version = self._machine.revision
+        else:
+            audit_events = await change_events(mutations, self._machine, call.caller.actor, self._writer.name)
+            response.resource_version = await self._writer.write(call, [*mutations, *audit_events])
+        return response
+
+    def _previous_outcome(self, call: CallContext) -> int | None:
+        """Return the resource version at which an earlier attempt of this request was applied, or None.
+
+        The response to that attempt was lost, and later changes by others must not be overwritten. If the attempt was
+        refused, raise the same error.
+        """
+        outcome = self._machine.cached_outcome(call.command_id)
+        if outcome is None:
+            return None
+        call.committed = True
+        return check_outcome(outcome)
+
+    def _replay_apply(self, request: api_pb2.ApplyRequest, version: int) -> api_pb2.ApplyResponse:
+        response = api_pb2.ApplyResponse(resource_version=version)
+        for obj in request.objects:
+            ref = ref_of(obj)
+            current = self._machine.get(ref)
+            created = current is not None and unwrap(current).metadata.uid.startswith(f"{version:x}-")
+            response.results.add(key=ref.key(), action="created" if created else "configured")
+        return response
+
+    def _plan_apply(self, request: api_pb2.ApplyRequest) -> tuple[api_pb2.ApplyResponse, Sequence[store_pb2.Mutation]]:
+        pruned = self._refs_to_prune(request) if request.prune else []
+        faults = check_objects(request.objects, self._machine, removed=frozenset(pruned))
+        faults = faults or list(check_voters(request.objects, self._machine, self._policy))
+        faults = faults or list(check_etcd(request.objects if self._in_etcd else ()))
+        faults = faults or list(check_address_conflicts(request.objects, self._machine, self._metrics))
+        faults = faults or [
+            Fault(ref_of(obj), "kind", cluster_level.unsupported_message(feature, required_level))
+            for obj in request.objects
+            for feature, required_level in (_required_level(obj),)
+            if required_level > self._machine.level
+        ]
+        waiting = {} if faults or request.dry_run else find_blockers(request.objects, self._machine, pruned)
+        if waiting and not request.in_steps:
+            faults = [
+                Fault(ref, "", f"{other} of group {other.group!r} must be gone first: apply this again then")
+                for ref, other in waiting.items()
+            ]
+        if faults:
+            raise Invalid(faults)
+        objects = without_waiting(request.objects, waiting, self._machine) if waiting else request.objects
+        response, mutations, conditions = api_pb2.ApplyResponse(), [], []
+        for obj in objects:
+            ref = ref_of(obj)
+            action, mutation = self._plan_put(ref, obj)
+            response.results.add(key=ref.key(), action=action)
+            if action != "unchanged":
+                mutations.append(mutation)
+            elif mutation.expect_version:  # a no-op, but its version must still hold at the commit
+                conditions.append(mutation)
+        if mutations:
+            mutations += conditions
+        mutations.sort(key=lambda entry: not entry.put_spec.HasField("group"))  # groups before their members
+        # The node that has the group replaces the old object with the new one, so the deletion needs no confirmation.
+        superseded = find_replaced(objects, self._machine, pruned)
+        mutations[:0] = [store_pb2.Mutation(delete=ref.key(), purge=True) for ref in superseded]
+        mutations += [store_pb2.Mutation(delete=ref.key()) for ref in pruned if ref not in superseded]
+        for ref in pruned:
+            response.results.add(key=ref.key(), action="pruned")
+        stored = {ref_of(obj) for obj in objects}
+        for ref in (ref_of(obj) for obj in request.objects):
+            if ref not in stored:
+                other = waiting.get(ref)
+                response.results.add(key=ref.key(), action="waiting", waits_for=other.key() if other else None)
+        return response, mutations
+
+    def _plan_put(self, ref: Ref, obj: pb.Object) -> tuple[str, store_pb2.Mutation]:
+        """Return the action and the mutation for one object.
+
+        The write is conditional only if the client names a version. The state machine itself checks the invariants that
+        racing writes could violate.
+        """
+        old = self._machine.get(ref)
+        expected_version = unwrap(obj).metadata.resource_version
+        if old is None:
+            if expected_version:
+                raise Conflict(
+                    f"{ref}: was deleted since version {expected_version}: take resourceVersion out to create it"
+                )
+            return "created", store_pb2.Mutation(put_spec=obj)
+        before = unwrap(old)
+        if expected_version and expected_version != before.metadata.resource_version:
+            raise Conflict(
+                f"{ref}: changed since version {expected_version} (now {before.metadata.resource_version}): "
+                "read it again,"
+                " or take resourceVersion out"
+            )
+        if before.metadata.HasField("deleting"):
+            raise Conflict(f"{ref}: is being deleted: wait until it is gone")
+        action = "unchanged" if has_same_spec(old, obj) else "configured"
+        return action, store_pb2.Mutation(put_spec=obj, expect_version=expected_version)
+
+    def _refs_to_prune(self, request: api_pb2.ApplyRequest) -> Sequence[Ref]:
+        """Return the members of the input's Group objects that the input does not contain."""
+        named = {ref_of(obj) for obj in request.objects if obj.WhichOneof("kind")}
+        return sorted(
+            member
+            for ref in named
+            if ref.kind == "Group"
+            for member, obj in self._machine.members_of(ref.name).items()
+            if member not in named and not unwrap(obj).metadata.HasField("deleting")
+        )
+
+    async def delete(self, request: api_pb2.DeleteRequest, call: CallContext) -> api_pb2.DeleteResponse:
+        """Request a deletion. The object is removed once no node can still hold it."""
+        call.caller.require_admin("delete objects")
+        if (version := self._previous_outcome(call)) is not None:
+            return api_pb2.DeleteResponse(resource_version=version)
+        ref = Ref.of_key(request.key)
+        old = self._find(ref)
+        if not KINDS[ref.kind].user_writable or ref.kind == "Cluster":
+            raise Invalid((), f"{ref}: {KINDS[ref.kind].plural} cannot be deleted")
+        if unwrap(old).metadata.HasField("deleting"):
+            return api_pb2.DeleteResponse(resource_version=self._machine.revision)
+        faults = check_deletion(ref, self._machine)
+        if faults:
+            raise Invalid(faults)
+        mutation = store_pb2.Mutation(delete=ref.key(), expect_version=request.resource_version)
+        audit_events = await change_events([mutation], self._machine, call.caller.actor, self._writer.name)
+        return api_pb2.DeleteResponse(resource_version=await self._writer.write(call, [mutation, *audit_events]))
+
+    # ------------------------------------------------------------ report
+    async def report(self, request: api_pb2.ReportRequest, call: CallContext) -> api_pb2.ReportResponse:
+        """Record a node's observations. Stale items are refused individually, and the rest are stored."""
+        call.caller.require_node(request.node, "report")
+        if request.HasField("figures") and self._machine.node(request.node) is not None:
+            self._metrics.put(request.node, request.figures)
+        receipt = self._receipt(request, call)
+
+        async def write(part: int) -> api_pb2.ReportResponse:
+            refused, mutations = plan_report(request, call.caller, self._machine, receipt)
+            if not mutations:
+                return api_pb2.ReportResponse(resource_version=self._machine.revision, refused=refused)
+            version = await self._writer.write(call, mutations, part=part)
+            return api_pb2.ReportResponse(resource_version=version, refused=refused)
+
+        response = await _retry_on_change(write, Conflict, NotFound)
+        response.pause = self._machine.count("Node") // MAX_REPORTS_PER_SECOND
+        return response
+
+    async def change_copies(self, request: api_pb2.ChangeCopiesRequest, call: CallContext) -> pb.Copies:
+        """Change the replica record of a database, unless the group has been reassigned in the meantime."""
+        call.caller.require_node(request.node, "change copies")
+        if self._previous_outcome(call) is not None and (group := self._machine.group(request.group)) is not None:
+            return group.status.copies[request.name]
+
+        async def write(part: int) -> pb.Copies:
+            mutation, record = plan_record_change(request, self._machine)
+            await self._writer.write(call, [mutation], part=part)
+            return record
+
+        return await _retry_on_change(write, Conflict)
+
+    async def change_copy_set(
+        self, request: api_pb2.ChangeCopySetRequest, call: CallContext
+    ) -> api_pb2.ChangeCopySetResponse:
+        """Change the in-sync set of a group's directories, unless it has changed in the meantime."""
+        call.caller.require_node(request.node, "change copies")
+        if self._previous_outcome(call) is not None and (group := self._machine.group(request.group)) is not None:
+            return api_pb2.ChangeCopySetResponse(copies=group.status.directories)
+
+        async def write(part: int) -> api_pb2.ChangeCopySetResponse:
+            mutation, response = plan_set_change(request, self._machine, self._policy)
+            if mutation is not None:
+                await self._writer.write(call, [mutation], part=part)
+            return response
+
+        return await _retry_on_change(write, Conflict)
+
+    async def save_file(self, request: api_pb2.SaveFileRequest, call: CallContext) -> api_pb2.SaveFileResponse:
+        """Store the content of a ConfigFile that was edited on the node that runs its group."""
+        call.caller.require_node(request.node, "save files")
+        if (version := self._previous_outcome(call)) is not None:
+            return api_pb2.SaveFileResponse(resource_version=version)
+
+        async def write(part: int) -> api_pb2.SaveFileResponse:
+            new = with_edited_content(request, self._machine)
+            if faults := check_objects([new], self._machine):
+                raise Invalid(faults)
+            mutations = [store_pb2.Mutation(put_spec=new, expect_version=unwrap(new).metadata.resource_version)]
+            audit_events = await change_events(mutations, self._machine, call.caller.actor, self._writer.name)
+            written = await self._writer.write(call, [*mutations, *audit_events], part=part)
+            return api_pb2.SaveFileResponse(resource_version=written)
+
+        return await _retry_on_change(write, Conflict)
+
+    def _receipt(self, request: api_pb2.ReportRequest, call: CallContext) -> Receipt:
+        delay = 0.0
+        is_member = self._machine.node(request.node) is not None
+        if is_member and request.session and call.time_left is not None:
+            spent = min(seconds(request.patience), MAX_AGE_SECONDS) - call.time_left
+            delay = self._delays.estimate(request.node, request.session[:64], seconds(request.sent), spent)
+        return Receipt(self._writer.name, delay)
+
+
+async def _retry_on_change(write: Callable[[int], Awaitable[_ResponseT]], *retryable: type[HasysError]) -> _ResponseT:
+    """Call ``write`` with the attempt number, and retry on the given errors.
+
+    ``write`` must reread the state each time.
+    """
+    for attempt in range(MAX_CONFLICT_ATTEMPTS - 1):
+        with suppress(*retryable):
+            return await write(attempt)
+    return await write(MAX_CONFLICT_ATTEMPTS - 1)
+
+
+def _required_level(obj: pb.Object) -> tuple[str, int]:
+    """Return a description of the object's newest feature, and the cluster level that it requires."""
+    kind, resource = ref_of(obj).kind, resource_in(obj)
+    if resource is not None and (feature := resource_kind(resource).feature_level(resource)):
+        return feature
+    match kind:
+        case "Monitor" if obj.monitor.spec.HasField("copy") or obj.monitor.spec.action == mpb.MonitorSpec.Prefer:
+            return "this monitor", cluster_level.PREFERENCES
+        case "Group" if obj.group.spec.HasField("drill"):
+            return "a schedule of drills", cluster_level.DRILLS
+        case "Group" if obj.group.spec.mode == pb.GroupSpec.Farm:
+            return "mode Farm", cluster_level.FARMS
+        case "Group" if any(node.HasField("takeover") for node in obj.group.spec.nodes):
+            return "takeover of a group's node", cluster_level.SITES
+        case "Group" if obj.group.spec.needs:
+            return "a group that needs others", cluster_level.FARMS
+    return f"kind {kind}", KINDS[kind].level
+
+
+def _unknown_kind(kind: str) -> UnknownKind:
+    return UnknownKind(kind[:40], f"{compat.format_unknown_kind(kind[:40])}: use one of {', '.join(KINDS)}")

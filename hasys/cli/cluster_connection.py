@@ -1,0 +1,88 @@
+"""The connection of a command to the cluster: creating the client, running the event loop, and applying timeouts."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Coroutine
+from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
+
+import click
+
+from hasys.api.schema.protobuf_conversion import parse_duration, seconds
+from hasys.cli.context import context_path, require_context_path
+from hasys.model.errors import Unreached
+
+if TYPE_CHECKING:
+    from hasys.api.client import Client  # Slow to import, so it is loaded only on use.
+
+_Result = TypeVar("_Result")
+_GRPC_POLLER = "PollerCompletionQueue"
+ClusterClient: TypeAlias = "Client"
+"""The API client type, for use in annotations without importing the client."""
+
+
+def connect() -> Client:
+    """Return a client for the current context.
+
+    Raises ``ConfigRefused``, naming the file, if its settings are invalid.
+    """
+    from hasys.api.client import Client, load_context
+
+    return Client(load_context(require_context_path()))
+
+
+def run_with_client(task: Callable[[ClusterClient], Coroutine[Any, Any, _Result]]) -> _Result:
+    """Run ``task`` with a client in a new event loop, and return its result.
+
+    If no server is reachable, the probable cause is added to the ``Unreached`` error.
+    """
+
+    async def connect_and_run() -> _Result:
+        asyncio.get_running_loop().set_exception_handler(_on_loop_exception)
+        async with connect() as cluster:
+            return await task(cluster)
+
+    try:
+        return asyncio.run(connect_and_run())
+    except Unreached as error:
+        from hasys.api.client import load_context
+        from hasys.cli.connection_diagnosis import diagnose_unreachable
+
+        cause = diagnose_unreachable(load_context(context_path()))
+        raise Unreached(f"{error}: {cause}" if cause else str(error)) from None
+
+
+def _on_loop_exception(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+    """Report an exception in an event loop callback, except for one harmless error of gRPC.
+
+    gRPC tries to notify the closed loop of an earlier task that its calls have finished, although nothing waits for
+    them any longer (https://github.com/grpc/grpc/issues/25364).
+    """
+    if not (isinstance(context.get("exception"), RuntimeError) and _GRPC_POLLER in str(context.get("message"))):
+        loop.default_exception_handler(context)
+
+
+class DurationParam(click.ParamType[float]):
+    """A click parameter type that converts a duration such as ``500ms``, ``30s`` or ``2m`` to seconds."""
+
+    name = "duration"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
+        if isinstance(value, float):
+            return value
+        try:
+            return seconds(parse_duration(str(value)))
+        except ValueError as error:
+            self.fail(str(error), param, ctx)
+
+
+def timeout_option(default: str, purpose: str) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
+    """Return the ``--timeout DURATION`` option. ``purpose`` completes the help text "How long to wait ..."."""
+    return click.option(
+        "--timeout",
+        type=DurationParam(),
+        default=default,
+        show_default=True,
+        metavar="DURATION",
+        help=f"How long to wait {purpose}.",
+    )

@@ -1,0 +1,399 @@
+"""Read and validate node.yaml. Every error names the offending field."""
+
+from __future__ import annotations
+
+import ipaddress
+import math
+import re
+from collections.abc import Collection
+from pathlib import Path
+from typing import Any
+
+import yaml
+
+from hasys.config import (
+    API_PORT,
+    ARBITER,
+    DNS_LABEL,
+    HEALTH_PORT,
+    LEASE_PORT,
+    POLICIES,
+    RAFT_PORT,
+    ROLES,
+    SMALL_CLUSTER_MEMBERS,
+    WATCHDOG_MODES,
+    CommonStart,
+    EtcdConfig,
+    HealthConfig,
+    LogConfig,
+    Member,
+    NodeCommand,
+    NodeConfig,
+    WatchdogConfig,
+)
+from hasys.model import telemetry_config
+from hasys.model.errors import ConfigRefused
+from hasys.model.telemetry_config import TelemetryConfig
+from hasys.model.timing import LEGACY_PROFILES, PROFILES, InvalidTiming, Timing, resolve_profile, timing_settings
+from hasys.util.files import check_private, read_text
+
+
+class _NoAliasLoader(yaml.SafeLoader):
+    """A YAML loader that rejects aliases, because a few lines of them can expand beyond the available memory."""
+
+    def compose_node(self, parent: yaml.Node | None, index: int) -> yaml.Node | None:
+        if self.check_event(yaml.AliasEvent):
+            mark = self.peek_event().start_mark  # type: ignore[no-untyped-call]  # untyped in the stubs
+            raise yaml.constructor.ConstructorError(None, None, "aliases (*) are not taken here", mark)
+        return super().compose_node(parent, index)
+
+
+def read_yaml(text: str) -> Any:
+    """Parse a configuration file. Raise only ``yaml.YAMLError``, whatever the text contains."""
+    try:
+        return yaml.load(text, Loader=_NoAliasLoader)  # noqa: S506  # a SafeLoader
+    except RecursionError:
+        raise yaml.YAMLError("nested too deeply") from None
+    except (ValueError, OverflowError) as e:  # a malformed number or date
+        raise yaml.YAMLError(str(e)) from None
+
+
+def load(path: Path | str) -> NodeConfig:
+    """Read and validate node.yaml. Raise :class:`ConfigRefused` with the file, the field and the fix in one line."""
+    path = Path(path)
+    if path.is_dir():
+        path = path / "node.yaml"
+    try:
+        text = read_text(path)
+    except OSError as e:
+        raise ConfigRefused(f"{path}: {e.strerror}: give the node.yaml that 'hasys init' wrote") from None
+    try:
+        raw = read_yaml(text)
+    except yaml.YAMLError as e:
+        mark = getattr(e, "problem_mark", None)
+        line = f":{mark.line + 1}" if mark else ""
+        raise ConfigRefused(f"{path}{line}: not YAML: {getattr(e, 'problem', e)}") from None
+    return _ConfigParser(path.resolve(), raw).config()
+
+
+_SIZE = re.compile(r"(\d{1,6})(KiB|MiB)")
+_KERNEL_MODULE = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,62}")
+_DURATION = re.compile(r"(\d{1,9}(?:\.\d{1,6})?)(ms|s|m|h)")
+
+
+HOST_PORT = re.compile(r"([A-Za-z0-9.-]+|\[[0-9A-Fa-f:.]+\]):\d{1,5}")
+"""Matches ``host:port``."""
+_ETCD_FILES = {"ca": "ca.crt", "certificate": "client.crt", "key": "client.key"}
+
+
+class _ConfigParser:
+    """A parser for the top-level mapping of node.yaml."""
+
+    KEYS = frozenset({
+        "cluster", "clusterId", "node", "members", "profile", "timing", "tls", "leaseSecret", "nodeSecret", "dataDir",
+        "runDir", "policy", "arbiter",
+        "commonStart", "commonStop", "watchdog", "lastResort", "telemetry", "health", "log", "reboot", "etcd",
+    })  # fmt: skip
+
+    def __init__(self, path: Path, raw: Any) -> None:
+        self.path = path
+        if not isinstance(raw, dict):
+            raise ConfigRefused(f"{path}: expected a mapping with the fields {', '.join(sorted(self.KEYS))}")
+        self.raw = raw
+        for key in raw:
+            if key not in self.KEYS:
+                self.refuse(str(key), f"unknown field; known are {', '.join(sorted(self.KEYS))}")
+
+    def refuse(self, field: str, reason: str) -> Any:
+        raise ConfigRefused(f"{self.path}: {field}: {reason}")
+
+    def text(self, source: dict[str, Any], key: str, field_path: str, default: str | None = None) -> str:
+        value = source.get(key, default)
+        if not isinstance(value, str) or not value:
+            self.refuse(field_path, f"expected text, got {value!r}")
+        return str(value)
+
+    def choice(
+        self,
+        source: dict[str, Any],
+        key: str,
+        field_path: str,
+        default: str | None,
+        options: Collection[str],
+        hint: str = "",
+    ) -> str:
+        value = self.text(source, key, field_path, default)
+        if value not in options:
+            self.refuse(field_path, f"{value!r}: {hint or 'use one of ' + ', '.join(options)}")
+        return value
+
+    def positive_int(
+        self, source: dict[str, Any], key: str, field_path: str, default: int, maximum: int, hint: str
+    ) -> int:
+        """Return an integer from 1 to ``maximum``."""
+        value = source.get(key, default)
+        if not isinstance(value, int) or isinstance(value, bool) or not 1 <= value <= maximum:
+            self.refuse(field_path, f"{value!r}{hint}")
+        return int(value)
+
+    def check_known_fields(self, field: str, source: dict[str, Any], names: tuple[str, ...]) -> None:
+        for key in source:
+            if key not in names:
+                self.refuse(f"{field}.{key}", f"unknown field; known are {', '.join(names)}")
+
+    def label(self, source: dict[str, Any], key: str, field_path: str) -> str:
+        value = self.text(source, key, field_path)
+        if not DNS_LABEL.match(value):
+            self.refuse(field_path, f"{value!r} is no DNS label: use a-z, 0-9 and '-', at most 63 characters")
+        return value
+
+    def file(self, source: dict[str, Any], key: str, field_path: str, default: str) -> Path:
+        return self.path.parent / self.text(source, key, field_path, default)
+
+    def members(self) -> tuple[Member, ...]:
+        raw = self.raw.get("members")
+        if not isinstance(raw, list) or not raw or len(raw) > SMALL_CLUSTER_MEMBERS:
+            self.refuse("members", f"expected a list of 1 to {SMALL_CLUSTER_MEMBERS} members")
+        members = tuple(self.member(i, m) for i, m in enumerate(raw or ()))
+        names = [m.name for m in members]
+        if len(set(names)) != len(names):
+            self.refuse("members", "two members have the same name")
+        seen: dict[tuple[str, int], str] = {}
+        for m in members:
+            for address in m.addresses:
+                for port in {m.api_port, m.raft_port}:
+                    if seen.setdefault((address, port), m.name) != m.name:
+                        self.refuse("members", f"{m.name} and {seen[address, port]} both use {address} port {port}")
+        return members
+
+    def member(self, index: int, raw: Any) -> Member:
+        field_path = f"members[{index}]"
+        if not isinstance(raw, dict):
+            self.refuse(field_path, "expected a mapping with name, role, addresses")
+        for key in raw:
+            if key not in ("name", "role", "addresses", "apiPort", "raftPort", "leasePort", "site", "copies"):
+                self.refuse(f"{field_path}.{key}", "unknown field")
+        role = self.choice(raw, "role", f"{field_path}.role", "Voter", ROLES)
+        addresses = raw.get("addresses")
+        if not isinstance(addresses, list) or not 1 <= len(addresses) <= 8:
+            self.refuse(f"{field_path}.addresses", "expected a list of 1 to 8 IP addresses")
+        for address in addresses:
+            try:
+                ipaddress.ip_address(address)
+            except ValueError:
+                self.refuse(f"{field_path}.addresses", f"{address!r} is no IP address")
+        api, raft, lease = (
+            self.positive_int(raw, key, f"{field_path}.{key}", default, 65535, " is no port: use 1 to 65535")
+            for key, default in (("apiPort", API_PORT), ("raftPort", RAFT_PORT), ("leasePort", LEASE_PORT))
+        )
+        site = self.label(raw, "site", f"{field_path}.site") if "site" in raw else ""
+        name, copies = self.label(raw, "name", f"{field_path}.name"), raw.get("copies", False)
+        if not isinstance(copies, bool):
+            self.refuse(f"{field_path}.copies", f"{copies!r}: use true or false")
+        return Member(name, role, tuple(map(str, addresses)), api, raft, lease, site, copies)
+
+    def policy(self, members: tuple[Member, ...]) -> str:
+        if "policy" not in self.raw:
+            return ""
+        policy = self.choice(self.raw, "policy", "policy", None, POLICIES)
+        if len(members) != 2 or not all(m.role == "Voter" for m in members):
+            self.refuse("policy", "it is for two nodes that both vote, and nobody else: leave it out")
+        return policy
+
+    def arbiter(self) -> Path | None:
+        needed = self.raw.get("policy") == ARBITER
+        if "arbiter" not in self.raw:
+            if needed:
+                self.refuse(
+                    "arbiter", "policy arbiter needs the disk that both nodes share: arbiter: /dev/disk/by-id/..."
+                )
+            return None
+        if not needed:
+            self.refuse("arbiter", "it is the disk of policy arbiter: leave it out")
+        path = Path(self.text(self.raw, "arbiter", "arbiter"))
+        if not path.is_absolute():
+            self.refuse("arbiter", f"{str(path)!r}: write the whole path, as in /dev/disk/by-id/...")
+        return path
+
+    def config(self) -> NodeConfig:
+        name = self.label(self.raw, "node", "node")
+        cluster = self.label(self.raw, "cluster", "cluster")
+        members = self.members()
+        if name not in {m.name for m in members}:
+            self.refuse("node", f"{name!r} is not among the members {', '.join(m.name for m in members)}")
+        profile_name = self.choice(self.raw, "profile", "profile", "default", PROFILES)
+        timing = self.timing(profile_name)
+        tls = self.raw.get("tls", {})
+        if not isinstance(tls, dict):
+            self.refuse("tls", "expected a mapping with ca, certificate, key")
+        config = NodeConfig(
+            path=self.path,
+            cluster=cluster,
+            cluster_id=self.text(self.raw, "clusterId", "clusterId"),
+            name=name,
+            members=members,
+            profile=profile_name,
+            ca=self.file(tls, "ca", "tls.ca", "ca.crt"),
+            certificate=self.file(tls, "certificate", "tls.certificate", "node.crt"),
+            key=self.file(tls, "key", "tls.key", "node.key"),
+            lease_secret=self.file(self.raw, "leaseSecret", "leaseSecret", "lease.secret"),
+            node_secret=self.file(self.raw, "nodeSecret", "nodeSecret", "node.secret"),
+            data_dir=self.file(self.raw, "dataDir", "dataDir", "data"),
+            run_dir=Path(self.text(self.raw, "runDir", "runDir", f"/run/hasys/{cluster}-{name}")),
+            policy=self.policy(members),
+            arbiter=self.arbiter(),
+            common_start=self.common_start(),
+            common_stop=self.node_command("commonStop", "5m"),
+            watchdog=self.watchdog(timing.ttl),
+            last_resort=self.choice(
+                self.raw, "lastResort", "lastResort", "restart", ("restart", "none"), "use restart, or none"
+            )
+            == "restart",
+            log=self.log(),
+            telemetry=self.telemetry(members, name),
+            health=self.health(),
+            reboot=self.node_command("reboot", "60s"),
+            timing=timing,
+            etcd=self.etcd(),
+        )
+        for field, file in (("tls.key", config.key), ("nodeSecret", config.node_secret)):
+            self.check_private(field, file)
+        if config.lease_secret.exists():  # only voters have it
+            self.check_private("leaseSecret", config.lease_secret)
+        return config
+
+    def timing(self, name: str) -> Timing:
+        raw = self.raw.get("timing", {})
+        known = {key: field for key, (field, _) in timing_settings(PROFILES[name]).items()}
+        if not isinstance(raw, dict) or not set(raw) <= set(known):
+            self.refuse("timing", f"expected a mapping of {', '.join(known)} to durations")
+        try:
+            return resolve_profile(
+                name, {known[key]: self.seconds(raw, "timing", key, "") for key in raw}, LEGACY_PROFILES
+            )
+        except InvalidTiming as e:
+            raise ConfigRefused(f"{self.path}: {e}") from None
+
+    def watchdog(self, ttl: float) -> WatchdogConfig:
+        """Parse ``off``, ``auto``, ``required``, or a mapping with ``mode``, ``device``, ``timeout`` and ``driver``."""
+        raw = self.raw.get("watchdog", "off")
+        raw = dict(raw) if isinstance(raw, dict) else {"mode": raw}
+        self.check_known_fields("watchdog", raw, ("mode", "device", "timeout", "driver"))
+        if raw.get("mode") is False:  # an unquoted off is a boolean in YAML
+            raw["mode"] = "off"
+        if raw.get("mode") not in WATCHDOG_MODES:
+            self.refuse("watchdog.mode", f"{raw.get('mode')!r}: use one of {', '.join(WATCHDOG_MODES)}")
+        device = self.text(raw, "device", "watchdog.device", "/dev/watchdog")
+        if not device.startswith("/dev/"):
+            self.refuse("watchdog.device", f"{device!r} is no device: name it like /dev/watchdog0")
+        driver = self.text(raw, "driver", "watchdog.driver") if "driver" in raw else ""
+        if driver and not _KERNEL_MODULE.fullmatch(driver):
+            self.refuse("watchdog.driver", f"{driver!r} is no kernel module: name it like softdog")
+        shortest = math.ceil(2 * ttl)
+        timeout = self.seconds(raw, "watchdog", "timeout", f"{max(10, shortest)}s")
+        if timeout != int(timeout) or not 2 * ttl <= timeout <= 600:
+            least = f"{shortest}s (twice the lease of this profile)"
+            self.refuse("watchdog.timeout", f"{timeout:g}s: use whole seconds, from {least} to 600s")
+        return WatchdogConfig(raw["mode"], Path(device), int(timeout), driver)
+
+    def etcd(self) -> EtcdConfig | None:
+        raw = self.section("etcd", ("servers", "ca", "certificate", "key", "space"))
+        if raw is None:
+            return None
+        servers = raw.get("servers")
+        if (
+            not isinstance(servers, list)
+            or not servers
+            or not all(HOST_PORT.fullmatch(str(server)) for server in servers)
+        ):
+            self.refuse("etcd.servers", "expected a list like [10.0.0.1:2379, 10.0.0.2:2379, 10.0.0.3:2379]")
+        space = self.text(raw, "space", "etcd.space", f"/hasys/{self.raw['clusterId']}/")
+        if not space.endswith("/"):
+            self.refuse("etcd.space", f"{space!r}: end it with a slash, so that it holds no keys of others")
+        ca, certificate, key = (
+            self.file(raw, field, f"etcd.{field}", f"etcd/{name}") for field, name in _ETCD_FILES.items()
+        )
+        self.check_private("etcd.key", key)
+        return EtcdConfig(tuple(map(str, servers or ())), ca, certificate, key, space)
+
+    def log(self) -> LogConfig:
+        raw = self.section("log", ("format", "size", "keep")) or {}
+        log_format = self.choice(raw, "format", "log.format", "text", ("text", "json"), "use text or json")
+        size = self.text(raw, "size", "log.size", "1MiB")
+        match = _SIZE.fullmatch(size)
+        max_bytes = int(match[1]) << {"KiB": 10, "MiB": 20}[match[2]] if match else 0
+        if not 64 << 10 <= max_bytes <= 100 << 20:
+            self.refuse("log.size", f"{size!r}: write it like 512KiB or 10MiB, from 64KiB to 100MiB")
+        return LogConfig(
+            log_format, max_bytes, self.positive_int(raw, "keep", "log.keep", 1, 99, ": a number of files from 1 to 99")
+        )
+
+    def telemetry(self, members: tuple[Member, ...], name: str) -> TelemetryConfig | None:
+        raw = self.section("telemetry", ("prometheus", "otlp"))
+        if raw is None:
+            return None
+        first_address = next(m.addresses[0] for m in members if m.name == name)
+        return telemetry_config.parse_telemetry(
+            raw, self.refuse, lambda otlp: self.seconds(dict(otlp), "telemetry.otlp", "interval", "15s"), first_address
+        )
+
+    def health(self) -> HealthConfig | None:
+        if "health" not in self.raw:
+            return None
+        raw = self.section("health", ("address", "port")) or {}
+        return HealthConfig(**telemetry_config.parse_listener("health", raw, self.refuse, "", HEALTH_PORT))
+
+    def common_start(self) -> CommonStart | None:
+        raw = self.section("commonStart", ("command", "timeout", "wait", "onFailure"))
+        if raw is None:
+            return None
+        options = ("Stop", "Continue")
+        on_failure = self.choice(raw, "onFailure", "commonStart.onFailure", "Stop", options, "use Stop or Continue")
+        return CommonStart(
+            self.command(raw, "commonStart"),
+            self.seconds(raw, "commonStart", "timeout", "5m"),
+            self.seconds(raw, "commonStart", "wait", "0s"),
+            on_failure == "Continue",
+        )
+
+    def node_command(self, field: str, default_timeout: str) -> NodeCommand | None:
+        raw = self.section(field, ("command", "timeout"))
+        if raw is None:
+            return None
+        return NodeCommand(self.command(raw, field), self.seconds(raw, field, "timeout", default_timeout))
+
+    def section(self, field: str, known: tuple[str, ...]) -> dict[str, Any] | None:
+        """Return an optional mapping after checking that it has only the ``known`` keys, or None if it is absent."""
+        raw = self.raw.get(field)
+        if raw is None:
+            return None
+        if not isinstance(raw, dict):
+            self.refuse(field, f"expected a mapping with {', '.join(known)}")
+        self.check_known_fields(field, raw, known)
+        return dict(raw)
+
+    def command(self, raw: dict[str, Any], field: str) -> tuple[str, ...]:
+        value = raw.get("command")
+        if not isinstance(value, list) or not value or not all(isinstance(word, str) and word for word in value):
+            self.refuse(f"{field}.command", "expected a list of words: the program and its arguments")
+        return tuple(str(word) for word in value or ())
+
+    def seconds(self, raw: dict[str, Any], field: str, key: str, default: str) -> float:
+        value = self.text(raw, key, f"{field}.{key}", default)
+        match = _DURATION.fullmatch(value)
+        if match is None:
+            self.refuse(f"{field}.{key}", f"{value!r} is no duration: write it like 500ms, 1.5s, 2m or 1h")
+            return 0.0
+        total = float(match[1]) / 1000 if match[2] == "ms" else float(match[1]) * {"s": 1, "m": 60, "h": 3600}[match[2]]
+        if total > 86_400:
+            self.refuse(f"{field}.{key}", f"{value} is too long: at most 24h")
+        return total
+
+    def check_private(self, field: str, file: Path) -> None:
+        """Refuse a secret that other users can read, as ssh does."""
+        try:
+            check_private(file)
+        except OSError as e:
+            self.refuse(field, f"{file}: {e.strerror}")
+        except ConfigRefused as e:
+            self.refuse(field, str(e))

@@ -1,0 +1,159 @@
+"""Track whether hasys has been the only writer of a replica.
+
+The read-only view protects a replica for as long as it stays mounted, even while no worker runs. A worker that finds
+the view missing, as after a reboot, inspects the replica before it reports it. A worker that finds the view in place
+does not, so neither a failover nor a restart of hasys waits for an inspection.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from contextlib import ExitStack, suppress
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from hasys.directories.control_protocol import Directory
+from hasys.directories.storage import bypass_detection, ctime_watermark, standby_view
+from hasys.directories.storage.ctime_watermark import Heartbeat, Watermark
+from hasys.directories.storage.external_changes import IDLE_LAG_NS, Finding, compute_cutoff, inspect
+from hasys.directories.storage.metadata_file import METADATA_DIR
+from hasys.model.errors import Refused
+from hasys.util.files import ensure_private_directory
+
+_ORDERED_FILE_SYSTEMS = frozenset({"ext3", "ext4", "xfs"})
+"""File systems whose journal commits metadata in the order of the changes."""
+_OPEN_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
+
+
+@dataclass(frozen=True, slots=True)
+class _TrackedDirectory:
+    """One directory of the replica."""
+
+    directory: Directory
+    root: int
+    metadata: int
+    """A descriptor of its ``.hasys`` directory."""
+    ordered: bool
+
+
+class WriteTracker:
+    """Tracks who may have written to one replica, from the start of a worker to its end."""
+
+    def __init__(
+        self, run_dir: Path, group: str, directories: Sequence[Directory], roots: Mapping[str, int], undo: ExitStack
+    ) -> None:
+        """Create the tracker before the view is mounted.
+
+        ``roots`` are the open directories by name. Raises ``OSError``.
+        """
+        self._flag_file = _flag_path(run_dir, group)
+        self._directories = []
+        for directory in directories:
+            metadata = os.open(METADATA_DIR, _OPEN_FLAGS, dir_fd=roots[directory.name])
+            undo.callback(os.close, metadata)
+            self._directories.append(
+                _TrackedDirectory(
+                    directory,
+                    roots[directory.name],
+                    metadata,
+                    standby_view.file_system_type(directory.path) in _ORDERED_FILE_SYSTEMS,
+                )
+            )
+        self._heartbeat = Heartbeat(tracked.metadata for tracked in self._directories)
+        self._to_inspect: dict[str, Collection[str]] = {}
+        self._idle = False
+        self._last_record = 0
+
+    def prepare(self, replicated: Mapping[str, Collection[str]], last_record: int, idle: bool) -> None:
+        """Decide what must be inspected, in a way that survives the death of this worker. Raises ``OSError``.
+
+        ``replicated`` has the directories that belonged to the replica when a worker last held it, each with the paths
+        that were excluded then. ``last_record`` is when a worker last wrote the replica metadata or the write-intent
+        log, and ``idle`` means that they show no change since the last checkpoint.
+        """
+        self._idle, self._last_record = idle, last_record
+        boot = ctime_watermark.current_boot().id
+        for tracked in self._directories:
+            if tracked.directory.name not in replicated:
+                ctime_watermark.advance(tracked.metadata, boot)
+                continue
+            if not standby_view.is_protected(tracked.directory.path):
+                self._create_flag_file()
+            if ctime_watermark.read(tracked.metadata) is None:  # An earlier release wrote this replica.
+                ctime_watermark.write(tracked.metadata, Watermark(last_record, last_record))
+        if self._flag_file.exists():
+            self._to_inspect = dict(replicated)
+
+    def inspect(self) -> Finding | None:
+        """Find a change that another program has made. Call this in a thread, once the view is mounted.
+
+        Raises :class:`Refused` while a program can still write past the view, and ``OSError``.
+        """
+        findings, boot = list[Finding | None](), ctime_watermark.current_boot()
+        directories = [tracked for tracked in self._directories if tracked.directory.name in self._to_inspect]
+        # The agent has checked this too, but a service that starts at boot may have come in between.
+        if writers := bypass_detection.describe_writers(
+            {tracked.directory.path: tracked.directory.exclude for tracked in directories}
+        ):
+            raise Refused(writers)
+        for tracked in directories:
+            directory, mark = (
+                tracked.directory,
+                ctime_watermark.read(tracked.metadata) or Watermark(self._last_record, self._last_record),
+            )
+            if self._idle and not mark.final and mark.highest < self._last_record <= mark.highest + IDLE_LAG_NS:
+                mark = replace(mark, highest=self._last_record, last=self._last_record)  # The checkpoint came last.
+            limit = compute_cutoff(mark, boot, idle=self._idle, ordered=tracked.ordered)
+            findings.append(
+                inspect(directory.path, tracked.root, {*directory.exclude, *self._to_inspect[directory.name]}, limit)
+            )
+        return max(filter(None, findings), key=lambda finding: finding.rank, default=None)
+
+    def resume(self) -> None:
+        """Accept the replica as it is. Call this in a thread, once a finding is durable. Raises ``OSError``."""
+        self._heartbeat.start()
+        for tracked in self._directories:
+            if not tracked.ordered:
+                os.fsync(tracked.metadata)
+
+    @property
+    def needs_inspection(self) -> bool:
+        """Whether the replica has to be inspected before it is used."""
+        return bool(self._to_inspect)
+
+    def mark_protected(self) -> None:
+        """Record that the next worker needs no inspection unless the view disappears."""
+        self._flag_file.unlink(missing_ok=True)
+
+    def mark_unprotected(self) -> None:
+        """Record that the view has disappeared, so that the next worker inspects the replica."""
+        self._heartbeat.stop()
+        self._create_flag_file()
+
+    def finish(self) -> None:
+        """Record that this worker has made its last change."""
+        self._heartbeat.finish()
+
+    def _create_flag_file(self) -> None:
+        ensure_private_directory(self._flag_file.parent)
+        self._flag_file.touch()
+
+
+def release(run_dir: Path, group: str, paths: Iterable[str]) -> None:
+    """Record the exact moment at which the directories become ordinary ones. No worker may be running."""
+    if _flag_path(run_dir, group).exists():
+        return
+    for path in paths:
+        with suppress(OSError), ExitStack() as opened:
+            if standby_view.is_protected(path):
+                root, _ = standby_view.open_past_view(path)
+                opened.callback(os.close, root)
+                metadata = os.open(METADATA_DIR, _OPEN_FLAGS, dir_fd=root)
+                opened.callback(os.close, metadata)
+                ctime_watermark.advance(metadata, ctime_watermark.current_boot().id, final=True)
+
+
+def _flag_path(run_dir: Path, group: str) -> Path:
+    """Return the file that exists while an inspection is due. A reboot removes it, but also removes the view."""
+    return run_dir / "directories" / f"{group}.unprotected"

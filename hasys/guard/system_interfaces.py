@@ -1,0 +1,78 @@
+"""The guard's dependencies on the kernel, the disk, the network and the clock. Tests replace them with fakes."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+from hasys.guard.address_filter import AddressFilter
+from hasys.guard.arbiter_disk import ArbiterWorker
+from hasys.guard.clone_detection import AddressProber
+from hasys.guard.event_loop import EventLoop
+from hasys.guard.farm.filter_interface import FarmFilter
+from hasys.guard.fence import LinuxMachine
+from hasys.guard.lease_sockets import LeaseSockets
+from hasys.guard.plan_entries import Address
+from hasys.guard.state_file import StateFile
+from hasys.guard.watchdog import WatchdogManager
+from hasys.guard.worker_thread import FileWriter
+from hasys.lease.holder import LeaseHolder
+from hasys.linux.netlink import RouteNetlink
+
+
+@dataclass(frozen=True, slots=True)
+class CrashLogFile:
+    """The writer of the crash log, and the content that the log had when this guard started."""
+
+    writer: FileWriter
+    boot: str
+    """The ID of the machine's current boot."""
+    previous: Mapping[str, Any]
+    reset_by_watchdog: bool = False
+    """Whether the watchdog reports that it caused this boot."""
+
+
+@dataclass
+class GuardDependencies:
+    """Everything that a guard needs from its environment."""
+
+    cluster: str
+    node: str
+    key: bytes
+    version: str
+    agent_grace: float
+    """The seconds for which groups stay held without an agent."""
+    clock: Callable[[], float]
+    loop: EventLoop
+    holder: LeaseHolder
+    address_filter: AddressFilter | None
+    """None if this machine cannot filter addresses. ``filter_error`` then says why."""
+    filter_error: str
+    machine: LinuxMachine
+    links: RouteNetlink
+    state_file: StateFile
+    sockets: LeaseSockets
+    watchdog: WatchdogManager
+    push: Callable[[Mapping[str, Any]], None]
+    """Sends an event to the agent if it is connected."""
+    farm_filter: FarmFilter | None = None
+    """None if this machine cannot serve a farm's address."""
+    token_writer: FileWriter | None = None
+    """Writes the ownership tokens to disk so that they survive a power failure (two nodes without a third voter)."""
+    prober: AddressProber | None = None
+    """Detects a clone of this machine (two nodes without a third voter)."""
+    peer_addresses: Mapping[str, str] = field(default_factory=dict)
+    """Maps each address of this node to the peer's address in the same network."""
+    crash_log_file: CrashLogFile | None = None
+    arbiter: ArbiterWorker | None = None
+    """The worker for the arbiter disk (``arbiter`` policy only)."""
+    reset_machine: Callable[[], None] | None = None
+    """Starts a reset of this machine and returns immediately, or None if disabled (:mod:`hasys.guard.emergency_reset`).
+    """
+    save_filtered: Callable[[frozenset[Address]], None] = lambda addresses: None
+    """Saves the addresses that the first guard after a reboot must filter before the network comes up."""
+    save_lease_end: Callable[[float], None] = lambda until: None
+    """Saves the end of the lease for the next guard of this boot."""
+    node_problem: Callable[[], str] = lambda: ""
+    """Returns any problem of this node that does not affect the guard. Keep-alives report it."""

@@ -1,0 +1,60 @@
+"""Import a load balancer that has no VRRP instance, whose addresses were in the hosts' own network configuration."""
+
+from __future__ import annotations
+
+import ipaddress
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+
+from hasys.api.schema import string_formats
+from hasys.importing.keepalived.addresses import explicit_device as device_of
+from hasys.importing.keepalived.addresses import interface_fault
+from hasys.importing.keepalived.parser import ConfigEntry
+from hasys.importing.keepalived.setting_tracker import SettingTracker
+from hasys.importing.result import ImportResult, parse_nodes, to_label
+
+_GROUP_NAME = "load-balancer"
+
+
+def add_group(result: ImportResult, settings: SettingTracker, nodes: Sequence[str], interface: str) -> None:
+    """Add a group with the addresses of the virtual servers. If there are no addresses, report each server instead."""
+    servers = settings.blocks("virtual_server")
+    by_address = {address: entry for server in servers for address, entry in _virtual_addresses(settings, server)}
+    if not by_address:
+        for item in (*servers, *settings.blocks("virtual_server_group")):
+            settings.mark_block_used(item)
+            settings.skip(
+                item, "it names no address: add a vrrp_instance with the one that clients use, and import again"
+            )
+        return
+    group = result.add("Group", _GROUP_NAME, {"nodes": parse_nodes(nodes)})
+    static = {entry.name: entry for block in settings.blocks("static_ipaddress") for entry in block.children}
+    for address, entry in by_address.items():
+        static_entry = next((item for text, item in static.items() if text.partition("/")[0] == address), None)
+        cidr, device = f"{address}/{ipaddress.ip_address(address).max_prefixlen}", interface
+        if static_entry is not None:
+            settings.mark_used(static_entry)
+            cidr = cidr if string_formats.check_ip_prefix(static_entry.name) else static_entry.name
+            device = device_of(static_entry) or interface
+        device = "eth0" if interface_fault(device) else device
+        result.add("VirtualIP", to_label(f"ip-{address}", "ip"), {"address": cidr, "interface": device}, group)
+        result.note(
+            f"{address} has no vrrp_instance: from now on it is on the Active node alone, on {device}: change"
+            " that if it is wrong. Take it out of the machines' own network settings",
+            entry.line,
+        )
+
+
+def _virtual_addresses(settings: SettingTracker, server: ConfigEntry) -> Iterator[tuple[str, ConfigEntry]]:
+    """Yield the addresses of a virtual server, or of the ``virtual_server_group`` that it names, with their entries."""
+    candidates = [(server.words[1:], server)]
+    if server.words[1:2] == ("group",):
+        server_groups = [
+            block for block in settings.blocks("virtual_server_group") if block.words[1:2] == server.words[2:3]
+        ]
+        candidates = [(line.words, line) for block in server_groups[-1:] for line in block.children]
+    for words, entry in candidates:
+        with suppress(ValueError):
+            address = ipaddress.ip_address(words[0] if words else "")
+            if not string_formats.check_ip_prefix(f"{address}/{address.max_prefixlen}"):
+                yield str(address), entry

@@ -1,0 +1,346 @@
+"""The clusters that this manager watches. Each has a directory with a client.yaml, and a live state in memory."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import re
+import shutil
+import time
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import suppress
+from pathlib import Path
+
+from hasys.api.client import Client, join_manager, keep_servers, load_context
+from hasys.api.schema.errors import UnknownKind
+from hasys.api.schema.kinds import RESOURCE_KINDS
+from hasys.api.schema.user_roles import Permissions
+from hasys.manager.auth.accounts import User
+from hasys.manager.cluster_state import ClusterState
+from hasys.manager.outages.no_quorum_status import merge_responses, probe_servers
+from hasys.manager.outages.tracker import STALE_STATUS_SECONDS, OutageTracker, Reachability
+from hasys.model.errors import HasysError, NotFound, Refused, Unavailable, Unknown
+from hasys.v1 import api_pb2 as api
+from hasys.v1 import objects_pb2 as objects
+
+log = logging.getLogger("hasys.manager")
+
+WATCHED_KINDS = ("Group", *RESOURCE_KINDS, "Event", "Cluster")
+ACCESS_KIND = "Access"
+"""The kind that holds permissions. Older clusters do not support it."""
+SERVER_REFRESH_SECONDS = 600.0
+"""How often the stored list of servers is updated from the cluster's members."""
+MIN_RETRY_SECONDS, MAX_RETRY_SECONDS = 1.0, 5.0
+"""The limits of the backoff before reconnecting to a cluster."""
+SCAN_INTERVAL_SECONDS = 3.0
+"""How often the data directory is scanned for newly joined clusters."""
+TICK_SECONDS = 0.25
+"""How often the outage tracker is updated."""
+_CLUSTER_ID = re.compile(r"[a-z0-9][a-z0-9-]{0,62}")
+
+
+class WatchedCluster:
+    """One cluster: its API client, its current state and its outage tracker."""
+
+    def __init__(
+        self,
+        directory: Path,
+        clock: Callable[[], float],
+        on_change: Callable[[], None],
+        on_events: Sequence[EventListener],
+    ) -> None:
+        """Read the cluster's client.yaml in ``directory``. Raises ``ConfigRefused`` if that file is invalid."""
+        self.id = directory.name
+        self._directory = directory
+        self.client = Client(load_context(directory))
+        self.state = ClusterState()
+        self.last_contact: float | None = None
+        """When a server last responded, on the monotonic clock."""
+        self._leader_offset: float | None = None
+        """The leader's wall clock minus the local monotonic clock, in seconds."""
+        self.error = ""
+        """The reason why no server responds. Empty while the cluster is reachable."""
+        self.outages = OutageTracker(time.monotonic(), clock() - time.monotonic())
+        self._last_majority_at = time.monotonic()
+        """When the status stream last showed a majority."""
+        self._on_events = on_events
+        self._clock = clock
+        self._on_change = on_change
+
+    @property
+    def contact_age(self) -> float | None:
+        """The seconds since a server last responded, or None if none has responded yet."""
+        return None if self.last_contact is None else time.monotonic() - self.last_contact
+
+    @property
+    def leader_time(self) -> float | None:
+        """The current time on the leader's clock, if known. Events carry this time, regardless of the local clock."""
+        return None if self._leader_offset is None else time.monotonic() + self._leader_offset
+
+    @property
+    def clock_skew(self) -> float:
+        """The seconds by which the leader's clock is ahead of the local wall clock."""
+        return 0.0 if self.leader_time is None else self.leader_time - self._clock()
+
+    @property
+    def name(self) -> str:
+        return self.state.name or self.client.context.cluster or self.id
+
+    def rights(self, user: User) -> Permissions:
+        """Return the permissions of a user in this cluster."""
+        return self.state.rights(user.name, user.groups)
+
+    def client_for(self, user: User) -> Client:
+        """Return a client whose requests run with the permissions of ``user``."""
+        return self.client.on_behalf(user.name, self.state.relevant_groups(user.groups))
+
+    async def follow(self) -> None:
+        """Follow the cluster until cancelled. The task keeps reconnecting even if the cluster is down for days."""
+        async with self.client, asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._run_with_retry(self._follow_status))
+            tasks.create_task(self._run_with_retry(self._follow_objects))
+            tasks.create_task(self._refresh_servers())
+            tasks.create_task(probe_servers(self.client, self._needs_probe, self._on_status))
+            tasks.create_task(self._track_outages())
+
+    def _needs_probe(self) -> bool:
+        return time.monotonic() - self._last_majority_at > STALE_STATUS_SECONDS
+
+    async def _track_outages(self) -> None:
+        while True:
+            self.outages.tick(time.monotonic())
+            await asyncio.sleep(TICK_SECONDS)
+
+    async def _refresh_servers(self) -> None:
+        """Keep the stored server addresses up to date as members join and leave."""
+        while True:
+            with suppress(HasysError, OSError):
+                await keep_servers(self.client, self._directory)
+            await asyncio.sleep(SERVER_REFRESH_SECONDS)
+
+    async def _follow_status(self) -> None:
+        async for status in self.client.watch_status(changes_only=True, figures=True):
+            if status.cluster.quorum:
+                self._last_majority_at = time.monotonic()
+            self._on_status(status)
+
+    def _on_status(self, status: api.StatusResponse) -> None:
+        """Process a complete status from the stream or from a probe."""
+        self.last_contact, self.error = time.monotonic(), ""
+        if self.outages.is_outdated(status, self.last_contact):
+            return
+        # The clock of a member without a majority may differ from the leader's clock, which dates the events.
+        if status.cluster.HasField("time") and (status.cluster.quorum or self._leader_offset is None):
+            self.outages.clock_offset = self._leader_offset = (
+                status.cluster.time.ToNanoseconds() / 1e9 - self.last_contact
+            )
+        self.outages.observe(status, self.last_contact)
+        if status.cluster.quorum:
+            self.state.apply_status(status, self.outages.change_times())
+        elif self.outages.reachability is not Reachability.MAJORITY:  # otherwise only this member is partitioned
+            self.state.apply_status(merge_responses(self.outages.recent_responses()), self.outages.change_times())
+        self._on_change()
+
+    async def _follow_objects(self) -> None:
+        """Watch the cluster's objects. If an older cluster rejects a kind as unknown, retry without that kind."""
+        kinds = [*WATCHED_KINDS, ACCESS_KIND]
+        while True:
+            try:
+                return await self._watch_objects(kinds)
+            except UnknownKind as error:
+                if error.kind not in kinds:
+                    raise
+                kinds.remove(error.kind)
+                self.state.supports_users = ACCESS_KIND in kinds
+
+    async def _watch_objects(self, kinds: Sequence[str]) -> None:
+        if not self.state.has_objects and self.outages.reachability is Reachability.NO_MAJORITY:
+            await self._load_stale_objects(kinds)
+        first = True
+        async for response in self.client.watch(kinds):
+            if first:
+                self.state.clear_objects()
+            first = False
+            self.state.supports_users = ACCESS_KIND in kinds
+            events = self.state.apply_changes(response.changes)
+            self._on_change()
+            for listener in self._on_events if events else ():
+                await listener(self, events)
+
+    async def _load_stale_objects(self, kinds: Sequence[str]) -> None:
+        """Read the objects that one member has stored locally.
+
+        A watch needs a majority. Without the Access objects, a manager that starts during an outage could not show the
+        cluster to any user.
+        """
+        responses = [await self.client.list(kind, stale=True) for kind in kinds if kind != "Event"]
+        self.state.apply_changes(
+            api.Change(type=api.WatchResponse.ADDED, object=obj) for response in responses for obj in response.objects
+        )
+        self._on_change()
+
+    async def _run_with_retry(self, follow: Callable[[], Awaitable[None]]) -> None:
+        """Run ``follow`` again with backoff whenever it ends or fails, and record why the cluster is unreachable."""
+        delay, monotonic = MIN_RETRY_SECONDS, asyncio.get_running_loop().time
+        while True:
+            started = monotonic()
+            try:
+                await follow()
+            except (Unavailable, Unknown, Refused) as error:
+                # otherwise the cluster responds but has no majority
+                if self.contact_age is None or self.contact_age > STALE_STATUS_SECONDS:
+                    if str(error) != self.error:
+                        log.warning("%s: %s", self.name, error)
+                    self.error = str(error)
+                    self._on_change()
+            delay = (
+                MIN_RETRY_SECONDS if monotonic() - started > MAX_RETRY_SECONDS else min(MAX_RETRY_SECONDS, delay * 2)
+            )
+            await asyncio.sleep(delay)
+
+
+EventListener = Callable[[WatchedCluster, list[objects.Event]], Awaitable[None]]
+
+
+class ClusterRegistry:
+    """All clusters of this manager. A separate task follows each of them."""
+
+    def __init__(self, directory: Path, clock: Callable[[], float]) -> None:
+        self._directory = directory
+        self._clock = clock
+        self._clusters: dict[str, WatchedCluster] = {}
+        self._tasks: dict[str, asyncio.Task[None]] = {}
+        self._invalid: dict[Path, float] = {}
+        """The directories with an invalid client.yaml, each with the modification time of that file."""
+        self._add_lock = asyncio.Lock()
+        """Held while a cluster directory is added, so that the scan and a join do not both add it."""
+        self._listeners: set[asyncio.Event] = set()
+        self.on_follow: Callable[[WatchedCluster], None] = lambda cluster: None
+        """Called for each cluster before its first status arrives."""
+        self.on_events: list[EventListener] = []
+        """The listeners for cluster events.
+
+        Each listener receives every new event once per run of the manager, including the events from the time when the
+        manager was down. If a listener raises a hasys error, the watch restarts and all listeners receive the cluster's
+        events again.
+        """
+
+    def __iter__(self) -> Iterator[WatchedCluster]:
+        return iter(sorted(self._clusters.values(), key=lambda cluster: cluster.name))
+
+    def find(self, cluster_id: str) -> WatchedCluster:
+        """Return the cluster with this ID. Raises ``NotFound``."""
+        if cluster_id not in self._clusters:
+            raise NotFound(f"this manager does not watch a cluster {cluster_id[:64]!r}")
+        return self._clusters[cluster_id]
+
+    async def load(self) -> None:
+        """Start following the clusters that have already been joined."""
+        await self._follow_new(at_start=True)
+
+    async def run(self) -> None:
+        """Follow every cluster that has a directory, including those joined later from the command line."""
+        await self.load()
+        while True:
+            await asyncio.sleep(SCAN_INTERVAL_SECONDS)
+            await self._follow_new(at_start=False)
+
+    async def _follow_new(self, *, at_start: bool) -> None:
+        async with self._add_lock:
+            for directory, mtime in (await asyncio.to_thread(self._scan_directories)).items():
+                if directory.name in self._clusters or self._invalid.get(directory) == mtime:
+                    continue
+                try:
+                    self.follow(directory) if at_start else await self._add_or_replace(directory)
+                except HasysError as error:
+                    self._invalid[directory] = mtime
+                    log.error("%s", error)
+
+    def _scan_directories(self) -> dict[Path, float]:
+        """Return each cluster directory with the modification time of its client.yaml."""
+        files = (path for path in sorted(self._directory.glob("*/client.yaml")) if not path.parent.name.startswith("."))
+        return {path.parent: path.stat().st_mtime for path in files}
+
+    def follow(self, directory: Path) -> WatchedCluster:
+        """Start following the cluster in ``directory``. Raises ``ConfigRefused``."""
+        cluster = WatchedCluster(directory, self._clock, self.notify_change, self.on_events)
+        self.on_follow(cluster)
+        self._clusters[cluster.id] = cluster
+        self._tasks[cluster.id] = asyncio.get_running_loop().create_task(cluster.follow(), name=f"cluster {cluster.id}")
+        self.notify_change()
+        return cluster
+
+    async def remove(self, cluster_id: str) -> None:
+        """Stop following a cluster and delete its directory, including the manager's key. Raises ``NotFound``."""
+        cluster = self.find(cluster_id)
+        await self._stop_task(cluster.id)
+        del self._clusters[cluster_id]
+        await asyncio.to_thread(shutil.rmtree, self._directory / cluster.id, ignore_errors=True)
+        self.notify_change()
+
+    async def close(self) -> None:
+        for cluster_id in list(self._tasks):
+            await self._stop_task(cluster_id)
+
+    async def _stop_task(self, cluster_id: str) -> None:
+        task = self._tasks.pop(cluster_id)
+        task.cancel()
+        await asyncio.gather(task, return_exceptions=True)
+
+    # ------------------------------------------------------------ change notification
+    def notify_change(self) -> None:
+        for listener in self._listeners:
+            listener.set()
+
+    def subscribe(self, listener: asyncio.Event) -> Callable[[], None]:
+        """Set ``listener`` at every change. Return a function that cancels the subscription."""
+        self._listeners.add(listener)
+        return lambda: self._listeners.discard(listener)
+
+    async def join(self, token: str) -> WatchedCluster:
+        """Join a cluster with the token that ``hasys manager invite`` printed. Raises ``HasysError`` with one line."""
+        async with self._add_lock:
+            return await self._add_or_replace(await join_manager(token, self._new_directory))
+
+    async def _add_or_replace(self, directory: Path) -> WatchedCluster:
+        """Start following a newly joined cluster.
+
+        If a cluster with the same CA is already followed, the new credentials replace the old ones. The cluster keeps
+        its ID, so its history and the links to it remain valid.
+        """
+        ca = _read_or_empty(load_context(directory).ca)
+        matches = (
+            cluster for cluster in self._clusters.values() if ca and ca == _read_or_empty(cluster.client.context.ca)
+        )
+        existing = next(matches, None)
+        if existing is None:
+            return self.follow(directory)
+        await self._stop_task(existing.id)
+        await asyncio.to_thread(_replace_directory, self._directory / existing.id, directory)
+        return self.follow(self._directory / existing.id)
+
+    def _new_directory(self, name: str) -> Path:
+        """Return an unused directory for a cluster with this name."""
+        slug = re.sub(r"[^a-z0-9]+", "-", name.lower()).strip("-")[:50] or "cluster"
+        candidates = (f"{slug}-{n}" if n > 1 else slug for n in range(1, 1000))
+        directory = next(
+            self._directory / candidate for candidate in candidates if not (self._directory / candidate).exists()
+        )
+        assert _CLUSTER_ID.fullmatch(directory.name)
+        return directory
+
+
+def _read_or_empty(file: Path) -> bytes:
+    try:
+        return file.read_bytes()
+    except OSError:  # the task that follows the cluster reports the error
+        return b""
+
+
+def _replace_directory(old: Path, new: Path) -> None:
+    """Replace ``old`` with ``new``. The temporary name starts with a dot, so the scan for clusters ignores it."""
+    backup = old.with_name(f".left-{old.name}")
+    shutil.rmtree(backup, ignore_errors=True)
+    old.rename(backup)
+    new.rename(old)
+    shutil.rmtree(backup, ignore_errors=True)

@@ -1,0 +1,210 @@
+"""Raise and clear alerts by comparing the observed state of a cluster with the alerts that are open.
+
+The comparison is level-based. It needs no event from the cluster, and it gives the same result after a restart of the
+manager, because the open alerts are stored.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+
+from hasys.manager.cluster_registry import WatchedCluster
+from hasys.manager.notifications import manager_event_reasons
+from hasys.manager.outages.no_quorum_status import describe_held
+from hasys.manager.outages.tracker import NO_MAJORITY, UNREACHABLE, GroupState, Reachability, TrackedGroup, is_serving
+from hasys.model.event_catalog import Severity
+from hasys.model.placement_records import NodeState, Phase
+from hasys.v1 import objects_pb2 as objects
+
+STABLE_SECONDS, MAX_DELAY_SECONDS = 4.0, 15.0
+"""A change of an open alert is reported once the state is stable, or at the latest after the maximum delay.
+
+The return of a cluster and of its groups thus becomes one message.
+"""
+DOWN_ALERT_SECONDS = 60.0
+"""A group that has not served for this long is reported even if the cluster has raised no critical event."""
+FLAP_COUNT, FLAP_WINDOW_SECONDS, FLAP_STABLE_SECONDS = 5, 300.0, 60.0
+"""After this many alerts within the window, a recovery is reported only when it has lasted ``FLAP_STABLE_SECONDS``."""
+_MAX_NAMES = 5
+"""A message names at most this many groups or members."""
+CLUSTER_SUBJECT = ""
+"""The subject of alerts about the cluster as a whole. Every other subject is a group name."""
+
+ProblemLookup = Callable[[str], Mapping[str, str]]
+"""Returns the open problems of a subject, as ``IncidentAggregator.troubles`` holds them."""
+
+
+@dataclass(frozen=True, slots=True)
+class Condition:
+    """A state that calls for an alert, or the recovery from one."""
+
+    reason: str
+    text: str
+    cause: str = ""
+    node: str = ""
+
+
+class ConditionMonitor:
+    """Decides when the conditions of one cluster are reported."""
+
+    def __init__(self) -> None:
+        self._pending: dict[str, str] = {}
+        self._first_seen = self._last_changed = 0.0
+        self._raised: deque[float] = deque(maxlen=FLAP_COUNT)
+
+    def evaluate(
+        self, cluster: WatchedCluster, alerted: list[str], problems_of: ProblemLookup, now: float
+    ) -> list[objects.Event]:
+        """Return the events that bring the open alerts in line with the observed state, without their time.
+
+        ``alerted`` names the subjects that may have open alerts. ``now`` is in seconds on a monotonic clock.
+        """
+        if cluster.outages.is_undecided:
+            return []
+        changes, has_new_alert = {}, False
+        for subject in sorted({CLUSTER_SUBJECT, *cluster.outages.groups, *alerted}):
+            current = _open_alert_reason(problems_of(subject))
+            condition = _subject_condition(cluster, subject, current, problems_of(subject))
+            if condition is not None and condition.reason != current:
+                changes[subject] = condition
+                has_new_alert = has_new_alert or not current
+        if not self._is_due({subject: change.reason for subject, change in changes.items()}, now) and not has_new_alert:
+            return []
+        if has_new_alert:
+            self._raised.append(now)
+        self._pending = {}
+        return [_condition_event(cluster, subject, condition) for subject, condition in changes.items()]
+
+    def _is_due(self, changes: dict[str, str], now: float) -> bool:
+        """Track the pending changes, and return whether they have been stable for long enough to report."""
+        if changes != self._pending:
+            self._first_seen = self._first_seen if self._pending else now
+            self._pending, self._last_changed = changes, now
+        if not changes:
+            return False
+        flapping = len(self._raised) == FLAP_COUNT and now - self._raised[0] < FLAP_WINDOW_SECONDS
+        if flapping and all(reason in manager_event_reasons.RECOVERIES for reason in changes.values()):
+            return now - self._last_changed >= FLAP_STABLE_SECONDS
+        return now - self._last_changed >= STABLE_SECONDS or now - self._first_seen >= MAX_DELAY_SECONDS
+
+
+def describe_cluster(cluster: WatchedCluster) -> str:
+    """Describe the manager's current contact with the cluster."""
+    if not cluster.outages.is_lost:
+        return f"cluster {cluster.name} has a majority"
+    if cluster.outages.reachability is Reachability.NO_MAJORITY:
+        return f"cluster {cluster.name} has no majority"
+    return f"cluster {cluster.name} is unreachable"
+
+
+def describe_group(cluster: WatchedCluster, name: str) -> str:
+    """Describe the current state of a group."""
+    group, update = cluster.outages.groups.get(name), cluster.state.group(name)
+    if cluster.outages.is_lost:
+        if group is not None and group.state is GroupState.UP:
+            return describe_held(name, group.holder, forced=group.forced)
+        return f"{name} is down" if _is_confirmed_down(cluster, group) else f"the state of {name} is unknown"
+    if update is None:
+        return f"{name} is deleted"
+    if update.view.stopped:
+        return f"{name} is stopped"
+    return f"{name} runs on {update.view.active}" if is_serving(update.view) else f"{name} is down"
+
+
+def _is_confirmed_down(cluster: WatchedCluster, group: TrackedGroup | None) -> bool:
+    """Return whether reachable members confirm that the group is down.
+
+    The availability report counts the groups of an unreachable cluster as down, but a message must not claim to know
+    that.
+    """
+    return (
+        group is not None
+        and group.state is GroupState.DOWN
+        and cluster.outages.reachability is Reachability.NO_MAJORITY
+    )
+
+
+def _open_alert_reason(problems: Mapping[str, str]) -> str:
+    return next(
+        (reason for key in problems if (reason := key.partition(" ")[0]) in manager_event_reasons.SEVERITIES), ""
+    )
+
+
+def _subject_condition(
+    cluster: WatchedCluster, subject: str, current: str, problems: Mapping[str, str]
+) -> Condition | None:
+    """Return the condition to report for a subject whose open alert is ``current``. None means no change."""
+    if subject == CLUSTER_SUBJECT:
+        return _cluster_condition(cluster, current)
+    group = cluster.outages.groups.get(subject)
+    if not cluster.outages.is_lost:
+        return _condition_with_majority(cluster, subject, current, problems)
+    if group is None or group.state is None or (group.stopped and group.state is not GroupState.UP):
+        return None
+    text = describe_group(cluster, subject)
+    if group.state is GroupState.UP:
+        return Condition(manager_event_reasons.GROUP_WITHOUT_MAJORITY, text, node=group.holder)
+    if cluster.outages.reachability is Reachability.UNREACHABLE:
+        return Condition(manager_event_reasons.GROUP_UNKNOWN, text, UNREACHABLE)
+    reason = manager_event_reasons.GROUP_DOWN if group.state is GroupState.DOWN else manager_event_reasons.GROUP_UNKNOWN
+    return Condition(reason, text, NO_MAJORITY)
+
+
+def _condition_with_majority(
+    cluster: WatchedCluster, name: str, current: str, problems: Mapping[str, str]
+) -> Condition | None:
+    group, update = cluster.outages.groups.get(name), cluster.state.group(name)
+    text = describe_group(cluster, name)
+    if group is None or update is None or update.view.stopped:
+        return Condition(manager_event_reasons.GROUP_RECOVERED, text) if current else None
+    view = update.view
+    if is_serving(view):
+        recovered = current and group.state is None  # until then the phase may be the one stored before the outage
+        return Condition(manager_event_reasons.GROUP_RECOVERED, text, node=view.active) if recovered else None
+    expected = group.has_served or view.phase in (Phase.FAILED, Phase.BLOCKED)
+    unreported = Severity.CRITICAL not in problems.values() and cluster.outages.down_for(name) >= DOWN_ALERT_SECONDS
+    if current or (expected and unreported):
+        return Condition(manager_event_reasons.GROUP_DOWN, text, view.reason or view.phase)
+    return None
+
+
+def _cluster_condition(cluster: WatchedCluster, current: str) -> Condition | None:
+    outages = cluster.outages
+    down = [name for name, group in outages.groups.items() if group.state is GroupState.DOWN and not group.stopped]
+    if not outages.is_lost:
+        serving = {view.name for view in cluster.state.group_views() if is_serving(view)}
+        down = [name for name in down if name not in serving]
+        still_down = f"groups still down: {_format_names(down)}" if down else ""
+        if current == manager_event_reasons.MAJORITY_LOST:
+            return Condition(
+                manager_event_reasons.MAJORITY_RESTORED, f"cluster {cluster.name} has a majority again", still_down
+            )
+        reachable = Condition(
+            manager_event_reasons.CLUSTER_REACHABLE, f"cluster {cluster.name} is reachable again", still_down
+        )
+        return reachable if current else None
+    if outages.reachability is not Reachability.NO_MAJORITY:
+        return Condition(
+            manager_event_reasons.CLUSTER_UNREACHABLE, describe_cluster(cluster), cluster.error or "no server answers"
+        )
+    running = [name for name, group in outages.groups.items() if group.state is GroupState.UP]
+    lost = [node.name for node in cluster.state.nodes() if node.state == NodeState.LOST]
+    parts = (("groups down", down), ("groups still running", running), ("members lost", lost))
+    cause = "; ".join(f"{label}: {_format_names(names)}" for label, names in parts if names)
+    return Condition(manager_event_reasons.MAJORITY_LOST, describe_cluster(cluster), cause)
+
+
+def _format_names(names: list[str]) -> str:
+    shown = ", ".join(sorted(names)[:_MAX_NAMES])
+    return shown if len(names) <= _MAX_NAMES else f"{shown}, +{len(names) - _MAX_NAMES}"
+
+
+def _condition_event(cluster: WatchedCluster, subject: str, condition: Condition) -> objects.Event:
+    regarding = objects.Key(kind="Group", name=subject) if subject else objects.Key(kind="Cluster", name=cluster.id)
+    return objects.Event(
+        type=str(manager_event_reasons.SEVERITIES[condition.reason]), reason=condition.reason, regarding=regarding,
+        node=condition.node,
+        cause=condition.cause, message=f"{condition.text}: {condition.cause}" if condition.cause else condition.text,
+    )  # fmt: skip

@@ -1,0 +1,45 @@
+"""The reasons of the events that the manager creates from what it observes. A cluster never records them."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from hasys.model.event_catalog import Severity
+
+MAJORITY_LOST, MAJORITY_RESTORED = "MajorityLost", "MajorityRestored"
+CLUSTER_UNREACHABLE, CLUSTER_REACHABLE = "ClusterSilent", "ClusterHeard"
+GROUP_DOWN, GROUP_UNKNOWN, GROUP_WITHOUT_MAJORITY = "GroupDown", "GroupUnknown", "GroupWithoutMajority"
+GROUP_RECOVERED = "GroupRecovered"
+MANAGER_UNREACHABLE, MANAGER_REACHABLE = "ManagerUnreachable", "ManagerReachable"
+MANAGER_SUBJECT = "(manager)"
+"""The node of the events in which a fallback notifier reports on the manager. No member can have this name."""
+
+CLUSTER_ALERTS = (MAJORITY_LOST, CLUSTER_UNREACHABLE)
+GROUP_ALERTS = (GROUP_DOWN, GROUP_UNKNOWN, GROUP_WITHOUT_MAJORITY)
+RECOVERIES = (MAJORITY_RESTORED, CLUSTER_REACHABLE, GROUP_RECOVERED, MANAGER_REACHABLE)
+
+SEVERITIES: Mapping[str, Severity] = {
+    **dict.fromkeys((*CLUSTER_ALERTS, GROUP_DOWN, GROUP_UNKNOWN), Severity.CRITICAL),
+    GROUP_WITHOUT_MAJORITY: Severity.WARNING,
+    MANAGER_UNREACHABLE: Severity.WARNING,
+    **dict.fromkeys(RECOVERIES, Severity.NORMAL),
+}
+"""The severity of each reason."""
+
+RESOLVES: Mapping[str, tuple[str, ...]] = {
+    **dict.fromkeys((*CLUSTER_ALERTS, MAJORITY_RESTORED, CLUSTER_REACHABLE), CLUSTER_ALERTS),
+    **dict.fromkeys((*GROUP_ALERTS, GROUP_RECOVERED), GROUP_ALERTS),
+    MANAGER_REACHABLE: (MANAGER_UNREACHABLE,),
+}
+"""The alerts that each reason resolves.
+
+A cluster or group has at most one alert, so each event ends the previous one.
+"""
+
+ADVICE: Mapping[str, str] = {
+    MAJORITY_LOST: "Start or reconnect the missing members. If that is impossible, see 'hasys failover --help' for "
+    "a forced failover.",
+    CLUSTER_UNREACHABLE: "Check whether the servers are running, and whether the manager can reach them.",
+    MANAGER_UNREACHABLE: "Check the manager's machine. Until it is back, the fallback notifiers send the alerts.",
+    GROUP_DOWN: "Run 'hasys status' on a node to see why the group does not start.",
+}

@@ -1,0 +1,84 @@
+"""The manager's side of the protocol. It sends each notifier its cluster's settings and the manager's own state."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Iterable
+
+from hasys.api.schema.errors import Denied
+from hasys.manager.cluster_registry import WatchedCluster
+from hasys.manager.notifications.state import NotificationState
+from hasys.manager.notifier.protocol import seal, unseal
+from hasys.manager.notifier.registry import NotifierEntry, NotifierRegistry, derive_peer_key
+from hasys.manager.notifier.sender_selection import Coordinator
+from hasys.manager.rpc_dispatch import Requester
+from hasys.manager.v1 import manager_pb2 as pb
+
+_CONTACT_RECORD_SECONDS = 30.0
+"""The minimum interval between two updates of a notifier's last contact time."""
+
+
+class Notifiers:
+    """The ``Notifiers`` service. It needs no session, because a notifier authenticates with its invitation's key."""
+
+    def __init__(
+        self,
+        registry: NotifierRegistry,
+        coordinator: Coordinator,
+        store: NotificationState,
+        clusters: Iterable[WatchedCluster],
+    ) -> None:
+        self._registry = registry
+        self._coordinator = coordinator
+        self._store = store
+        self._clusters = clusters
+        self._next_record_at: dict[NotifierEntry, float] = {}
+
+    async def sync(self, request: pb.Sealed, requester: Requester) -> pb.Sealed:
+        entries = await asyncio.to_thread(self._registry.entries)
+        entry = next((item for item in entries if (item.cluster, item.name) == (request.cluster, request.name)), None)
+        sync_request = None if entry is None else unseal(entry.key, request.content, pb.SyncRequest)
+        if entry is None or sync_request is None:
+            raise Denied(
+                "the manager does not know this notifier: invite it again with 'hasys manager notifier invite'"
+            )
+        response = pb.SyncResponse(reply_to=sync_request.nonce)
+        cluster = next((item for item in self._clusters if item.id == entry.cluster), None)
+        if entry.revoked:
+            response.settings.revoked = True
+        elif cluster is not None:  # otherwise the manager is starting, or no longer follows the cluster
+            peers = [item for item in entries if item.cluster == entry.cluster and not item.revoked]
+            self._coordinator.update_sender(sync_request.state, time.monotonic())
+            response.state.CopyFrom(self._coordinator.state(cluster))
+            response.settings.CopyFrom(self._settings_for(entry.cluster, peers))
+        if time.monotonic() >= self._next_record_at.get(entry, 0.0):
+            self._next_record_at[entry] = time.monotonic() + _CONTACT_RECORD_SECONDS
+            await asyncio.to_thread(self._registry.record_contact, entry)
+        return pb.Sealed(content=seal(entry.key, response))
+
+    def _settings_for(self, cluster: str, peers: list[NotifierEntry]) -> pb.NotifierSettings:
+        """Return the settings that apply to one cluster.
+
+        A notifier never gets the secrets of another cluster's contacts.
+        """
+        rules = [
+            item
+            for item in self._store.rules.values()
+            if not item.off and (not item.clusters or cluster in item.clusters)
+        ]
+        contact_ids = {contact for rule in rules for contact in rule.contacts}
+        # Heartbeats and daily reports show that the manager is running, so a notifier must not send them.
+        contacts = [
+            item
+            for item in self._store.contacts.values()
+            if item.id in contact_ids and not (item.off or item.HasField("heartbeat"))
+        ]
+        settings = pb.NotifierSettings(
+            contacts=contacts, rules=rules, peers={item.name: item.port for item in peers},
+            peer_key=derive_peer_key(peers),
+            silences=[item for item in self._store.silences.values() if item.cluster in ("", cluster)],
+        )  # fmt: skip
+        for contact in settings.contacts:
+            contact.ClearField("daily")
+        return settings

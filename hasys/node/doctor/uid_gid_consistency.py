@@ -1,0 +1,53 @@
+"""The check of ``hasys doctor`` that user and group IDs match across nodes.
+
+Replicated directories transfer the owners of files as numeric IDs.
+"""
+
+from __future__ import annotations
+
+import grp
+import pwd
+from collections.abc import Iterator
+
+from hasys.config import NodeConfig
+from hasys.node.doctor.host_checks import BAD, GOOD, Finding
+from hasys.reconciler import persistent_object_cache
+
+
+def check_file_owners(config: NodeConfig) -> Finding | None:
+    """Check that the IDs of the owners of replicated files have the same names here as on the other nodes.
+
+    Returns None if no other node has such files.
+    """
+    remote_names = dict(_remote_owners(config))
+    mismatches = {
+        owner: local_name for owner, name in remote_names.items() if (local_name := _local_owner_name(owner)) != name
+    }
+    if not remote_names:
+        return None
+    if not mismatches:
+        return Finding(
+            GOOD, "owners of files", f"{', '.join(sorted(set(remote_names.values())))}: the same numbers as elsewhere"
+        )
+    detail = "; ".join(
+        f"files of {remote_names[owner]} ({owner}) would belong to {local_name}"
+        for owner, local_name in mismatches.items()
+    )
+    return Finding(BAD, "owners of files", detail, "give them the same numbers on all nodes: usermod -u, groupmod -g")
+
+
+def _remote_owners(config: NodeConfig) -> Iterator[tuple[str, str]]:
+    """Yield each owner, such as ``user 112``, with its name on another node, according to the agent's disk cache."""
+    cached = persistent_object_cache.read(persistent_object_cache.cache_path(config))
+    for obj, _ in cached.changes if cached else ():
+        for node, replica in obj.replicated_directory.status.copies.items():
+            if node != config.name:
+                yield from ((owner, name) for owner, name in replica.directory.owners.items() if name != "nobody")
+
+
+def _local_owner_name(owner: str) -> str:
+    kind, _, number = owner.partition(" ")
+    try:
+        return pwd.getpwuid(int(number)).pw_name if kind == "user" else grp.getgrgid(int(number)).gr_name
+    except KeyError:
+        return "nobody"

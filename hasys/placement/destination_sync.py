@@ -1,0 +1,98 @@
+"""Prepare the destination of a planned move by bringing its replicas in sync while the group still runs.
+
+The leader records the destination in the group. A PostgreSQL primary then makes the replica on that node its
+synchronous standby, and a directory primary sends that node the final batch when it stops. The record expires unless it
+is renewed, so an abandoned move does not leave commits waiting for a WAN link.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from hasys.model.cluster_view import ClusterView, Group, Operation, OperationType
+from hasys.model.placement_records import GroupRecord, Phase
+from hasys.model.timing import SYNC_TIMEOUT_SECONDS, format_seconds
+from hasys.placement import node_selection, scheduled_operations
+from hasys.placement.decision_builder import DecisionBuilder
+from hasys.placement.node_conditions import condition_of
+
+LIFETIME_SECONDS = 20
+"""The time after which a destination expires."""
+RENEW_MARGIN_SECONDS = 15
+"""A destination is renewed when it has less time left than this."""
+_STREAMING_STATES = ("Following", "InStep")
+
+
+def assume_prepared(group: Group, node: str, view: ClusterView) -> Group:
+    """Return the group as it would be after every database that streams to the node had brought it in sync."""
+    holder = view.nodes.get(group.assignment.node)
+    is_serving = holder is not None and not condition_of(holder, view).is_lost and not group.is_moving
+    if not (view.prepares_moves and is_serving and group.phase in (Phase.RUNNING, Phase.DEGRADED)):
+        return group
+    records = dict(group.record.copies)
+    for name, replica_record in group.record.copies.items():
+        replica = group.replicas.get(name, {}).get(node)
+        if not replica_record.can_serve(node) and replica is not None and replica.state in _STREAMING_STATES:
+            records[name] = replace(replica_record, partner=node)
+    return replace(group, record=replace(group.record, copies=records))
+
+
+def with_destination(record: GroupRecord, node: str, wall: float) -> GroupRecord:
+    """Return the record with this destination, or the same record if that needs no renewal yet."""
+    if record.destination == node and record.destination_until >= wall + RENEW_MARGIN_SECONDS:
+        return record
+    return replace(record, destination=node, destination_until=int(wall) + LIFETIME_SECONDS)
+
+
+def prepare(builder: DecisionBuilder, op: Operation) -> str:
+    """Keep the node of a pending switchover recorded as the destination. Return the reason if it must be refused."""
+    group = builder.groups[op.group]
+    first = next(
+        other for other in builder.view.operations if other is op or _is_pending_switchover(builder, other, op)
+    )
+    if first is not op:
+        return f"{first.name} is already preparing a move of {op.group}"
+    if builder.check_deadline(builder.wait_start(op.since) + SYNC_TIMEOUT_SECONDS):
+        clear(builder, op.group)
+        return (
+            f"the replica on {op.node} did not get in sync within {format_seconds(SYNC_TIMEOUT_SECONDS)}, "
+            f"so {op.group} was not stopped: "
+            "check the replication link and try again"
+        )
+    record = with_destination(group.record, op.node, builder.view.wall_time)
+    if record is not group.record:
+        builder.set_group(op.group, record)
+    scheduled_operations.check_wall_deadline(builder, record.destination_until - RENEW_MARGIN_SECONDS + 1)
+    return ""
+
+
+def _is_pending_switchover(builder: DecisionBuilder, other: Operation, op: Operation) -> bool:
+    same_group = other.type is OperationType.SWITCHOVER and other.group == op.group
+    return same_group and not other.record.is_running and not scheduled_operations.is_scheduled_later(builder, other)
+
+
+def clear(builder: DecisionBuilder, name: str) -> None:
+    """Remove the group's destination, if it has one."""
+    record = builder.groups[name].record
+    if record.destination:
+        builder.set_group(name, replace(record, destination="", destination_until=0))
+
+
+def reconcile(builder: DecisionBuilder, name: str) -> None:
+    """Remove a destination that has served its purpose or expired, and start a group that a site move left for it."""
+    group = builder.groups[name]
+    node, assignment = group.record.destination, group.assignment
+    if not node or group.is_moving:
+        return  # The node that is stopping the group still needs the destination.
+    if (
+        scheduled_operations.check_wall_deadline(builder, group.record.destination_until)
+        or group.deleting
+        or group.candidate(node) is None
+    ):
+        clear(builder, name)
+    elif not assignment.latest_node and not assignment.stopped:  # Only a new cluster generation forgets the last node.
+        if not node_selection.find_obstacle(node, group, builder.view):
+            clear(builder, name)
+            builder.move(name, node, "it was stopped for a site move", "GroupAssigned")
+    elif assignment.node in ("", node) or node not in builder.nodes or builder.condition(node).is_lost:
+        clear(builder, name)

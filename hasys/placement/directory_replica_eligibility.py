@@ -1,0 +1,310 @@
+"""Decide which nodes may start a group with replicated directories, based on the reports of their replicas.
+
+An in-sync replica is preferred over one whose node has rebooted, because the latter may have lost writes that were not
+flushed to disk. A rebooted replica is permitted only after no in-sync replica has been reachable for one failover
+bound, since the last primary could continue alone and drop replicas for that long.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+
+from hasys.model.cluster_view import ClusterView, Group
+from hasys.model.errors import Refused
+from hasys.model.in_sync_set import (
+    SITE_GENERATION_STEP,
+    CopySet,
+    initial_set,
+    merge_offline_changes,
+    resolve_divergence,
+)
+from hasys.model.placement_records import Phase
+from hasys.placement.decision_builder import DecisionBuilder
+from hasys.placement.node_conditions import condition_of, discovery_deadline, is_in_contact, is_manual, timeout_start
+
+REPORT_GRACE_SECONDS = 10.0
+"""The time that a node has to report its replica, for a new group or after the whole cluster has started."""
+REPORT_DELAY_SECONDS = 3.0
+"""The time within which a node reports the status of its replica once it has learned of a leader."""
+
+
+def current_incarnations(group: Group, view: ClusterView) -> Mapping[str, str]:
+    """Return the incarnation of each reachable replica, with "" for a replica that cannot be used."""
+    incarnations = {}
+    for name, replica in group.directory_replicas.items():
+        node = view.nodes.get(name)
+        if (
+            node is not None
+            and is_in_contact(node, view)
+            and (not replica.incarnation or _is_same_boot(replica.incarnation, node.seen.boot_id))
+        ):
+            incarnations[name] = "" if is_modified(name, group) else replica.incarnation
+    return incarnations
+
+
+def is_modified(node: str, group: Group) -> bool:
+    """Return whether another program changed the replica on this node, and the set has not accepted it since."""
+    replica = group.directory_replicas.get(node)
+    if replica is None or replica.metadata is None:
+        return False
+    return replica.metadata.modified and group.record.directories.members.get(node) != replica.incarnation
+
+
+def _is_same_boot(incarnation: str, boot_id: str) -> bool:
+    """Return whether an incarnation belongs to a boot. Both identifiers begin with the kernel's boot ID.
+
+    A report from an earlier boot is meaningless until the node's agent has checked the replica again.
+    """
+    return incarnation.partition(".")[0] == boot_id.partition(".")[0]
+
+
+def find_obstacle(node: str, group: Group, view: ClusterView) -> str:
+    """Return why a planned move could not start the group from the replica on this node, or "" if it could."""
+    if not can_receive_final_batch(node, group, view):
+        return explain_incomplete(node, group, view)
+    if node in group.directory_replicas[group.record.directories.writer].lagging:
+        return "its replica of the directories lags too far behind for a planned move"
+    return ""  # It receives the final batch after the group stops and before it starts there.
+
+
+def can_receive_final_batch(node: str, group: Group, view: ClusterView) -> bool:
+    """Return whether the node has an asynchronous replica to which a live primary can still send the final batch."""
+    record, assignment = group.record.directories, group.assignment
+    primary_replica, primary_node = group.directory_replicas.get(record.writer), view.nodes.get(record.writer)
+    if primary_replica is None or primary_node is None or assignment.node != record.writer or node in record.members:
+        return False
+    is_alive = (
+        not condition_of(primary_node, view).is_lost
+        and primary_node.seen.released.get(group.name, 0) < assignment.epoch
+    )
+    return is_alive and primary_replica.is_writing and node in primary_replica.remote_followers
+
+
+def explain_incomplete(node: str, group: Group, view: ClusterView) -> str:
+    """Return why the replica on this node may lack an acknowledged write, or "" if it has all of them."""
+    record = group.record.directories
+    if not group.has_directories:
+        return ""
+    if not record.members:
+        initial = _form_initial_set(group, view)
+        return initial if isinstance(initial, str) else ""
+    if is_modified(node, group) and not record.is_chosen(node):
+        return "its replica of the directories was modified while hasys did not protect it"
+    names = " and ".join(sorted(record.members))
+    if node not in record.members:
+        detail = (
+            "; its own is a mixture of old and new files until it has caught up" if is_inconsistent(node, group) else ""
+        )
+        return f"only the copy of its directories on {names} has everything{detail}"
+    if record.permitted == node:
+        return ""
+    incarnation = current_incarnations(group, view).get(node)
+    if incarnation is None:
+        return "nothing is known yet of its copy of the directories"
+    if not incarnation:
+        return "its copy of the directories cannot be used"
+    if incarnation != record.members[node]:
+        return "its copy of the directories may lack what was not synced when it went down"
+    return ""
+
+
+def is_inconsistent(node: str, group: Group) -> bool:
+    """Return whether a resync began on this node and has not finished, which leaves a mix of old and new files."""
+    replica = group.directory_replicas.get(node)
+    return node not in group.record.directories.members and bool(
+        replica and replica.metadata and replica.metadata.joining
+    )
+
+
+def await_first_reports(builder: DecisionBuilder, name: str) -> str:
+    """Return why a new group is still waiting for its nodes to report their replicas, or "" if it is not.
+
+    The wait is short and raises no alert.
+    """
+    group = builder.groups[name]
+    if (
+        not group.has_directories
+        or group.record.directories.members
+        or group.assignment.node
+        or group.assignment.latest_node
+    ):
+        return ""
+    if group.phase is Phase.BLOCKED:
+        return ""  # The wait has timed out and was reported.
+    initial = _form_initial_set(group, builder.view)
+    return (
+        ""
+        if not isinstance(initial, str)
+        or builder.check_deadline(builder.wait_start(group.seen.phase_since) + REPORT_GRACE_SECONDS)
+        else initial
+    )
+
+
+def reconcile(builder: DecisionBuilder, name: str) -> None:
+    """Form the in-sync set if there is none, and permit a rebooted replica if no in-sync one is reachable."""
+    group = builder.groups[name]
+    if not group.has_directories or group.deleting:
+        return
+    if group.record.directories.members:
+        if not _adopt_metadata(builder, group):
+            _permit_rebooted(builder, group)
+        return
+    initial = _form_initial_set(group, builder.view)
+    if isinstance(initial, CopySet):
+        initial = replace(initial, generation=max(initial.generation, group.record.directories.generation + 1))
+        builder.set_group(name, replace(group.record, directories=initial))
+
+
+def _adopt_metadata(builder: DecisionBuilder, group: Group) -> bool:
+    """Update the record from newer replica metadata, and return whether to skip further decisions in this pass.
+
+    A primary that continued alone may have failed before it could report. Its metadata is then newer than the record.
+    """
+    record = group.record.directories
+    if builder.view.two_node_takeover:
+        return _adopt_two_node_metadata(builder, group)
+    metadata = [replica.metadata for replica in group.directory_replicas.values() if replica.metadata is not None]
+    if builder.view.met_later_site:  # That site's records have higher generations, but were given up.
+        metadata = [
+            entry for entry in metadata if entry.copies.generation < record.generation + SITE_GENERATION_STEP // 2
+        ]
+    try:
+        newer = merge_offline_changes(record, metadata)
+    except Refused:
+        return False  # The replicas have diverged. The status shows them, and an operator chooses.
+    if newer is not record:
+        builder.set_group(group.name, replace(group.record, directories=newer))
+    return newer is not record
+
+
+def _adopt_two_node_metadata(builder: DecisionBuilder, group: Group) -> bool:
+    """Update the record of two nodes that may each have continued without the other.
+
+    While one node is the primary, its own reports prevail. Otherwise the metadata of both nodes is compared. Return
+    True if the record was updated or a report is still awaited.
+    """
+    view, record, incarnations = builder.view, group.record.directories, current_incarnations(group, builder.view)
+    if group.seen.override_epochs or any(group.directory_replicas[node].is_writing for node in incarnations):
+        return True
+    if any(candidate.node not in incarnations for candidate in group.candidates):
+        return False
+    if not builder.check_deadline(max(discovery_deadline(view), view.leader_since + REPORT_DELAY_SECONDS)):
+        return True
+    newer = resolve_divergence(
+        record, [replica.metadata for replica in group.directory_replicas.values() if replica.metadata is not None]
+    )
+    if newer is not record:
+        builder.set_group(group.name, replace(group.record, directories=newer))
+    return newer is not record
+
+
+def _form_initial_set(group: Group, view: ClusterView) -> CopySet | str:
+    """Return the in-sync set formed from the reports of all nodes, or the reason why it cannot be formed yet."""
+    nodes = [
+        candidate.node
+        for candidate in sorted(group.candidates, key=lambda candidate: (-candidate.priority, candidate.node))
+    ]
+    missing = [
+        node for node in nodes if node not in group.directory_replicas or not group.directory_replicas[node].incarnation
+    ]
+    if awaited := [node for node in missing if not _was_never_primary(node, group, view)]:
+        return f"which copy of its directories counts is not known before {' and '.join(awaited)} can say what is there"
+    nodes = [node for node in nodes if node not in missing]
+    metadata = {node: group.directory_replicas[node].metadata for node in nodes}
+    with_files = [node for node in nodes if group.directory_replicas[node].has_files]
+    first = group.first_copy or (with_files[0] if len(with_files) == 1 else "" if with_files else nodes[0])
+    if any(metadata.values()):
+        first = group.first_copy  # Among existing replicas, only the user's choice may override their metadata.
+    elif not first:
+        return f"{' and '.join(with_files)} have files there: say whose count, as in spec.firstCopy: {with_files[0]}"
+    try:
+        return initial_set(metadata, first)
+    except Refused as e:
+        return str(e)
+
+
+def _was_never_primary(node: str, group: Group, view: ClusterView) -> bool:
+    """Return whether the node is at another site, and no replica at the primary site names it as the primary."""
+    candidate, info = group.candidate(node), view.nodes.get(node)
+    if info is None or info.site == view.primary_site or (candidate is not None and candidate.takeover):
+        return False
+    primary_site_nodes = {name for name, member in view.nodes.items() if member.site == view.primary_site}
+    reports = [replica.metadata for name, replica in group.directory_replicas.items() if name in primary_site_nodes]
+    return bool(reports) and all(metadata is None or metadata.copies.writer != node for metadata in reports)
+
+
+def _permit_rebooted(builder: DecisionBuilder, group: Group) -> None:
+    """Permit the best rebooted replica to start once the unreachable members of the set have timed out."""
+    record, view = group.record.directories, builder.view
+    incarnations = current_incarnations(group, view)
+    if record.permitted and incarnations.get(record.permitted):
+        return
+    if in_sync := record.in_sync_nodes(incarnations):
+        _permit_last_primary(builder, group, in_sync, incarnations)
+        return
+    # Other replicas must wait until the last primary gives the set back. A primary whose replica was modified does so
+    # when the group moves.
+    steps_down = record.writer in incarnations and is_modified(record.writer, group)
+    allowed = {record.writer} if record.kept and not steps_down else record.members.keys()
+    usable = [node for node in record.members if incarnations.get(node) and node in allowed]
+    unreported = [view.nodes[node] for node in record.members if node not in incarnations and node in view.nodes]
+    if not usable:
+        return
+    for node in unreported:
+        if is_in_contact(node, view):  # It has just booted. Continuing without it would report a false loss.
+            deadline = view.leader_since + max(REPORT_GRACE_SECONDS, view.timing.failover_bound)
+        else:
+            deadline = max(timeout_start(node, view), view.leader_since) + view.timing.failover_bound
+        if not builder.check_deadline(deadline):
+            return
+    last, doubtful = group.assignment.latest_node, {node for node in usable if _is_doubtful(node, group)}
+    chosen = min(usable, key=lambda node: (node in doubtful, node != last, -_priority(group, node), node))
+    updated = record.permit_primary(chosen, incarnations)
+    # A doubtful replica starts a new timeline, so that the others quarantine whatever differs from it.
+    builder.set_group(
+        group.name, replace(group.record, directories=replace(updated, lossy=updated.lossy or chosen in doubtful))
+    )
+    if updated.lossy:
+        names = " and ".join(sorted(node.name for node in unreported))
+        cause = f"{names} is silent, and the copy of its directories here may lack what was not synced"
+        builder.add_group_event(group.name, "CommitsGivenUp", node=chosen, cause=cause)
+
+
+def _permit_last_primary(
+    builder: DecisionBuilder, group: Group, in_sync: frozenset[str], incarnations: Mapping[str, str]
+) -> None:
+    """Permit the last primary to start after a planned shutdown of its site.
+
+    The graceful stop sent the final batch to another site, so after the reboot only that site has a complete replica,
+    and the group never moves there automatically. The primary has everything that was flushed to disk, as it would
+    without that site. It starts a new timeline, so that the others quarantine whatever differs.
+    """
+    record, view = group.record.directories, builder.view
+    primary = record.writer
+    if group.assignment.node or not incarnations.get(primary) or is_manual(primary, group, view):
+        return
+    if primary not in record.members or _is_same_boot(record.members[primary], incarnations[primary]):
+        return  # Without a reboot, a new incarnation means a disk error.
+    metadata = group.directory_replicas[primary].metadata
+    if metadata is None or metadata.joining or (metadata.line, metadata.copies.begun) != (record.line, record.begun):
+        return  # The disk was replaced or restored.
+    if any(metadata.copies.members.get(node) != record.members[node] for node in in_sync):
+        return  # The replica predates the final batch.
+    others = [view.nodes.get(node) for node in record.members if node in in_sync or node not in incarnations]
+    if all(
+        node is not None and node.site != view.primary_site and is_manual(node.name, group, view) for node in others
+    ):
+        updated = replace(record.permit_primary(primary, incarnations), lossy=True)
+        builder.set_group(group.name, replace(group.record, directories=updated))
+
+
+def _is_doubtful(node: str, group: Group) -> bool:
+    """Return whether the replica has abandoned its timeline because it cannot rule out changes by other programs."""
+    metadata = group.directory_replicas[node].metadata
+    return metadata is not None and bool(metadata.copies.line) and not metadata.line
+
+
+def _priority(group: Group, node: str) -> int:
+    candidate = group.candidate(node)
+    return candidate.priority if candidate is not None else -1

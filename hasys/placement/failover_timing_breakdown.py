@@ -1,0 +1,41 @@
+"""Explain the timing of a failover: how long detection took, and what the new node waited for."""
+
+from __future__ import annotations
+
+from hasys.model.cluster_view import ClusterView, Group, Node
+from hasys.model.placement_records import Assignment
+from hasys.placement import network_fault_failover
+from hasys.placement.node_conditions import condition_of, timeout_start
+
+START_TIMEOUT_SECONDS = 300.0
+"""The time that a start may take before the operation that requested it fails. The start itself continues."""
+
+
+def fault_duration(group: Group, view: ClusterView) -> float:
+    """Return the seconds for which the fault on the group's node has lasted.
+
+    The time counts from the node's last contact, from its report of a network fault, or from the failure of a monitor.
+    It is 0 if there is no such fault, as for an operator's command or a failure that was handled as soon as it was
+    reported.
+    """
+    holder = group.assignment.node
+    node = view.nodes.get(holder)
+    if node is None:
+        return 0.0
+    if condition_of(node, view).is_lost:
+        return max(0.0, view.now - timeout_start(node, view))
+    since = [finding.since for finding in group.findings_against(holder)]
+    if network_fault_failover.holder_fault(group, view) is not None:
+        since.append(node.seen.networks_since)
+    return max((view.now - (view.leader_since if start is None else start) for start in since), default=0.0)
+
+
+def explain_handover(assignment: Assignment, previous: Node | None, group: str) -> str:
+    """Return why the assigned node may take the group now."""
+    if assignment.previous_node in ("", assignment.node) or previous is None:
+        return "nobody else held it"
+    if previous.record.fence_confirmed:
+        return f"an operator confirmed that {assignment.previous_node} is off"
+    if previous.seen.released.get(group, 0) >= assignment.previous_epoch:
+        return f"{assignment.previous_node} released it"
+    return f"the lease of {assignment.previous_node} is over"

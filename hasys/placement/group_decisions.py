@@ -1,0 +1,183 @@
+"""The reconcile pass for one group.
+
+The pass continues any move in progress, applies the role table (see :mod:`hasys.placement.role_table` and
+:mod:`hasys.placement.role_table_outcomes`), waits for other nodes that may hold the group (see
+:mod:`hasys.placement.previous_holders`), and records the resulting phase.
+"""
+
+from __future__ import annotations
+
+import math
+from dataclasses import replace
+
+from hasys.model.placement_records import Assignment, Phase
+from hasys.placement import (
+    destination_sync,
+    directory_replica_eligibility,
+    failover_limits,
+    farm_relays,
+    farms,
+    group_dependencies,
+    moves,
+    network_fault_failover,
+    previous_holders,
+    reboots,
+    role_table_outcomes,
+    scheduled_operations,
+)
+from hasys.placement.decision_builder import DecisionBuilder
+from hasys.placement.node_conditions import lost_at
+from hasys.placement.phase import PhaseOverride, has_stale_reports, phase_of
+from hasys.placement.role_table import FAULT_SITUATIONS, ROLE_TABLE, Situation, idle_deadline, policy_of, situation_of
+
+
+def reconcile(builder: DecisionBuilder, name: str) -> None:
+    """Decide what happens to one group, and record the result."""
+    scheduled_operations.resume_if_due(builder, name)
+    scheduled_operations.start_if_due(builder, name)
+    group = builder.groups[name]
+    if group.farm and not builder.view.farms:
+        _record_phase(builder, name, (Phase.BLOCKED, "mode Farm needs every member to run a version that knows it"))
+        return
+    if reason := _explain_remote_takeover(builder, name):
+        _record_phase(builder, name, (Phase.BLOCKED, reason))
+        return
+    if previous_holders.adopt_override(builder, name):
+        _record_phase(builder, name, None)
+        _schedule_holder_checks(builder, name)
+        return
+    moves.reconcile(builder, name)
+    destination_sync.reconcile(builder, name)
+    directory_replica_eligibility.reconcile(builder, name)
+    if wait_reason := directory_replica_eligibility.await_first_reports(builder, name):
+        _record_phase(builder, name, (Phase.STOPPED, wait_reason))
+        return
+    if group.owner and _drain_instance(builder, name):
+        return
+    group_dependencies.reconcile(builder, name)
+    group = builder.groups[name]
+    situation, cause = situation_of(group, builder.view)
+    before = builder.groups[name].assignment
+    outcome = ROLE_TABLE[situation, policy_of(group, builder.view)]
+    lost_record = builder.nodes[group.assignment.node].record if situation is Situation.LOST else None
+    if lost_record is not None and builder.view.uses_tokens and not lost_record.fence_confirmed:
+        phase_override = previous_holders.require_fence_confirm(builder, name, cause)
+    else:
+        phase_override = role_table_outcomes.apply_outcome(builder, name, situation, outcome, cause)
+    if name in builder.groups:
+        _record_failover(builder, name, situation, before)
+        if group.farm and situation is Situation.SERVING:
+            farm_relays.reconcile(builder, name)
+        phase_override = (
+            phase_override
+            or group_dependencies.check_waiting(builder, name)
+            or previous_holders.check_blocked(builder, name)
+        )
+        _record_phase(
+            builder,
+            name,
+            farm_relays.phase_from_instances(builder, name)
+            if group.farm and phase_override is None
+            else phase_override,
+        )
+        _schedule_holder_checks(builder, name)
+
+
+def _explain_remote_takeover(builder: DecisionBuilder, name: str) -> str:
+    """Return why the group may be running at another site, where an operator could have started it, or ""."""
+    view, group = builder.view, builder.groups[name]
+    if (
+        not view.awaited_members
+        or len(
+            {builder.nodes[candidate.node].site for candidate in group.candidates if candidate.node in builder.nodes}
+        )
+        < 2
+    ):
+        return ""
+    return (
+        f"{', '.join(view.awaited_members)} may have taken over and does not answer; if that is not so: "
+        "hasys site confirm"
+    )
+
+
+def _drain_instance(builder: DecisionBuilder, name: str) -> bool:
+    """Drain a farm instance that should stop gracefully, and return whether this is such an instance."""
+    group = builder.groups[name]
+    reason = "" if group.deleting or group.assignment.stopped else farms.explain_planned_stop(group, builder.view)
+    if not reason or builder.condition(group.candidates[0].node).is_lost:
+        return False
+    _record_phase(builder, name, farms.drain_and_stop(builder, name, reason))
+    _schedule_holder_checks(builder, name)
+    return True
+
+
+def _record_failover(builder: DecisionBuilder, name: str, situation: Situation, before: Assignment) -> None:
+    """Count a move that a fault caused, and request a reboot of the old node if the group is configured for it."""
+    after = builder.groups[name].assignment
+    if (
+        situation in FAULT_SITUATIONS
+        and after.epoch != before.epoch
+        and before.node
+        and after.node not in ("", before.node)
+    ):
+        group = builder.groups[name]
+        failovers = failover_limits.count_failover(group, builder.view)
+        if failovers != group.record.failovers:
+            builder.set_group(name, replace(group.record, failovers=failovers))
+        reboots.request(builder, name, before)
+    expiry = failover_limits.limit_expiry(builder.groups[name], builder.view)
+    if expiry is not None:
+        builder.check_deadline(expiry)
+
+
+_PHASE_EVENTS = {
+    Phase.RUNNING: "GroupRunning",
+    Phase.DEGRADED: "GroupDegraded",
+    Phase.FAILED: "GroupFailed",
+    Phase.BLOCKED: "GroupBlocked",
+    Phase.STOPPED: "GroupStopped",
+}
+
+_TRANSITIONAL_PHASES = (Phase.STARTING, Phase.STOPPING, Phase.FAILING_OVER)
+
+
+def _record_phase(builder: DecisionBuilder, name: str, phase_override: PhaseOverride) -> None:
+    """Record the group's phase, with an event if it enters a phase that users should know about.
+
+    Previous holders that are proven to be out are removed from the assignment, because resources deleted from the group
+    disappear only then. Usually a phase is entered at the same moment, and one write records both. That is not so if a
+    new leader learns of the release after it saw the group running, if a group without resources starts again, or if
+    something on a lost node outlives the move. A group that is not in a transitional phase is therefore checked even if
+    its phase has not changed.
+    """
+    group = builder.groups[name]
+    if phase_override is None and group.assignment.node and has_stale_reports(group, builder.view):
+        phase_override = Phase.STARTING, f"{group.assignment.node} starts it"
+    phase, reason = phase_override or phase_of(group, moved=builder.has_moved(name))
+    if phase is Phase.RUNNING and (
+        degraded := [resource for resource in group.resources if resource.degraded and group.is_current(resource)]
+    ):
+        phase, reason = Phase.DEGRADED, "; ".join(f"{resource.name}: {resource.message}" for resource in degraded)
+    is_new_phase = phase is not group.phase
+    pruned = group.assignment.drop_released(group.seen.may_hold)
+    if (is_new_phase or phase not in _TRANSITIONAL_PHASES) and pruned != group.assignment and not group.deleting:
+        builder.assign(name, pruned)
+    record = builder.groups[name].record
+    if (record.phase, record.reason) != (phase, reason):
+        builder.set_group(name, replace(record, phase=phase, reason=reason))
+    is_reported_by_farm = group.owner and phase in (Phase.FAILED, Phase.BLOCKED)  # The other instances serve.
+    if is_new_phase and phase in _PHASE_EVENTS and not is_reported_by_farm:
+        builder.add_group_event(name, _PHASE_EVENTS[phase], node=group.assignment.node, cause=reason)
+
+
+def _schedule_holder_checks(builder: DecisionBuilder, name: str) -> None:
+    """Schedule decisions for when the holder would count as lost or idle, or its network fault as settled."""
+    group = builder.groups[name]
+    node = builder.nodes.get(group.assignment.node)
+    if node is not None:
+        builder.check_deadline(lost_at(node, builder.view))
+        if (idle := idle_deadline(group, builder.view)) < math.inf:
+            builder.check_deadline(idle)
+        fault = network_fault_failover.holder_fault(group, builder.view)
+        if fault is not None:
+            builder.check_deadline(network_fault_failover.settled_at(group, fault, builder.view))

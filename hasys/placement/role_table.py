@@ -1,0 +1,182 @@
+"""The role table, which maps the situation of a group and its failover policy to an outcome.
+
+Every automatic move of a group is a row of this table. The tests check it cell by cell, and the reference page is
+generated from it. Operators' commands bypass the table, so neither Manual nor a pause stops them.
+"""
+
+from __future__ import annotations
+
+import math
+from enum import StrEnum
+
+from hasys.model.cluster_view import ClusterView, Group, ResourceState
+from hasys.model.monitor_findings import MonitorAction
+from hasys.model.network_faults import SEVERE_LEVEL
+from hasys.model.placement_records import NodeState, Phase
+from hasys.placement import failover_limits, network_fault_failover, node_selection
+from hasys.placement.node_conditions import condition_of
+
+
+class Situation(StrEnum):
+    """The situation of a group on its assigned node. The first member that applies, in this order, counts."""
+
+    DELETING = "the group is being deleted"
+    STOPPED = "an operator stopped the group"
+    NOBODY = "no node is assigned"
+    LOST = "the node is lost, or deaf"
+    GAVE_UP = "the node's guard has fenced the group"
+    LEAVING = "the node is drained, shuts down, or is no longer a candidate"
+    CUT_OFF = "nobody is reached through the group's network there, and another node serves better"
+    NO_GATEWAY = "the gateway is not reached from there, and is from another node"
+    NO_DISK = "the disk of the node's own store takes no writes, and another node can take the group"
+    IDLE = (
+        "the node is not Ready, or its store does not answer; it has begun nothing, and another node can take the group"
+    )
+    FAILED = "a resource failed there after its restarts in place"
+    HALTED = "a monitor with action Stop failed there"
+    UNFIT = "a monitor with action Failover failed there"
+    SERVING = "nothing is wrong"
+
+
+class Policy(StrEnum):
+    """How much may happen to a group without an operator."""
+
+    AUTO = "Auto"
+    MANUAL = "Manual"
+    LIMITED = "limit of failovers reached"
+    PAUSED = "paused"
+
+
+class Outcome(StrEnum):
+    """The action that is taken for a group."""
+
+    STAY = "stays where it is"
+    PLACE = "starts on the preferred node that is Ready"
+    FAIL_OVER = "goes elsewhere at once"
+    RESTART = "starts again there if the node is Ready, else elsewhere"
+    RESTART_HERE = "starts again there once the node is Ready"
+    RETREAT = "stops there and starts where it has not failed; without such a node it is retried with back-off"
+    EVADE = "goes where it has not failed and no monitor speaks against it; without such a node it stays, Degraded"
+    HALT = "stops in order and is paused until the operator resumes it"
+    STAY_UNFIT = "stays, Degraded, until the operator moves it"
+    MOVE = "stops there in order, then starts elsewhere"
+    ESCAPE = "stops there in order but soon, then starts elsewhere"
+    STOP = "stops in order"
+    BLOCK = "waits for the operator"
+
+
+IDLE_TIMEOUT_SECONDS = 5.0
+"""The time within which an unhealthy node must begin to start a group that was assigned to it."""
+
+S, O = Situation, Outcome  # noqa: E741
+
+# The columns are AUTO, MANUAL, LIMITED and PAUSED. A group that has reached its failover limit is temporarily treated
+# as Manual.
+_ROWS: dict[Situation, tuple[Outcome, Outcome, Outcome, Outcome]] = {
+    S.DELETING: (O.STOP, O.STOP, O.STOP, O.STOP),
+    S.STOPPED: (O.BLOCK, O.BLOCK, O.BLOCK, O.BLOCK),
+    S.NOBODY: (O.PLACE, O.PLACE, O.PLACE, O.BLOCK),
+    S.LOST: (O.FAIL_OVER, O.BLOCK, O.BLOCK, O.BLOCK),
+    S.GAVE_UP: (O.RESTART, O.RESTART_HERE, O.RESTART_HERE, O.BLOCK),
+    # Draining and shutting down a node are commands, so neither Manual nor a pause blocks them.
+    S.LEAVING: (O.MOVE, O.MOVE, O.MOVE, O.MOVE),
+    S.CUT_OFF: (O.ESCAPE, O.BLOCK, O.BLOCK, O.BLOCK),
+    S.NO_GATEWAY: (O.MOVE, O.BLOCK, O.BLOCK, O.BLOCK),
+    S.NO_DISK: (O.MOVE, O.STAY_UNFIT, O.STAY_UNFIT, O.STAY_UNFIT),
+    S.IDLE: (O.FAIL_OVER, O.BLOCK, O.BLOCK, O.BLOCK),
+    S.FAILED: (O.RETREAT, O.BLOCK, O.BLOCK, O.BLOCK),
+    # A failed monitor on a serving node never causes the group to serve less than it does.
+    S.HALTED: (O.HALT, O.HALT, O.HALT, O.STAY_UNFIT),
+    S.UNFIT: (O.EVADE, O.STAY_UNFIT, O.STAY_UNFIT, O.STAY_UNFIT),
+    S.SERVING: (O.STAY, O.STAY, O.STAY, O.STAY),
+}
+ROLE_TABLE: dict[tuple[Situation, Policy], Outcome] = {
+    (situation, policy): outcome
+    for situation, outcomes in _ROWS.items()
+    for policy, outcome in zip(Policy, outcomes, strict=True)
+}
+"""The outcome for every combination of a situation and a policy."""
+
+FAULT_SITUATIONS = frozenset({S.LOST, S.GAVE_UP, S.CUT_OFF, S.NO_GATEWAY, S.NO_DISK, S.IDLE, S.FAILED, S.UNFIT})
+"""The situations in which a move to another node is a failover, and so counts towards the group's limit."""
+
+
+def policy_of(group: Group, view: ClusterView) -> Policy:
+    """Return the group's policy. A pause overrides the failover mode, which in turn overrides the failover limit."""
+    if group.record.paused:
+        return Policy.PAUSED
+    if group.manual:
+        return Policy.MANUAL
+    return Policy.LIMITED if failover_limits.is_reached(group, view) else Policy.AUTO
+
+
+def situation_of(group: Group, view: ClusterView) -> tuple[Situation, str]:
+    """Return the group's situation, and a description of its cause for the event history."""
+    holder = group.assignment.node
+    if group.deleting:
+        return Situation.DELETING, "it was deleted"
+    if not holder:
+        return (Situation.STOPPED if group.assignment.stopped else Situation.NOBODY), ""
+    node = view.nodes.get(holder)
+    if node is None:
+        return Situation.LEAVING, f"{holder} is not a member"
+    condition = condition_of(node, view)
+    if condition.is_lost:
+        return Situation.LOST, f"{holder} is lost: {condition.reason}"
+    if node.seen.released.get(group.name, 0) >= group.assignment.epoch:
+        return Situation.GAVE_UP, f"the guard of {holder} fenced it" + (
+            f": {node.seen.message}" if node.seen.message else ""
+        )
+    if group.candidate(holder) is None:
+        return Situation.LEAVING, f"{holder} is no longer one of its nodes"
+    if node.is_leaving:
+        return Situation.LEAVING, f"{holder} is drained" if node.record.drained else f"{holder} shuts down"
+    fault = network_fault_failover.holder_fault(group, view)
+    if fault is not None and view.now >= network_fault_failover.settled_at(group, fault, view):
+        eligible = node_selection.eligible_nodes(group, view, without=[holder])
+        if network_fault_failover.find_better_nodes(group, fault, eligible, view):
+            situation = Situation.CUT_OFF if fault.fault >= SEVERE_LEVEL else Situation.NO_GATEWAY
+            return situation, f"{holder}: {fault.text}"
+    if node.seen.disk_failed and node_selection.eligible_nodes(group, view, without=[holder]):
+        return Situation.NO_DISK, f"{holder}: {node.seen.message or 'its disk takes no writes'}"
+    if view.now >= idle_deadline(group, view) and node_selection.eligible_nodes(group, view, without=[holder]):
+        return Situation.IDLE, f"{holder} does not begin it: {condition.reason or 'its store does not answer'}"
+    failure = describe_failures(group)
+    if failure:
+        return Situation.FAILED, failure
+    halted = group.monitor_failures(holder, MonitorAction.STOP)
+    if halted:
+        return Situation.HALTED, halted
+    unfit = group.monitor_failures(holder)
+    if unfit:
+        return Situation.UNFIT, unfit
+    return Situation.SERVING, ""
+
+
+def idle_deadline(group: Group, view: ClusterView) -> float:
+    """Return the time by which the group's node must begin to start it.
+
+    The result is infinite if the node is able to receive its assignment, or has already acted on it.
+    """
+    node = view.nodes.get(group.assignment.node)
+    has_begun = group.phase not in (Phase.STARTING, Phase.FAILING_OVER) or any(map(group.is_current, group.resources))
+    if node is None or has_begun or group.is_moving:
+        return math.inf
+    state = condition_of(node, view).state
+    if state is not NodeState.NOT_READY and (node.seen.connected or state is not NodeState.READY):
+        return math.inf
+    since = (view.leader_since, group.seen.epoch_since, node.seen.state_since, node.seen.connected_since)
+    return max(moment for moment in since if moment is not None) + IDLE_TIMEOUT_SECONDS
+
+
+def describe_failures(group: Group) -> str:
+    """Describe the vital resources that have failed at the current epoch and attempt, or return "" if none has."""
+    parts = [
+        f"{resource.name} failed on {resource.node}" + (f": {resource.message}" if resource.message else "")
+        for resource in group.resources
+        if resource.essential
+        and not resource.deleting
+        and resource.state is ResourceState.FAILED
+        and group.is_current(resource)
+    ]
+    return "; ".join(parts)

@@ -1,0 +1,367 @@
+"""Carry out the outcomes of the role table (see :mod:`hasys.placement.role_table`), with one function for each.
+
+A function may return a phase override, which is the phase and reason of a group that is waiting for something.
+Otherwise the phase is derived from the group's resources.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from functools import partial
+
+from hasys.model.cluster_view import ClusterView, Group
+from hasys.model.placement_records import Failure, Phase
+from hasys.placement import failback, failover_limits, group_dependencies, network_fault_failover, node_selection
+from hasys.placement.backoff import backoff_delay
+from hasys.placement.decision_builder import DecisionBuilder
+from hasys.placement.node_conditions import discovery_deadline
+from hasys.placement.phase import PhaseOverride, phase_of
+from hasys.placement.role_table import Outcome, Policy, Situation, policy_of
+
+FORGET_FAILURES_SECONDS = 600.0
+"""The time in the Running phase after which earlier failures are forgotten. Each node is tried once until then."""
+STABLE_RUN_SECONDS = 60.0
+"""A group that ran this long before it failed is not flapping, so its first retry has no delay."""
+REFENCE_SECONDS = 5.0
+"""A guard that fences a group this soon after its start is likely to do so again, so the next start waits this long."""
+
+
+def apply_outcome(
+    builder: DecisionBuilder, name: str, situation: Situation, outcome: Outcome, cause: str
+) -> PhaseOverride:
+    """Carry out an outcome of the role table. ``cause`` describes the situation for the event history."""
+    return (_BLOCK_HANDLERS[situation] if outcome is Outcome.BLOCK else _OUTCOME_HANDLERS[outcome])(
+        builder, name, cause
+    )
+
+
+# ---------------------------------------------------------------- one function per outcome
+def _stay(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
+    """Leave the group on its node, forget old failures, and consider a failback."""
+    group = builder.groups[name]
+    can_forget = group.record.failures and group.phase is Phase.RUNNING
+    if can_forget and builder.check_deadline(builder.wait_start(group.seen.phase_since) + FORGET_FAILURES_SECONDS):
+        builder.set_group(name, replace(group.record, failures={}))
+    phase_override = _check_network_fault(builder, name)
+    if phase_override is None:
+        failback.reconcile(builder, name)
+    return phase_override
+
+
+def _check_network_fault(builder: DecisionBuilder, name: str) -> PhaseOverride:
+    """Report a network fault on the group's node when no other node is better, so that the group stays."""
+    group = builder.groups[name]
+    view, holder = builder.view, group.assignment.node
+    fault = network_fault_failover.holder_fault(group, view)
+    if fault is None or view.now < network_fault_failover.settled_at(group, fault, view):
+        return None
+    phase, _ = phase_of(group, moved=builder.has_moved(name))
+    if phase not in (Phase.RUNNING, Phase.DEGRADED, Phase.STARTING):
+        return None
+    drawbacks = node_selection.describe_drawbacks(group, view, without=[holder])
+    reason = f"{holder}: {fault.text}; no node is better: {drawbacks}"
+    return Phase.STARTING if phase is Phase.STARTING else Phase.DEGRADED, reason
+
+
+def _place(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
+    """Assign a group that no node holds. After a cluster start, the preferred node is given time to appear."""
+    group = builder.groups[name]
+    if group.is_moving:
+        return None
+    node = node_selection.select_node(group, builder.view)
+    deadline = discovery_deadline(builder.view)
+    preferred = _preferred_node(builder, group)
+    if builder.now < deadline and node != preferred:
+        builder.check_deadline(deadline)
+        return Phase.STOPPED, f"waits for {preferred or 'a node'}, which may still be starting"
+    if node is None:
+        is_planned = any(
+            builder.nodes[candidate].is_leaving
+            for candidate in node_selection.rank_nodes(group)
+            if candidate in builder.nodes
+        )
+        return Phase.STOPPED if is_planned else Phase.BLOCKED, (
+            f"no node can run it: {node_selection.describe_obstacles(group, builder.view)}"
+        )
+    operation = group.assignment.operation if group.owner else ""  # A rolling restart tracks its instances by this.
+    builder.assign(name, group.assignment.move_to(node, "no node had it", operation=operation, revoke=False))
+    builder.add_group_event(name, "GroupAssigned", node=node, cause="its first node that is Ready")
+    return None
+
+
+def _preferred_node(builder: DecisionBuilder, group: Group) -> str | None:
+    """Return the node that would be selected if every member were healthy."""
+    for name in node_selection.rank_nodes(group):
+        node = builder.nodes.get(name)
+        is_away = node is None or node.is_leaving or bool(node_selection.explain_manual_only(name, group, builder.view))
+        if node is not None and node.runs_groups and not is_away and name not in group.record.failures:
+            return name
+    return None
+
+
+def _fail_over(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
+    group = builder.groups[name]
+    holder = group.assignment.node
+    node = node_selection.select_node(group, builder.view, without=[holder])
+    if node is None and group.owner:
+        return Phase.BLOCKED, f"{cause}; it starts when {holder} is back"
+    if node is None:
+        obstacles = node_selection.describe_obstacles(group, builder.view, without=[holder])
+        return Phase.BLOCKED, f"{cause}; no other node can take it: {obstacles}"
+    _take_over(builder, name, node, cause)
+    return None
+
+
+def _take_over(builder: DecisionBuilder, name: str, node: str, cause: str) -> None:
+    holder = builder.groups[name].assignment.node
+    builder.move(name, node, cause, "RestartOnNode" if node == holder else "FailoverStarted", revoke=True)
+
+
+def _restart_fenced(builder: DecisionBuilder, name: str, cause: str, *, elsewhere: bool) -> PhaseOverride:
+    """Restart a group that its guard has fenced.
+
+    The group is down, so the fastest start is the best one, unless that was just tried.
+    """
+    group = builder.groups[name]
+    holder = group.assignment.node
+    is_recent = group.seen.epoch_since is not None and builder.now < group.seen.epoch_since + REFENCE_SECONDS
+    if not node_selection.find_obstacle(holder, group, builder.view) and not is_recent:
+        _take_over(builder, name, holder, cause)
+        return None
+    other = node_selection.select_node(group, builder.view, without=[holder]) if elsewhere else None
+    if other is not None and not (is_recent and group.assignment.previous_node == other):
+        _take_over(builder, name, other, cause)
+        return None
+    if is_recent and group.seen.epoch_since is not None:
+        builder.check_deadline(group.seen.epoch_since + REFENCE_SECONDS)
+        return Phase.FAILED, f"{cause} right after its start; tried again soon"
+    excluded = [] if elsewhere else [candidate.node for candidate in group.candidates if candidate.node != holder]
+    obstacles = node_selection.describe_obstacles(group, builder.view, without=excluded)
+    return Phase.BLOCKED, f"{cause}; it waits: {obstacles}"
+
+
+def _move(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
+    """Move a group gracefully off a node that is leaving.
+
+    If no other node can take the group, a node that shuts down stops it and a drained node keeps it. A drained node
+    also keeps it while the only other node has a preflight problem.
+    """
+    group = builder.groups[name]
+    holder = group.assignment.node
+    # The guard of a holder with an override has yet to replace it with the assignment.
+    if group.is_moving or holder in group.seen.override_epochs:
+        return None
+    node, info = node_selection.select_node(group, builder.view, without=[holder]), builder.nodes.get(holder)
+    must_leave = info is None or bool(info.record.shutdown_boot_id) or group.candidate(holder) is None
+    if node is not None and (must_leave or not node_selection.find_preflight_problem(node, group, builder.view)):
+        builder.move(name, node, cause, "MoveStarted")
+    elif must_leave:
+        return _stop(builder, name, f"{cause} and no other node can take it")
+    return None
+
+
+def _move_urgently(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
+    """Move a group off a node on which it cannot serve any client.
+
+    This is done as a planned move, because the guard is reachable and its release comes sooner than the end of its
+    lease. The stop gets less time than usual (see :func:`hasys.placement.moves.reconcile`).
+    """
+    group = builder.groups[name]
+    holder = group.assignment.node
+    node = node_selection.select_node(group, builder.view, without=[holder])
+    if group.is_moving or node is None:
+        return None
+    builder.move(name, node, cause, "FailoverStarted")
+    return None
+
+
+def _stop(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
+    """Stop the group gracefully, and delete it once it is marked for deletion and no node can hold it."""
+    group = builder.groups[name]
+    if group.is_moving:
+        return None
+    if group.assignment.node:
+        builder.move(name, "", cause, "GroupUnassigned")
+    elif group.deleting and not group.seen.may_hold:
+        builder.add_deleted_event(name)
+        builder.delete_group(name)
+    return None
+
+
+def _move_or_retry(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
+    """Handle a resource that has failed permanently on its node.
+
+    Each node is tried once. After that the group is retried with backoff, so that it does not bounce between nodes.
+    """
+    group = builder.groups[name]
+    holder = group.assignment.node
+    if group.record.waits:
+        return Phase.FAILED, f"{cause}; {group_dependencies.describe_missing(builder, name)}"
+    was_stable = (
+        group.phase is Phase.RUNNING and builder.now >= builder.wait_start(group.seen.phase_since) + STABLE_RUN_SECONDS
+    )
+    if group.phase is not Phase.FAILED:
+        _count_failure(builder, name, cause)
+        group = builder.groups[name]
+    node = node_selection.select_untried(group, builder.view, without=[holder])
+    if node is not None:
+        builder.move(name, node, cause, "MoveStarted")
+        return None
+    due = builder.now if group.phase is not Phase.FAILED else builder.wait_start(group.seen.phase_since)
+    due += 0.0 if was_stable else backoff_delay(_failure_count(group, holder))
+    if not builder.check_deadline(due):
+        preconditions = node_selection.describe_preconditions(group)
+        if group.owner:
+            return Phase.FAILED, f"{cause}; it is tried again, later each time"
+        return Phase.FAILED, f"{cause}; no other node is left to try, it is tried again with back-off{preconditions}"
+    if not was_stable:
+        _retry(builder, name, "the back-off time passed")
+        return None
+    _retry(builder, name, cause, without=[holder])
+    # A Running group would otherwise become Degraded, which means that it serves.
+    return (Phase.FAILED, f"{cause}; tried again soon") if builder.groups[name].assignment.node == holder else None
+
+
+def _move_if_better(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
+    """Move a running group whose monitor has failed to a better node, if there is one. Each node is tried once."""
+    group = builder.groups[name]
+    if group.is_moving:
+        return None
+    holder = group.assignment.node
+    if explanation := group_dependencies.explain_monitor_failure(builder, name):
+        return _degrade(group, f"{cause}; {explanation}")
+    if not builder.check_deadline(
+        min(builder.wait_start(finding.since) + finding.grace_period for finding in group.findings_against(holder))
+    ):
+        return _degrade(group, cause)
+    node = node_selection.select_untried(group, builder.view, without=[holder])
+    if node is None and group.owner:
+        return _degrade(group, f"{cause}; it gets no clients as long as another node serves")
+    if node is None:
+        return _degrade(group, f"{cause}; no other node is better{node_selection.describe_preconditions(group)}")
+    _count_failure(builder, name, cause)
+    builder.move(name, node, cause, "MoveStarted")
+    return None
+
+
+def _stay_degraded(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
+    return _degrade(builder.groups[name], f"{cause}; {_explain_policy(builder, name)}: hasys switchover")
+
+
+def _degrade(group: Group, reason: str) -> PhaseOverride:
+    """Mark a serving group as Degraded. Any other phase that follows from its resources takes precedence."""
+    phase, detail = phase_of(group, moved=False)
+    return (
+        (Phase.DEGRADED, f"{reason}; {detail}" if detail else reason)
+        if phase in (Phase.RUNNING, Phase.DEGRADED)
+        else None
+    )
+
+
+def _stop_and_pause(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
+    """Stop the group at a monitor's request, and pause it so that only an operator can start it again."""
+    if builder.groups[name].is_moving:
+        return None
+    builder.move(name, "", cause, "GroupUnassigned")
+    builder.set_group(name, replace(builder.groups[name].record, paused=True))
+    builder.add_group_event(name, "GroupPaused")
+    return None
+
+
+def _retry(builder: DecisionBuilder, name: str, cause: str, *, without: Sequence[str] = ()) -> None:
+    """Retry the group on the node where it has failed least often, preferring another node to the current one.
+
+    That way a broken node is not retried forever while another one may have recovered. If there is no other choice, the
+    group is retried in place.
+    """
+    group = builder.groups[name]
+    holder = group.assignment.node
+    nodes = node_selection.eligible_nodes(group, builder.view, without=without)
+    node = min(nodes, key=lambda candidate: (_failure_count(group, candidate), candidate == holder), default=holder)
+    if node != holder:
+        builder.move(name, node, cause, "Retrying")
+        return
+    builder.assign(name, group.assignment.retry(cause))
+    builder.add_group_event(name, "Retrying", node=node, cause=cause)
+
+
+def _failure_count(group: Group, node: str) -> int:
+    """Return the recorded number of times that the group has failed on this node."""
+    previous = group.record.failures.get(node)
+    return previous.count if previous else 0
+
+
+def _count_failure(builder: DecisionBuilder, name: str, cause: str) -> None:
+    group = builder.groups[name]
+    holder, epoch = group.assignment.node, group.assignment.epoch
+    previous = group.record.failures.get(holder)
+    failure = Failure(epoch, cause, previous.count + 1 if previous else 1)
+    elsewhere = {node: previous for node, previous in group.record.failures.items() if node != holder}
+    builder.set_group(name, replace(group.record, failures={**elsewhere, holder: failure}))
+    builder.add_group_event(name, "StartFailed", node=holder, cause=cause)
+
+
+# ---------------------------------------------------------------- decisions that Manual or a pause leave to an operator
+def _explain_policy(builder: DecisionBuilder, name: str) -> str:
+    return explain_policy(builder.groups[name], builder.view)
+
+
+def explain_policy(group: Group, view: ClusterView) -> str:
+    """Return why the group does not move automatically."""
+    policy = policy_of(group, view)
+    if policy is Policy.LIMITED:
+        return failover_limits.explain_limit(group)
+    return "it is paused" if policy is Policy.PAUSED else "failover is Manual"
+
+
+def _wait_to_place(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
+    last_cause = builder.groups[name].assignment.cause
+    return Phase.STOPPED, (
+        f"nobody has it and {_explain_policy(builder, name)}: hasys resume, or hasys switchover"
+        + (f"; {last_cause}" if last_cause else "")
+    )
+
+
+def _wait_to_move(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
+    return Phase.BLOCKED, f"{cause}; {_explain_policy(builder, name)}: hasys switchover, or mend the node"
+
+
+def _wait_to_retry(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
+    is_limited = policy_of(builder.groups[name], builder.view) is Policy.LIMITED
+    phase = Phase.BLOCKED if is_limited else Phase.FAILED
+    if builder.groups[name].phase is not phase:
+        _count_failure(builder, name, cause)
+    return phase, f"{cause}; {_explain_policy(builder, name)}: hasys retry, or hasys switchover"
+
+
+def _stay_stopped(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
+    """Leave a stopped group as it is. The cause of its assignment already says who stopped it."""
+    return None
+
+
+_BLOCK_HANDLERS: dict[Situation, Callable[[DecisionBuilder, str, str], PhaseOverride]] = {
+    Situation.STOPPED: _stay_stopped,
+    Situation.NOBODY: _wait_to_place,
+    Situation.LOST: _wait_to_move,
+    Situation.GAVE_UP: _wait_to_move,
+    Situation.CUT_OFF: _wait_to_move,
+    Situation.NO_GATEWAY: _wait_to_move,
+    Situation.IDLE: _wait_to_move,
+    Situation.FAILED: _wait_to_retry,
+}
+
+_OUTCOME_HANDLERS: dict[Outcome, Callable[[DecisionBuilder, str, str], PhaseOverride]] = {
+    Outcome.STAY: _stay,
+    Outcome.PLACE: _place,
+    Outcome.FAIL_OVER: _fail_over,
+    Outcome.RESTART: partial(_restart_fenced, elsewhere=True),
+    Outcome.RESTART_HERE: partial(_restart_fenced, elsewhere=False),
+    Outcome.RETREAT: _move_or_retry,
+    Outcome.EVADE: _move_if_better,
+    Outcome.HALT: _stop_and_pause,
+    Outcome.STAY_UNFIT: _stay_degraded,
+    Outcome.MOVE: _move,
+    Outcome.ESCAPE: _move_urgently,
+    Outcome.STOP: _stop,
+}

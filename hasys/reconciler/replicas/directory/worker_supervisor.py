@@ -1,0 +1,595 @@
+"""Supervise the worker process of one group's replicated directories.
+
+The worker is a secondary while its group runs elsewhere and the primary while the group runs here. Only the worker
+touches the files (see :mod:`hasys.directories`). This module starts the worker, tells it about its peers, orders it to
+become the primary or to stop, and forwards its requests to the store.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+import time
+from collections.abc import AsyncIterator, Callable, Collection, Mapping
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from pathlib import Path
+
+import anyio
+from anyio import to_thread
+from anyio.streams.memory import MemoryObjectReceiveStream, MemoryObjectSendStream
+
+from hasys.directories import control_protocol
+from hasys.directories.control_protocol import Role, Settings, State
+from hasys.directories.fuse import mount
+from hasys.directories.storage import bypass_detection, uninstall_cleanup
+from hasys.directories.storage.local_replica import release_replica
+from hasys.directories.worker_client import WorkerConnection, WorkerGone, connect, worker_command
+from hasys.model import compat
+from hasys.model.errors import HasysError, Refused
+from hasys.model.in_sync_set import CopySet
+from hasys.model.message_codes import SAME
+from hasys.reconciler.plan_builder import ref_of
+from hasys.reconciler.replicas.directory import conversion
+from hasys.reconciler.replicas.directory.conversion import DirectoryContext
+from hasys.reconciler.replicas.directory.store_requests import StoreRequestHandler
+from hasys.resources.application.cgroup import REPLICAS_DIR, Cgroup
+from hasys.resources.application.output_files import pipe_path
+from hasys.resources.application.process import CommandSpec, start
+from hasys.resources.driver import TemporaryError
+from hasys.resources.postgresql.interfaces import ReplicaStatus
+from hasys.resources.postgresql.replica import REPLICA_GROUP_PREFIX
+from hasys.resources.replicated_directory import mount_points
+from hasys.store.record_conversion import in_sync_set_of
+from hasys.v1 import objects_pb2 as pb
+
+log = logging.getLogger(__name__)
+
+RETRY_SECONDS = 1.0
+"""The delay before a worker that exited is restarted, or before files that are in use are checked again."""
+KILL_GRACE_SECONDS = 3.0
+"""The time after which processes that still use a directory that is being unmounted are killed."""
+ABANDON_SECONDS = 1.0
+"""The time after which a killed worker that is still blocked on its disk is abandoned."""
+STOP_TIMEOUT_SECONDS = 60.0
+"""The time that a worker has to bring the other replicas up to date after the unmount."""
+_REPORTED_EVENTS = frozenset({"FilesSetAside", "CopyOutdated", "ReplicaModified"})
+"""The worker events that are recorded as cluster events."""
+PROBE_AFTER_SECONDS = 5.0
+"""The time without a message after which the worker is probed."""
+PROBE_TIMEOUT_SECONDS = 10.0
+"""The time that the worker has to respond to a probe."""
+MAX_FREEZE_SECONDS = 0.5
+"""The longest time that a freeze may block the primary."""
+RESPONSE_TIMEOUT_SECONDS = 5.0
+"""The time that a freeze waits for the worker, which does not respond if its disk is slow or its version is older."""
+_RESPONSE_KINDS = ("Holds", "GoesOn")
+START_TIMEOUT_SECONDS = 10.0
+"""The time that a new worker may take to accept connections."""
+WORKER_NAME = "directories"
+"""The name of a worker's cgroup and output file, used in place of a resource name."""
+
+
+class LivenessProbe:
+    """Checks that a primary worker is responsive. A worker whose disk has stalled sends nothing."""
+
+    def __init__(self) -> None:
+        self._probed_at: float | None = None
+
+    def on_message(self) -> None:
+        """Record that the worker has sent a message."""
+        self._probed_at = None
+
+    async def check(self, connection: WorkerConnection, settings: Settings) -> str:
+        """Probe the worker, and return an error message if it has not responded in time, otherwise "".
+
+        The probe consists of the worker's current settings, to which the worker responds with its state.
+        """
+        now = anyio.current_time()
+        if self._probed_at is None:
+            self._probed_at = now
+            with suppress(WorkerGone):
+                await connection.send(settings)
+        waited = now - self._probed_at
+        return (
+            f"the disk of its directories has not answered for {waited:.0f} s"
+            if waited >= PROBE_TIMEOUT_SECONDS
+            else ""
+        )
+
+
+class Verification:
+    """One byte-by-byte comparison of replicas, from the request until the last result has arrived."""
+
+    def __init__(self, nodes: Collection[str]) -> None:
+        """Expect one result for the replica on each of ``nodes``."""
+        self._pending = set(nodes)
+        self._same: list[str] = []
+        self._different: list[str] = []
+
+    def on_message(self, event: control_protocol.Event) -> None:
+        """Record the result in a message from the worker. Unrelated messages are ignored."""
+        replica, verdict = (event.replica, event.verdict) if event.verdict else compat.parse_verdict(event.text)
+        if replica in self._pending:
+            self._pending.remove(replica)
+            (self._same if verdict == SAME else self._different).append(event.text)
+
+    @property
+    def is_done(self) -> bool:
+        """Whether every replica has been compared."""
+        return not self._pending
+
+    def result(self) -> tuple[bool, str]:
+        """Return whether all replicas are identical, and a report that lists the differences first."""
+        return not self._different, "\n".join((*self._different, *self._same))
+
+
+class ReplicaChanged(Refused):
+    """The replica changed during the freeze, so the clone may be inconsistent."""
+
+
+class ReplicaFreezer:
+    """Freezes the replica of one worker briefly, so that it can be cloned consistently."""
+
+    def __init__(self) -> None:
+        self._responses: MemoryObjectSendStream[control_protocol.Event] | None = None
+        """The stream on which a freeze in progress waits for the worker's responses."""
+
+    def on_message(self, message: control_protocol.Event) -> bool:
+        """Pass a message from the worker to the freeze in progress, and return whether it concerns freezing."""
+        if message.kind in _RESPONSE_KINDS and self._responses is not None:
+            self._responses.send_nowait(message)
+        return message.kind in _RESPONSE_KINDS
+
+    @asynccontextmanager
+    async def freeze(self, connection: WorkerConnection, age: float) -> AsyncIterator[float]:
+        """Keep the replica unchanged for the duration of the block, and yield ``age``, the data's age in seconds.
+
+        Raises :class:`ReplicaChanged` if the replica could not be frozen or did not stay frozen for long enough, and
+        ``Refused`` if the worker does not respond.
+        """
+        sender, receiver = anyio.create_memory_object_stream[control_protocol.Event](math.inf)
+        with sender, receiver:
+            self._responses = sender
+            try:
+                await connection.send(control_protocol.Freeze(MAX_FREEZE_SECONDS))
+                if (response := await _receive(receiver)).kind != "Holds":
+                    raise ReplicaChanged(response.text)
+                try:
+                    yield age
+                finally:
+                    await connection.send(control_protocol.Thaw())
+                if reason := (await _receive(receiver)).text:
+                    raise ReplicaChanged(reason)
+            finally:
+                self._responses = None
+
+
+async def _receive(receiver: MemoryObjectReceiveStream[control_protocol.Event]) -> control_protocol.Event:
+    try:
+        with anyio.fail_after(RESPONSE_TIMEOUT_SECONDS):
+            return await receiver.receive()
+    except TimeoutError:
+        raise Refused("the worker of its directories does not answer") from None
+
+
+async def start_worker(
+    context: DirectoryContext, group: str, cgroup: Cgroup, paths: Mapping[str, Collection[str]]
+) -> None:
+    """Start a worker and return when it accepts connections.
+
+    ``paths`` maps each directory to its excluded paths. Raises ``TemporaryError``.
+    """
+    if cgroup.is_populated():
+        raise TemporaryError("an earlier worker still waits for the disk of the directories")
+    if writers := await to_thread.run_sync(bypass_detection.describe_writers, paths):
+        raise TemporaryError(writers)
+    try:
+        # The group's own output is removed whenever it leaves this node, but the worker keeps running.
+        log_file = context.outputs.ensure_file(f"{REPLICA_GROUP_PREFIX}{group}", WORKER_NAME)
+    except OSError as e:
+        raise TemporaryError(f"{context.outputs.directory}: {e.strerror}") from None
+    process = await start(CommandSpec(worker_command(context.local.run_dir, group)), cgroup, pipe_path(log_file))
+    context.tasks.start_soon(process.wait)
+    with anyio.move_on_after(START_TIMEOUT_SECONDS):
+        while not process.has_exited():
+            try:
+                async with connect(context.local.run_dir, group):
+                    return
+            except WorkerGone:
+                await anyio.sleep(0.05)
+    raise TemporaryError(f"the worker of the directories does not start: its output is in {log_file}")
+
+
+class WorkerSupervisor:
+    """Starts, controls and observes the directory worker of one group."""
+
+    def __init__(self, context: DirectoryContext, group: str) -> None:
+        self.group = group
+        self.state: State | None = None
+        """The state that the worker last reported, or None if no worker is running."""
+        self.error = ""
+        """The worker's current error, or the reason why no worker is running."""
+        self._context = context
+        self._connection: WorkerConnection | None = None
+        self._sent_settings: Settings | None = None
+        self._epoch = 0
+        """The epoch under which the worker should be the primary, or 0 if it should not be."""
+        self._write_ordered = False
+        self._is_restarting = False
+        """Whether the worker is stopping so that its successor can load a different set of directories."""
+        self._end_reason = ""
+        """The reason why the worker is no longer the primary, or ""."""
+        self._liveness = LivenessProbe()
+        self._users: set[str] = set()
+        self._paths: set[str] = set()
+        """The paths at which the worker may have a mount, including directories that have since been deleted."""
+        self._recorded_paths: set[str] = set()
+        self._change_event = anyio.Event()
+        self._scope: anyio.CancelScope | None = None
+        self._idle = anyio.Event()
+        self._idle.set()
+        self._last_report: tuple[float, pb.CopyStatus | None] = (0.0, None)
+        self._has_files = False
+        self._owners: Mapping[str, str] = {}
+        self._inspected: tuple[str, int] = "", 0
+        """The role and generation for which ``_has_files`` and ``_owners`` were determined."""
+        self._verification = Verification(())
+        self._freezer = ReplicaFreezer()
+        self._requests = StoreRequestHandler(context, group, self.directories, self._has_stopped_writing)
+
+    @property
+    def is_in_sync(self) -> bool:
+        """Whether the replica was in sync according to its last report."""
+        return self._requests.is_in_sync
+
+    @property
+    def cgroup(self) -> Path:
+        return self._context.base_cgroup.path / REPLICAS_DIR / self.group / WORKER_NAME
+
+    # ------------------------------------------------------------ desired state
+    def directories(self) -> list[pb.ReplicatedDirectory]:
+        """Return the group's replicated directories that are not being deleted, sorted by name."""
+        resources = self._context.cache.resources(self.group)
+        ordered = [resources[name] for name in sorted(resources)]
+        return [
+            resource
+            for resource in ordered
+            if isinstance(resource, pb.ReplicatedDirectory) and not resource.metadata.HasField("deleting")
+        ]
+
+    def _has_stopped_writing(self, state: State | None) -> bool:
+        is_secondary = state is not None and state.role == Role.RECEIVING
+        return not self._epoch and (is_secondary or not Cgroup(self.cgroup).is_alive())
+
+    def ensure_running(self) -> None:
+        """Start supervising the worker if necessary, and send it any changed settings."""
+        self._requests.reconcile(self.state)
+        if self._idle.is_set():
+            self._idle, self._scope = anyio.Event(), anyio.CancelScope()
+            self._context.tasks.start_soon(self._supervise, self._scope, self._idle)
+        elif self._connection is not None and self._build_settings() != self._sent_settings:
+            self._context.tasks.start_soon(self._send_settings)
+
+    async def suspend(self) -> None:
+        """Stop supervising the worker. It keeps running but is no longer restarted."""
+        if self._scope is not None:
+            self._scope.cancel()
+        await self._idle.wait()
+
+    async def remove(self) -> None:
+        """Stop the worker because this node no longer keeps a replica. The files remain."""
+        state = self.state
+        await self.suspend()
+        await self._kill()
+        self._requests.reconcile(state)
+        await self._release_directories()
+
+    async def _release_directories(self) -> None:
+        local = self._context.local
+        await to_thread.run_sync(release_replica, local.data_dir, local.run_dir, self.group, sorted(self._paths))
+        await to_thread.run_sync(mount_points.uncover, sorted(self._paths))
+
+    # ------------------------------------------------------------ primary role
+    async def serve(self, name: str, epoch: int, on_status: Callable[[State | None, str], None]) -> str:
+        """Run the worker as the primary under ``epoch`` for the resource ``name``, and return why that ended.
+
+        The callback receives the worker's state and current problem whenever they may have changed.
+        """
+        if epoch != self._epoch:
+            self._epoch, self._write_ordered, self._end_reason = epoch, False, ""
+        self._users.add(name)
+        self.ensure_running()
+        while not self._end_reason:
+            change_event = self._change_event
+            await self._order_write()
+            on_status(
+                self.state,
+                self.error
+                or self._requests.wait_reason
+                or conversion.describe_pending_change(self.state, self._sent_settings),
+            )
+            with anyio.move_on_after(PROBE_AFTER_SECONDS):
+                await change_event.wait()
+                continue
+            await self._check_liveness()
+        await to_thread.run_sync(
+            mount_points.disconnect, sorted(self._paths)
+        )  # Unblock processes so they can be stopped.
+        reason, self._epoch = self._end_reason, 0
+        return reason
+
+    async def _check_liveness(self) -> None:
+        """Give up a worker that hangs, provided that another replica can take over."""
+        connection, state = self._connection, self.state
+        if (
+            connection is not None
+            and self._sent_settings is not None
+            and state is not None
+            and state.role == Role.WRITING
+        ):
+            reason = await self._liveness.check(connection, self._sent_settings)
+            if reason and state.copies is not None and len(state.copies.members) > 1:
+                self._end_reason = reason
+
+    async def verify(self) -> tuple[bool, str]:
+        """Compare all in-sync replicas byte by byte. Return whether they are identical, and a report."""
+        connection, state = self._connection, self.state
+        if connection is None or state is None or state.role != Role.WRITING or state.copies is None:
+            raise Refused(f"the directories of {self.group} are not written on {self._context.local.node}")
+        others = set(state.copies.members) - {self._context.local.node}
+        if not others:
+            raise Refused("there is no other copy that is in step: hasys directory status says why")
+        verification = self._verification = Verification(others)
+        await connection.send(control_protocol.Verify())
+        while not verification.is_done:
+            change_event = self._change_event
+            await change_event.wait()
+            if self._connection is not connection:
+                raise Refused("the group has moved meanwhile")
+        return verification.result()
+
+    def freeze(self) -> AbstractAsyncContextManager[float]:
+        """Return a context that freezes the replica. See :meth:`ReplicaFreezer.freeze`.
+
+        Raises ``Refused`` unless the replica is a consistent secondary.
+        """
+        state, connection, node = self.state, self._connection, self._context.local.node
+        group = self._context.cache.groups.get(self.group)
+        if connection is None or state is None or state.notes is None or state.role != Role.RECEIVING:
+            raise Refused(f"{node} has no copy of the directories of {self.group} that follows another one")
+        is_in_sync = group is not None and node in group.status.directories.members
+        if state.notes.joining or not (is_in_sync or state.notes.until):
+            raise Refused(f"the copy on {node} lacks something: 'hasys directory status' says what it waits for")
+        age = 0.0 if is_in_sync else max(0.0, time.time() - state.notes.until / 1e9)
+        return self._freezer.freeze(connection, age)
+
+    @staticmethod
+    def is_serving(path: str) -> bool:
+        """Return whether the worker's file system is mounted at ``path``."""
+        return path in mount.mount_points(path)
+
+    def monitor_status(self) -> ReplicaStatus:
+        """Return the replica's status in the form that monitors use for database replicas."""
+        group = self._context.cache.groups.get(self.group)
+        members = group.status.directories.members if group is not None else {}
+        return conversion.to_monitor_status(self.state, self.error, members, self._context.local.node)
+
+    async def _order_write(self) -> None:
+        """Order the worker to become the primary, at most once per epoch."""
+        state, connection = self.state, self._connection
+        if not self._epoch or self._write_ordered or state is None or connection is None:
+            return
+        if state.role == Role.RECEIVING and state.directories not in ((), self._build_settings().directories):
+            self._is_restarting = True  # The next worker loads the directories from the manifest.
+            await self._request_stop(connection)
+        elif state.role == Role.RECEIVING:
+            group = self._context.cache.groups.get(self.group)
+            record = in_sync_set_of(group.status.directories) if group is not None else CopySet()
+            context, has_won = self._context, self._context.has_won_arbiter(self.group)
+            is_overridden, lost_nodes = (
+                context.is_overridden(self.group) and not has_won,
+                conversion.find_lost_nodes(context.cache, context.local.node),
+            )
+            order = control_protocol.Promote(
+                record, self._epoch, is_overridden, lost_nodes, context.local.is_two_node, has_won
+            )
+            if order.is_refused(context.local.node, state.notes):
+                self._end_reason = state.trouble or "the replica on this node was modified outside hasys"
+                self._on_change()
+                return
+            self._write_ordered = True
+            try:
+                await connection.send(order)
+            except WorkerGone:
+                self._write_ordered = False
+        elif state.role != Role.IDLE:
+            self._write_ordered = True  # A previous agent gave the order.
+        elif state.trouble and any(map(self.is_serving, self._paths)):
+            # A worker died while no agent was running, and processes keep its mount busy until the group restarts.
+            self._end_reason = state.trouble
+            self._on_change()
+
+    async def _request_stop(self, connection: WorkerConnection) -> None:
+        target = conversion.find_final_batch_target(self._context.local.node, self._context.cache, self.group)
+        with suppress(WorkerGone):
+            await connection.send(control_protocol.Stop(target))
+
+    async def close(self, name: str, *, force: bool) -> None:
+        """Release the directory of the resource ``name``, and stop the worker when the last one is released.
+
+        Raises ``TemporaryError`` with the names of the processes that still use a directory.
+        """
+        self._users.discard(name)
+        if self._users and not force:
+            return
+        if not force and not self._end_reason:
+            self.ensure_running()  # A newly started agent has not connected to the worker yet.
+            with anyio.move_on_after(RETRY_SECONDS):
+                while self._connection is None and Cgroup(self.cgroup).is_alive():
+                    await self._change_event.wait()
+            await self._stop_gracefully()
+        await self.suspend()
+        await self._kill()
+        self._epoch = 0
+        if not self.directories():
+            await self._release_directories()
+
+    async def _stop_gracefully(self) -> None:
+        """Ask the worker to stop and wait for it, killing the processes that keep its mounts busy for too long."""
+        started_at, paths = anyio.current_time(), sorted(self._paths)
+        while self._connection is not None and anyio.current_time() < started_at + STOP_TIMEOUT_SECONDS:
+            if self._scope is not None and self.state is not None and self.state.role != Role.ENDING:
+                await self._request_stop(self._connection)
+            with anyio.move_on_after(0.2):
+                await self._change_event.wait()
+            if self.state is not None and self.state.role != Role.ENDING and self.state.trouble:
+                is_overdue = anyio.current_time() > started_at + KILL_GRACE_SECONDS
+                users = await to_thread.run_sync(mount_points.describe_holders, paths, is_overdue)
+                if anyio.current_time() > started_at + 2 * KILL_GRACE_SECONDS:
+                    if users:
+                        raise TemporaryError(f"in use by {users}")
+                    break  # The kernel holds the mount, e.g. for NFS clients. The caller aborts it.
+
+    async def _kill(self) -> None:
+        """Kill the worker. Its FUSE connections are aborted first, because blocked processes cannot be killed."""
+        self._paths.update(directory.spec.path for directory in self.directories())
+        await to_thread.run_sync(mount_points.abort, sorted(self._paths))
+        await Cgroup(self.cgroup).destroy(allow_hung_after=ABANDON_SECONDS)
+
+    # ------------------------------------------------------------ supervision
+    async def _supervise(self, scope: anyio.CancelScope, done: anyio.Event) -> None:
+        """Keep a worker running and connected for as long as the group has replicated directories."""
+        try:
+            with scope:
+                while self.directories():
+                    try:
+                        await self._run_session()
+                    except HasysError as e:
+                        if not (isinstance(e, WorkerGone) and self._is_exit_expected()):
+                            self.error = str(e)
+                    except Exception as e:  # Do not affect the other groups on this node.
+                        log.exception("%s: the worker of its directories", self.group)
+                        self.error = f"internal error: {type(e).__name__}: {e}"
+                    self._on_exit()
+                    await anyio.sleep(0 if self._is_restarting else RETRY_SECONDS)
+                    self._is_restarting = False
+        finally:
+            self._connection = self.state = None
+            self._on_change()
+            done.set()
+
+    def _is_exit_expected(self) -> bool:
+        return self._is_restarting or (self.state is not None and self.state.role == Role.ENDING)
+
+    async def _run_session(self) -> None:
+        """Start a worker if none is running, connect to it, and handle its messages until it exits."""
+        if not Cgroup(self.cgroup).is_alive():
+            paths = {directory.spec.path: tuple(directory.spec.exclude) for directory in self.directories()}
+            await start_worker(self._context, self.group, Cgroup(self.cgroup), paths)
+        connection = connect(self._context.local.run_dir, self.group)
+        async with connection as self._connection:
+            await self._send_settings()
+            async for message in self._connection.messages():
+                await self._on_message(message)
+
+    def _build_settings(self) -> Settings:
+        return conversion.build_settings(self._context.local, self._context.cache, self.group, self.directories())
+
+    async def _send_settings(self) -> None:
+        settings, connection = self._build_settings(), self._connection
+        if connection is None or not settings.directories:
+            return
+        self._sent_settings = settings
+        self._paths.update(directory.path for directory in settings.directories)
+        with suppress(WorkerGone):
+            await connection.send(settings)
+        if self._paths != self._recorded_paths:
+            self._recorded_paths = set(self._paths)
+            with suppress(OSError):  # Only a removal of hasys needs the record.
+                await to_thread.run_sync(
+                    uninstall_cleanup.record_paths, self._context.local.run_dir, self.group, self._recorded_paths
+                )
+
+    def _on_exit(self) -> None:
+        if self._epoch and self._write_ordered and not self._end_reason:
+            self._end_reason = self.error or "the worker of the directories has ended"
+        self._connection, self.state, self._sent_settings = None, None, None
+        self._on_change()
+
+    # ------------------------------------------------------------ messages from the worker
+    async def _on_message(self, message: control_protocol.ToAgent) -> None:
+        self._liveness.on_message()
+        match message:
+            case control_protocol.State():
+                self.state, self.error = message, message.trouble
+                await self._uncover_removed(message)
+                await self._inspect_files(message)
+                self._requests.reconcile(message)
+                await self._order_write()
+                self._on_change()
+            case control_protocol.StoreRequest():
+                self._context.tasks.start_soon(self._answer_request, message)
+            case control_protocol.Event():
+                if not self._freezer.on_message(message):
+                    log.info("%s: %s: %s", self.group, message.kind, message.text)
+                self._verification.on_message(message)
+                self._on_change()
+                if message.kind in _REPORTED_EVENTS and (directories := self.directories()):
+                    self._context.reporter.record_event(message.kind, ref_of(directories[0]), 0, message.text)
+                if message.kind == "DirectoriesEnded":
+                    self.error = message.text
+                    if self._epoch and self._write_ordered:  # A thread blocked on the disk can keep the process alive.
+                        self._end_reason = message.text
+                        self._on_change()
+
+    async def _uncover_removed(self, state: State) -> None:
+        """Turn directories that are no longer part of the replica back into ordinary directories."""
+        removed = (
+            self._paths - {directory.path for directory in state.directories} if state.role == Role.RECEIVING else set()
+        )
+        removed -= {directory.spec.path for directory in self.directories()}
+        if removed and state.directories:
+            self._paths -= removed
+            await to_thread.run_sync(mount_points.uncover, sorted(removed))
+
+    async def _inspect_files(self, state: State) -> None:
+        """Check whether the directories contain files and who owns them, if the role or generation has changed."""
+        key = state.role, state.notes.copies.generation if state.notes is not None else 0
+        if state.role != Role.IDLE and key != self._inspected:
+            self._inspected, paths = key, [directory.spec.path for directory in self.directories()]
+            excluded = {directory.spec.path: tuple(directory.spec.exclude) for directory in self.directories()}
+            self._has_files = await to_thread.run_sync(mount_points.has_files, excluded)
+            self._owners = await to_thread.run_sync(mount_points.owner_names, paths)
+
+    async def _answer_request(self, query: control_protocol.StoreRequest) -> None:
+        answer = await self._requests.handle(query, self.state, self._epoch)
+        connection = self._connection
+        if connection is not None:
+            with suppress(WorkerGone):
+                await connection.send(answer)
+
+    def _on_change(self) -> None:
+        """Wake all waiters and report the replica's status to the store if it has changed."""
+        change_event, self._change_event = self._change_event, anyio.Event()
+        change_event.set()
+        if (self.state is None or not self.state.life) and not self.error:
+            return  # A new worker is starting, and the replica has not changed.
+        status = conversion.to_replica_status(self.state, self.error, self._has_files, self._owners, time.time())
+        reported_at, last_status = self._last_report
+        now = anyio.current_time()
+        if last_status is not None and (
+            status == last_status
+            or (
+                now < reported_at + conversion.METRICS_INTERVAL_SECONDS
+                and conversion.is_equal_except_metrics(status, last_status)
+            )
+        ):
+            return
+        self._last_report = now, status
+        loaded = {directory.name for directory in self.state.directories} if self.state is not None else set()
+        for directory in self.directories():
+            if loaded and directory.metadata.name not in loaded:
+                continue  # The worker loads this directory when the group next starts.
+            status_copy = pb.CopyStatus()
+            status_copy.CopyFrom(status)
+            self._context.reporter.set_replica_status(ref_of(directory), status_copy)

@@ -1,0 +1,85 @@
+"""Tell the guard of a two-node cluster which groups this node would take over from their Active.
+
+Once the other node is unreachable, the store can no longer be read. The guard therefore needs this information in
+advance, and then decides according to the two-node policy. See docs/two-nodes.md.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+
+from hasys.api.schema.kinds import Resource
+from hasys.api.schema.lease_overrun import can_outlive_lease, unmount_deadline, watchdog_deadline
+from hasys.api.schema.protobuf_conversion import seconds
+from hasys.guard.protocol import StandbyGroup
+from hasys.reconciler.cache import ObjectCache
+from hasys.reconciler.change_sender import ChangeSender
+from hasys.reconciler.guard_connection import GuardConnection
+from hasys.v1 import objects_pb2 as pb
+
+
+class StandbySender(ChangeSender):
+    """Sends the Standby groups to the guard. Call ``notify`` when objects change or the guard connects."""
+
+    def __init__(self, cache: ObjectCache, guard: GuardConnection, node: str) -> None:
+        super().__init__("the guard does not know yet what this node stands by for")
+        self._cache = cache
+        self._guard = guard
+        self._node = node
+        self.is_in_sync: Callable[[str], bool] = lambda _group: True
+        """Returns whether this node has all the data of a group. Its replica may have been left behind."""
+        self._last_sent: tuple[int, Mapping[str, StandbyGroup]] = (0, {})
+        """The guard session, and the groups that were sent in it."""
+
+    async def _send(self) -> None:
+        if not (self._cache.synced and self._guard.is_connected):
+            return
+        local = self._cache.nodes.get(self._node)
+        is_drained = local is not None and local.spec.drained
+        epochs = (
+            {}
+            if is_drained
+            else {
+                name: epoch
+                for name, group in self._cache.groups.items()
+                if (epoch := takeover_epoch(group, self._node)) and self.is_in_sync(name)
+            }
+        )
+        groups = {name: StandbyGroup(epoch, self._lease_overrun(name)) for name, epoch in epochs.items()}
+        current = (self._guard.session, groups)
+        if current != self._last_sent:
+            await self._guard.set_standby(groups)
+            self._last_sent = current
+
+    def _lease_overrun(self, group: str) -> float:
+        """Return the seconds for which the group's resources can remain active after the Active's lease expires.
+
+        The kernel blocks an address on time, and the guard removes mounts after that. A program ends at the latest when
+        the watchdog resets the machine or when there has been time to power it off, which only an operator can do while
+        there is no leader.
+        """
+        members: list[Resource | pb.Monitor] = [
+            *self._cache.resources(group).values(),
+            *self._cache.monitors(group).values(),
+        ]
+        if not can_outlive_lease(members):
+            return 0.0
+        name = self._cache.groups[group].status.assignment.node
+        holder = self._cache.nodes.get(name)
+        watchdog = seconds(holder.status.watchdog) if holder is not None else 0.0
+        fencing = self._cache.fencings.get(name)
+        wait = seconds(fencing.spec.wait) if fencing is not None else 0.0
+        return max(watchdog_deadline(watchdog), unmount_deadline(members) or 0.0, wait)
+
+
+def takeover_epoch(group: pb.Group, node: str) -> int:
+    """Return the epoch at which ``node`` would take over the group without its Active, or 0 if it would not.
+
+    There is no takeover if an operator has reserved the decision (the group is Manual, paused or stopped), or has yet
+    to repair a failure of the group on this node.
+    """
+    assignment, spec = group.status.assignment, group.spec
+    is_automatic = spec.failover.mode == pb.Failover.Auto and not group.status.paused
+    should_run = not (assignment.stopped or group.metadata.HasField("deleting")) and node not in group.status.failures
+    is_standby = any(candidate.name == node for candidate in spec.nodes) and assignment.node not in ("", node)
+    return max(assignment.epoch, assignment.previous_epoch) + 1 if is_automatic and should_run and is_standby else 0

@@ -1,0 +1,172 @@
+"""The interface of a supervised service, and the locations of its state on this node."""
+
+from __future__ import annotations
+
+import math
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import ClassVar
+
+from hasys.model.farm_names import farm_of
+from hasys.resources import spec_defaults
+from hasys.resources.adoption_records import RuntimeRecords
+from hasys.resources.application import output_files
+from hasys.resources.application.cgroup import KILL_TIMEOUT_SECONDS, Cgroup
+from hasys.resources.application.output_files import OutputFiles
+from hasys.resources.application.process import CommandSpec
+from hasys.resources.driver import ResourceInstance, State, TemporaryError
+from hasys.v1 import objects_pb2
+
+
+class StartFailed(Exception):
+    """The service did not start. The message says why."""
+
+    def __init__(self, message: str, code: int | None = None) -> None:
+        super().__init__(message)
+        self.code = code
+
+
+@dataclass(frozen=True, slots=True)
+class ServiceExit:
+    """The unrequested exit of a service."""
+
+    cause: str
+    code: int | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class ServiceStatus:
+    """The status of a service whose processes are alive."""
+
+    state: State = State.RUNNING
+    """STARTING means that the service is coming up or recovering by itself and does not serve yet."""
+    message: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class ServicePaths:
+    """The cgroups, runtime record and output file of one resource on this node."""
+
+    instance: ResourceInstance
+    cgroup: Cgroup
+    """The cgroup of the service's processes."""
+    helper_cgroup: Cgroup
+    """The cgroup for stop and status scripts. It is below the agent's, because they must not outlive a fenced agent."""
+    records: RuntimeRecords
+    outputs: OutputFiles
+    fingerprint: str = ""
+    """A hash of the configured commands. Processes that were started from other commands are not adopted."""
+    in_drill: bool = False
+    """Whether the service runs in the sandbox of a drill."""
+
+    def save_record(self, **values: object) -> None:
+        """Replace the runtime record. Raise ``TemporaryError`` if it cannot be written."""
+        try:
+            self.records.write(self.instance.group, self.instance.name, {**self._identity(), **values})
+        except OSError as e:
+            raise TemporaryError(f"{self.records.directory}: {e.strerror}") from None
+
+    def output_file(self) -> Path:
+        """Return the output file (see ``OutputFiles.ensure_file``). Raise ``TemporaryError`` if it cannot be set up."""
+        try:
+            return self.outputs.ensure_file(self.instance.group, self.instance.name)
+        except OSError as e:
+            raise TemporaryError(f"{self.outputs.directory}: {e.strerror}") from None
+
+    def load_record(self) -> dict[str, object]:
+        """Return the runtime record, or an empty dictionary if there is none."""
+        return self.records.read(self.instance.group, self.instance.name) or {}
+
+    def is_current(self, record: Mapping[str, object]) -> bool:
+        """Return whether ``record`` belongs to this epoch and these commands."""
+        return self._identity().items() <= record.items()
+
+    def _identity(self) -> dict[str, object]:
+        return {"epoch": self.instance.epoch, "programs": self.fingerprint}
+
+    def delete_record(self) -> None:
+        self.records.delete(self.instance.group, self.instance.name)
+
+    def environment(self) -> dict[str, str]:
+        """Return the environment variables that tell a program where it runs."""
+        instance = self.instance
+        return {
+            "HASYS_NODE": instance.node,
+            "HASYS_GROUP": farm_of(instance.group),
+            "HASYS_RESOURCE": instance.name,
+            "HASYS_EPOCH": str(instance.epoch),
+            **({"HASYS_DRILL": "1"} if self.in_drill else {}),
+        }
+
+
+class Service(ABC):
+    """A service that can be started, watched and stopped. Its methods must not be called concurrently."""
+
+    inherits_environment: ClassVar[bool] = True
+    """Whether hasys spawns the processes, so that they inherit its environment variables and output pipe."""
+
+    def __init__(self, paths: ServicePaths) -> None:
+        self.paths = paths
+        self.started_at = -math.inf
+        """The start time on anyio's clock. An adopted service counts as started long ago."""
+        self.status = ServiceStatus()
+        """The status that the service itself reports, if it is queried at all."""
+        self.on_change: Callable[[], None] = lambda: None
+        """The callback that :meth:`wait_for_exit` calls when :attr:`status` changes."""
+
+    @property
+    def log_file(self) -> Path:
+        """The output file, brought up to date with everything written so far."""
+        file = self.paths.output_file()
+        self.paths.outputs.drain(file)
+        return file
+
+    @property
+    def output_pipe(self) -> Path:
+        """The pipe that the service writes its output to."""
+        return output_files.pipe_path(self.paths.output_file())
+
+    @abstractmethod
+    async def adopt(self) -> bool:
+        """Return whether the service is already running under this epoch, from before this agent started."""
+
+    def take_over(self, previous: Service) -> None:
+        """Continue with the processes of ``previous``, which has the same commands."""
+        self.started_at = previous.started_at
+        record = previous.paths.load_record()
+        if record:  # The record may be from another epoch.
+            self.paths.save_record(**{key: value for key, value in record.items() if key not in ("epoch", "programs")})
+
+    @abstractmethod
+    async def start(self) -> None:
+        """Start the service. Raise :class:`StartFailed` if it does not start."""
+
+    @abstractmethod
+    async def wait_for_exit(self) -> ServiceExit:
+        """Wait until the service exits by itself."""
+
+    async def stop(self, *, force: bool) -> str:
+        """Stop the service, killing it if necessary, and return the error of the graceful stop or "".
+
+        Raise ``TemporaryError`` naming the processes that remain.
+        """
+        error = "" if force else await self.stop_gracefully()
+        await self.paths.cgroup.destroy(allow_hung_after=KILL_TIMEOUT_SECONDS)
+        self.paths.delete_record()
+        return error
+
+    @abstractmethod
+    async def stop_gracefully(self) -> str:
+        """Ask the service to stop and wait for as long as its settings allow. Return an error message or ""."""
+
+
+def build_command(source: objects_pb2.Run | objects_pb2.Script, paths: ServicePaths) -> CommandSpec:
+    """Return the command from a manifest, with the environment variables that hasys adds."""
+    return CommandSpec(
+        tuple(source.command),
+        spec_defaults.text(source, "user"),
+        spec_defaults.text(source, "working_directory"),
+        {**paths.environment(), **source.env},
+    )

@@ -1,0 +1,232 @@
+"""Locate a PostgreSQL cluster on this node, in Debian's layout (``15/main``) or as a plain data directory."""
+
+from __future__ import annotations
+
+import os
+import pwd
+import re
+import subprocess
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+from hasys.resources.driver import PermanentError, TemporaryError
+from hasys.resources.postgresql import config_preservation
+from hasys.resources.postgresql.threads import DiskThreadPool
+
+MIN_VERSION = 13
+"""The first version whose standbys can switch to another primary without a restart."""
+SETTING_TIMEOUT_SECONDS = 10.0
+"""The time within which ``postgres -C`` reads a setting, unless the disk hangs."""
+BIN_DIR_PATTERNS = (
+    "/usr/lib/postgresql/{}/bin",
+    "/usr/pgsql-{}/bin",
+    "/usr/lib/postgresql{}/bin",
+    "/usr/local/pgsql/bin",
+    "/usr/bin",
+)
+"""The directories in which distributions install the programs of one version."""
+_DEBIAN_NAME = re.compile(r"(\d+)/([\w.-]+)")
+MANAGED_CONFIG_NAME = "zz-hasys.conf"
+"""The name of the configuration file that hasys writes."""
+_QUERIED_SETTINGS = (
+    "data_directory",
+    "port",
+    "unix_socket_directories",
+    "hba_file",
+    "ident_file",
+    "listen_addresses",
+    "ssl",
+    "wal_level",
+    "max_wal_senders",
+)
+
+
+@dataclass(slots=True)
+class PostgresCluster:
+    """The paths and settings of a cluster, as PostgreSQL itself reads them.
+
+    :func:`find_cluster` creates the object, and all components of a replica share it.
+    """
+
+    name: str
+    """The name that the user gave: ``15/main``, or the data directory."""
+    version: int
+    bin_dir: Path
+    """The directory that contains ``postgres`` and its tools."""
+    data: Path
+    config: Path
+    """The path of postgresql.conf."""
+    hba: Path
+    ident: Path
+    user: str
+    """The operating system user that the server runs as."""
+    port: int
+    sockets: tuple[Path, ...]
+    """The directories of the server's Unix sockets."""
+    log: Path | None
+    """The distribution's log file. If it is None, hasys captures the end of the server's output."""
+    listen_addresses: str = "localhost"
+    """The user's ``listen_addresses``."""
+    ssl: bool = False
+    wal_level: str = "replica"
+    """The user's ``wal_level``."""
+    max_wal_senders: int = 10
+    """The user's ``max_wal_senders``."""
+    threads: DiskThreadPool = field(default_factory=DiskThreadPool, repr=False, compare=False)
+    """The thread pool for calls that touch the cluster's files."""
+    config_mtimes: tuple[int, ...] = ()
+    """The modification times of the configuration files when the settings were read."""
+
+    @property
+    def is_debian_layout(self) -> bool:
+        """Whether the configuration is kept outside the data directory."""
+        return self.config.parent != self.data
+
+    @property
+    def socket_dir(self) -> Path:
+        """The socket directory through which hasys connects."""
+        return self.sockets[0]
+
+    def program(self, name: str) -> str:
+        return str(self.bin_dir / name)
+
+    def refresh(self) -> None:
+        """Read the settings again if their files have changed.
+
+        Raise ``PermanentError`` or ``TemporaryError`` on failure.
+        """
+        if self.config_mtimes != (mtimes := _config_mtimes(self.config, self.data)):
+            for name, value in _read_settings(self.bin_dir, self.config.parent, self.user).items():
+                setattr(self, name, value)
+            self.config_mtimes = mtimes
+
+
+def find_cluster(
+    name: str, *, etc: Path = Path("/etc/postgresql"), logs: Path = Path("/var/log/postgresql")
+) -> PostgresCluster:
+    """Locate the cluster ``name``. Raise ``PermanentError`` naming whatever is missing.
+
+    The call may block briefly, so run it in a thread.
+    """
+    if matched := _DEBIAN_NAME.fullmatch(name):
+        version, config_dir = int(matched[1]), etc / name
+        log = logs / f"postgresql-{version}-{matched[2]}.log" if logs.is_dir() else None
+        create_command = f"pg_createcluster {version} {matched[2]}"
+    elif name.startswith("/"):
+        config_dir, log = Path(name), None
+        config_preservation.copy_back(config_dir)  # A rewind or a clone may have been interrupted.
+        version, create_command = _version_of(config_dir), f"initdb -D {name}"
+    else:
+        raise PermanentError(f"cluster {name!r}: write VERSION/NAME as pg_lsclusters shows it, or the data directory")
+    if version < MIN_VERSION:
+        raise PermanentError(f"cluster {name} is of PostgreSQL {version}: {MIN_VERSION} is the oldest that can follow")
+    bin_dir = _find_bin_dir(version)
+    config = config_dir / "postgresql.conf"
+    if not config.is_file():
+        raise PermanentError(f"{config} does not exist on this node: {create_command}")
+    user = _server_user(config_dir, config)
+    settings = _read_settings(bin_dir, config_dir, user)
+    cluster = PostgresCluster(
+        name=name, version=version, bin_dir=bin_dir, config=config, user=user, log=log, **settings
+    )
+    cluster.config_mtimes = _config_mtimes(config, cluster.data)
+    return cluster
+
+
+def _read_settings(bin_dir: Path, config_dir: Path, user: str) -> dict[str, Any]:
+    """Return the :class:`PostgresCluster` fields that come from settings.
+
+    Raise ``PermanentError`` or ``TemporaryError``.
+    """
+    queries = {setting: _spawn_query(bin_dir, config_dir, user, setting) for setting in _QUERIED_SETTINGS}
+    values = {setting: read_setting(config_dir, query) for setting, query in queries.items()}
+    return {
+        "data": Path(values["data_directory"]),
+        "hba": Path(values["hba_file"]),
+        "ident": Path(values["ident_file"]),
+        "port": int(values["port"]),
+        "sockets": tuple(Path(name.strip()) for name in values["unix_socket_directories"].split(",")),
+        "listen_addresses": values["listen_addresses"],
+        "ssl": values["ssl"] == "on",
+        "wal_level": values["wal_level"],
+        "max_wal_senders": int(values["max_wal_senders"]),
+    }
+
+
+def _config_mtimes(config: Path, data: Path) -> tuple[int, ...]:
+    """Return the modification times of the user's configuration files."""
+    files = [config, data / "postgresql.auto.conf", *sorted(config.parent.glob("conf.d/*.conf"))]
+    return tuple(file.stat().st_mtime_ns for file in files if file.exists() and file.name != MANAGED_CONFIG_NAME)
+
+
+def _server_user(*paths: Path) -> str:
+    """Return the user that the server runs as. It is never root, which may own files that other tools wrote."""
+    owners = [pwd.getpwuid(path.stat().st_uid).pw_name for path in paths]
+    return next((owner for owner in owners if owner != "root"), "postgres")
+
+
+def _version_of(data: Path) -> int:
+    try:
+        return int((data / "PG_VERSION").read_text().split(".")[0])
+    except (OSError, ValueError):
+        raise PermanentError(f"{data} is no data directory of PostgreSQL on this node: initdb -D {data}") from None
+
+
+def _find_bin_dir(version: int) -> Path:
+    """Return the program directory of a version. Raise ``PermanentError`` if it is not installed."""
+    for pattern in BIN_DIR_PATTERNS:
+        directory = Path(pattern.format(version))
+        if (directory / "postgres").exists() and (directory / "pg_rewind").exists():
+            return directory
+    raise PermanentError(f"PostgreSQL {version} is not installed on this node: apt install postgresql-{version}")
+
+
+def start_setting_query(cluster: PostgresCluster, name: str) -> subprocess.Popen[str]:
+    """Start a query for the configured value of a setting. Several queries may run at a time.
+
+    :func:`read_setting` returns the result.
+    """
+    return _spawn_query(cluster.bin_dir, cluster.config.parent, cluster.user, name)
+
+
+def setpriv_prefix(name: str) -> list[str]:
+    """Return the command prefix that runs a program as the user ``name``.
+
+    The ``user`` argument of subprocess is not an option. It makes Python fork, which runs gRPC's fork handlers, and
+    those may abort the process.
+    """
+    if os.geteuid() != 0:
+        return []
+    account = pwd.getpwnam(name)
+    return ["setpriv", f"--reuid={account.pw_uid}", f"--regid={account.pw_gid}", "--init-groups", "--"]
+
+
+def _spawn_query(bin_dir: Path, config_dir: Path, user: str, name: str) -> subprocess.Popen[str]:
+    return subprocess.Popen(
+        [*setpriv_prefix(user), bin_dir / "postgres", "-D", config_dir, "-C", name],
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        text=True,
+        cwd="/",
+        env={"LC_ALL": "C", "PATH": "/usr/bin:/bin"},
+    )
+
+
+def read_setting(config_dir: Path, query: subprocess.Popen[str]) -> str:
+    """Return the result of a setting query.
+
+    Raise ``PermanentError`` with PostgreSQL's error message, or ``TemporaryError`` on a timeout.
+    """
+    with query:
+        try:
+            stdout, stderr = query.communicate(timeout=SETTING_TIMEOUT_SECONDS)
+        except subprocess.TimeoutExpired:
+            query.kill()
+            raise TemporaryError(
+                f"the settings in {config_dir} cannot be read within {SETTING_TIMEOUT_SECONDS:g} s"
+            ) from None
+    if query.returncode:
+        lines = [line for line in stderr.splitlines() if line.strip()] or ["it does not say why"]
+        raise PermanentError(f"the settings in {config_dir} cannot be read: {lines[-1]}")
+    return stdout.strip()

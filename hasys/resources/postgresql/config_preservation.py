@@ -1,0 +1,101 @@
+"""Keep the configuration files of this node while a rewind or a clone replaces its data directory.
+
+Outside Debian's layout these files lie in the data directory. They are saved durably in ``<data directory>.settings``
+first, so that a power loss during the operation loses neither them nor the version of the cluster.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import stat
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from hasys.util.files import sync_directory, write_new
+
+if TYPE_CHECKING:
+    from hasys.resources.postgresql.cluster_discovery import PostgresCluster
+
+_PATTERNS = ("PG_VERSION", "*.conf", "conf.d", "conf.d/*", "*.crt", "*.key", "*.pem")
+_REPLACED = ("postgresql.auto.conf", "zz-hasys.conf")
+"""The files that are not saved. The first comes from the primary, and hasys writes the second at each start."""
+
+
+def config_files(cluster: PostgresCluster) -> list[Path]:
+    """Return the configuration files in the data directory."""
+    return [] if cluster.is_debian_layout else _list_files(cluster.data)
+
+
+def save(cluster: PostgresCluster) -> None:
+    """Save the files. The directory with them appears only when it is complete."""
+    restore(cluster.data)
+    saved = _saved_dir(cluster.data)
+    if saved.exists() or not (files := config_files(cluster)):
+        return
+    temp_path = saved.with_name(f"{saved.name}.partial")
+    shutil.rmtree(temp_path, ignore_errors=True)
+    temp_path.mkdir(mode=0o700)
+    _copy(files, cluster.data, temp_path)
+    temp_path.rename(saved)
+    sync_directory(saved.parent)
+
+
+def restore(data: Path) -> None:
+    """Put saved files back into the data directory, and remove the saved ones. No tool may be writing there."""
+    saved = _saved_dir(data)
+    if _is_saved(data):
+        copy_back(data)
+        temp_path = saved.with_name(f"{saved.name}.partial")
+        shutil.rmtree(temp_path, ignore_errors=True)
+        saved.rename(temp_path)
+        sync_directory(saved.parent)
+        shutil.rmtree(temp_path)
+
+
+def copy_back(data: Path) -> None:
+    """Copy saved files into the data directory. They stay saved, because a clone may still be overwriting them."""
+    if _is_saved(data):
+        _copy(_list_files(_saved_dir(data)), _saved_dir(data), data)
+
+
+def _is_saved(data: Path) -> bool:
+    """Return whether there are saved files. A link in place of their directory could lead anywhere."""
+    saved = _saved_dir(data)
+    return data.is_dir() and saved.is_dir() and not saved.is_symlink() and os.access(saved, os.R_OK | os.X_OK)
+
+
+def _saved_dir(data: Path) -> Path:
+    return data.with_name(f"{data.name}.settings")
+
+
+def _list_files(directory: Path) -> list[Path]:
+    matches = (path for pattern in _PATTERNS for path in sorted(directory.glob(pattern)))
+    contained = (path for path in matches if path.parent == directory or not path.parent.is_symlink())
+    return [path for path in contained if (path.is_file() or path.is_symlink()) and path.name not in _REPLACED]
+
+
+def _copy(files: list[Path], source: Path, target: Path) -> None:
+    for file in files:
+        copy = target / file.relative_to(source)
+        if copy.parent != target and copy.parent.is_symlink():  # Root must not write where such a link leads.
+            copy.parent.unlink()
+        if not copy.parent.exists():
+            copy.parent.mkdir(mode=0o700)
+            _copy_owner(file.parent, copy.parent)
+        temp_path = copy.with_name(f".{copy.name}.new")
+        temp_path.unlink(missing_ok=True)
+        if file.is_symlink():
+            temp_path.symlink_to(file.readlink())
+        else:
+            write_new(temp_path, file.read_bytes(), stat.S_IMODE(file.stat().st_mode))
+        _copy_owner(file, temp_path)
+        if copy.is_dir() and not copy.is_symlink():  # The primary has a directory where this node has a link.
+            shutil.rmtree(copy)
+        temp_path.replace(copy)
+        sync_directory(copy.parent)
+
+
+def _copy_owner(source: Path, target: Path) -> None:
+    status = source.lstat()
+    os.lchown(target, status.st_uid, status.st_gid)

@@ -1,0 +1,193 @@
+"""Quarantine whatever a replica would lose by following its primary, unless it is proven to exist there.
+
+:func:`preserve` runs before every rewind and every clone. It blocks, so call it in a thread while the server is down.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from hasys.model.database_replica_record import ReplicaRecord
+from hasys.resources.postgresql import config_preservation, control_data, divergence, standby_parameters
+from hasys.resources.postgresql.cluster_discovery import PostgresCluster, read_setting, start_setting_query
+from hasys.resources.postgresql.control_data import FIRST_USER_OID, ControlData, MarkerKind, ReplicaMarker
+from hasys.resources.postgresql.decisions import was_opened_without_hasys
+from hasys.resources.postgresql.divergence import Preserve, WalSpan
+from hasys.resources.postgresql.quarantine_writer import QuarantineWriter
+from hasys.resources.postgresql.upstream import Upstream
+
+_SERVER_FILES = re.compile(
+    r"pg_[a-z_]+|PG_VERSION|base|global|log|postmaster\.(pid|opts)|(standby|recovery)\.signal|backup_manifest"
+    r"|(backup_label|tablespace_map)(\.old)?|current_logfiles|postgresql\.auto\.conf|hasys\.(crt|key)|zz-hasys\.conf"
+)
+"""The top-level names that PostgreSQL and hasys create in a data directory."""
+_WAL_INSTRUCTIONS = """\
+These WAL files hold the end of timeline {timeline}, from {start} on, which the new primary never received.
+Their commits were waiting for the synchronous standby, so no client saw them succeed, unless its session had set
+synchronous_commit to off or local, or had cancelled the wait. If your applications do neither, delete this entry.
+
+To list the records:  pg_waldump -p wal -t {timeline} -s {start}
+To read the rows, restore a base backup from before the failover on another server, with these settings:
+
+  restore_command = 'cp THIS_DIRECTORY/wal/%f %p || YOUR_RESTORE_COMMAND'
+  recovery_target_timeline = '{head}'
+  archive_mode = off
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class Verdict:
+    """The result of comparing a replica with its primary."""
+
+    keep: Preserve
+    reason: str = ""
+    spans: Sequence[WalSpan] = ()
+    """The WAL that the primary lacks, if it is known."""
+    commits: int | None = None
+    """The number of user commits in ``spans``, if it is known."""
+
+
+def preserve(
+    writer: QuarantineWriter, record: ReplicaRecord, upstream: Upstream, primary: str, *, is_new: bool, rewrites: bool
+) -> Verdict:
+    """Quarantine the data that the node ``primary`` may lack. Raise ``PermanentError`` if there is no space for it.
+
+    ``is_new`` means that hasys has not managed this data under the present record. ``rewrites`` is false if the replica
+    will simply start streaming. Even then, PostgreSQL drops diverged WAL that it has received but not replayed.
+    """
+    cluster = writer.cluster
+    control, marker = control_data.read_control(cluster), control_data.read_marker(cluster)
+    if marker.note in (MarkerKind.COPYING, MarkerKind.REWINDING):  # This ran before the marker was written.
+        return Verdict(Preserve.NOTHING)
+    verdict = _judge_origin(cluster, control, marker, upstream, primary, is_new=is_new)
+    if verdict is None:
+        assert control is not None
+        verdict = _judge_wal(cluster, control, marker, record, upstream, primary, is_new=is_new, rewrites=rewrites)
+    strays = _stray_files(cluster, upstream) if rewrites and verdict.keep is not Preserve.EVERYTHING else []
+    # A later step can fail and be retried for days. The marker prevents a new entry for the same data on each retry.
+    key = _state_key(cluster, verdict, strays)
+    if (verdict.keep is Preserve.NOTHING and not strays) or marker.preserved == key:
+        return verdict
+    if verdict.keep is Preserve.EVERYTHING:
+        writer.save_cluster(verdict.reason, verdict.spans[-1].timeline if verdict.spans else None)
+    elif verdict.keep is Preserve.WAL:
+        _preserve_wal(writer, verdict, upstream)
+    if strays:
+        writer.save_files(f"its data directory had files that {primary} does not have", strays)
+    control_data.write_marker(cluster, replace(marker, preserved=key))
+    return verdict
+
+
+def needs_clone(cluster: PostgresCluster, control: ControlData, marker: ReplicaMarker, upstream: Upstream) -> bool:
+    """Return whether this replica and the upstream use one timeline number for different WAL."""
+    local = divergence.local_history(cluster, control, marker, upstream)
+    wrote_same_timeline = marker.note is MarkerKind.PRIMARY and marker.line == upstream.timeline
+    return wrote_same_timeline or (
+        local is not None
+        and divergence.reuses_timeline(local, divergence.history_spans(upstream.forks, upstream.timeline))
+    )
+
+
+def _judge_origin(
+    cluster: PostgresCluster,
+    control: ControlData | None,
+    marker: ReplicaMarker,
+    upstream: Upstream,
+    primary: str,
+    *,
+    is_new: bool,
+) -> Verdict | None:
+    """Judge data whose timelines cannot be compared with those of the upstream. Return None for all other data."""
+    if control is None or not (cluster.data / "pg_wal").is_dir():
+        keep = Preserve.EVERYTHING if _has_files(cluster) else Preserve.NOTHING
+        return Verdict(keep, "its control file or its WAL could not be read")
+    if control.system_id != upstream.system_id or (control.was_primary and is_new):
+        is_pristine = (
+            control.is_clean_shutdown
+            and int(control_data.read_control_fields(cluster)["Latest checkpoint's NextOID"]) <= FIRST_USER_OID
+        )
+        return Verdict(Preserve.NOTHING if is_pristine else Preserve.EVERYTHING, f"it was not a replica of {primary}")
+    if was_opened_without_hasys(control, marker):
+        return Verdict(Preserve.EVERYTHING, "it was opened for writing without hasys")
+    if marker.note is MarkerKind.PRIMARY and marker.line == upstream.timeline:
+        return Verdict(Preserve.EVERYTHING, f"its timeline diverged from that of {primary}")
+    return None
+
+
+def _judge_wal(
+    cluster: PostgresCluster, control: ControlData, marker: ReplicaMarker, record: ReplicaRecord, upstream: Upstream,
+    primary: str, *, is_new: bool, rewrites: bool,
+) -> Verdict:  # fmt: skip
+    local = divergence.local_history(cluster, control, marker, upstream)
+    if local is None:
+        return Verdict(Preserve.EVERYTHING, f"its timeline diverged from that of {primary}")
+    spans = divergence.diverged_spans(local, divergence.history_spans(upstream.forks, upstream.timeline))
+    if not spans or (control.is_clean_shutdown and control.checkpoint < spans[0].start):
+        return Verdict(Preserve.NOTHING)
+    synchronous = (
+        not is_new
+        and divergence.was_synchronous_failover(spans, record, upstream)
+        and not upstream.has_asynchronous_commits
+        and read_setting(cluster.config.parent, start_setting_query(cluster, "synchronous_commit"))
+        not in ("off", "local")
+    )
+    if synchronous and not rewrites:  # An asynchronous standby. The former primary keeps these records.
+        return Verdict(Preserve.NOTHING)
+    commits = divergence.count_commits(cluster, control, spans, upstream.segment_size)
+    limits = standby_parameters.required_limits(cluster)
+    sessions = limits.get("max_connections", 0) + limits.get("max_worker_processes", 0)
+    keep = divergence.choose_what_to_preserve(commits, synchronous=synchronous, max_sessions=sessions)
+    if keep is Preserve.WAL:
+        reason = f"the end of its WAL had not reached {primary} at the failover"
+    elif commits is None:
+        reason = f"its timeline diverged from that of {primary}"
+    else:
+        reason = f"it had commits that {primary} lacks and that clients may have seen ({commits})"
+    return Verdict(keep, reason, spans, commits)
+
+
+def _preserve_wal(writer: QuarantineWriter, verdict: Verdict, upstream: Upstream) -> None:
+    cluster, first, head = writer.cluster, verdict.spans[0], verdict.spans[-1].timeline
+    names = [
+        segment.name
+        for span in verdict.spans
+        for segment in divergence.segments_in_span(cluster, span, upstream.segment_size)
+    ]
+    names += [file.name for timeline, file in control_data.history_files(cluster).items() if timeline == head]
+    text = _WAL_INSTRUCTIONS.format(timeline=first.timeline, start=control_data.format_lsn(first.start), head=head)
+    writer.save_wal(verdict.reason, names, text)
+
+
+def _state_key(cluster: PostgresCluster, verdict: Verdict, strays: Sequence[Path]) -> str:
+    """Return a key for the data that a verdict covers. Any server start changes the data directory's mtime."""
+    if verdict.spans:
+        state = f"timeline {verdict.spans[-1].timeline}"
+    else:
+        state = str(cluster.data.stat().st_mtime_ns) if cluster.data.exists() else ""
+    return " ".join([verdict.keep, state, *(file.name for file in strays)])
+
+
+def _has_files(cluster: PostgresCluster) -> bool:
+    """Return whether the data directory has any file besides the settings of this node."""
+    settings = set(config_preservation.config_files(cluster))
+    walk = os.walk(cluster.data)
+    return any(Path(directory, name) not in settings for directory, _, names in walk for name in names)
+
+
+def _stray_files(cluster: PostgresCluster, upstream: Upstream) -> list[Path]:
+    """Return the files that a user left only in this node's data directory. A rewind or a clone would remove them."""
+    settings = {
+        cluster.data / path.relative_to(cluster.data).parts[0] for path in config_preservation.config_files(cluster)
+    }
+    return [
+        path
+        for path in sorted(cluster.data.glob("*"))
+        if path.name not in upstream.files
+        and not _SERVER_FILES.fullmatch(path.name)
+        and path not in settings
+        and not (path.is_dir() and not any(path.iterdir()))
+    ]

@@ -1,0 +1,92 @@
+"""Copy the files of a stopped server into a directory in which an administrator can start and read them.
+
+The result shares nothing with the replica. It has its own WAL, tablespaces and settings, and it neither archives,
+replicates nor listens on the network.
+"""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+from hasys.resources.postgresql import control_data, data_directories, standby_parameters
+from hasys.resources.postgresql.cluster_discovery import PostgresCluster
+from hasys.resources.postgresql.managed_files import write_file
+from hasys.util.quarantine import copy_tree, disk_usage
+
+PORT = 55432
+_REPLACED = ("postgresql.conf", "postgresql.auto.conf", "pg_hba.conf", "pg_ident.conf")
+_SETTINGS = {
+    "listen_addresses": "",
+    "port": PORT,
+    "unix_socket_directories": "/tmp",  # noqa: S108  # PostgreSQL's default. An entry's path may be too long.
+    "default_transaction_read_only": "on",
+    "autovacuum": "off",
+    "max_logical_replication_workers": 0,  # A subscription would consume changes that the primary needs.
+    "wal_level": "logical",  # Otherwise the server does not start with a logical slot.
+    "hot_standby": "off",  # No connection sees the data before all WAL is replayed.
+    "restore_command": "/bin/false",
+}
+_INSTRUCTIONS = """\
+This is the PostgreSQL data directory {source} as it was before hasys rewound or replaced it.
+The server below is read-only, has no network port, and does not touch the replica or the WAL archive.
+Run these commands as the user {user}, in this directory:
+
+  {programs}/pg_ctl -D data -l data/server.log start
+  {programs}/psql -h /tmp -p {port} -d postgres
+  {programs}/pg_ctl -D data stop
+
+The server accepts connections once it has replayed its WAL. Use pg_dump or \\copy to extract the rows that you need.
+"""
+
+
+def required_space(cluster: PostgresCluster) -> int:
+    """Return the bytes that :func:`create` needs."""
+    return sum(map(disk_usage, _sources(cluster).values()))
+
+
+def create(cluster: PostgresCluster, target: Path, timeline: int | None) -> None:
+    """Fill the empty directory ``target``. A standby is recovered along ``timeline``, if that is known."""
+    data = target / "data"
+    for name, source in _sources(cluster).items():
+        copy_tree(source, target / name)
+    for link in _links(data):  # They still lead to the directories of the replica.
+        link.unlink()
+        link.symlink_to(os.path.relpath(target / _name_of(link), link.parent))
+    data_directories.ensure_private_dir(data, cluster.user)
+    _configure(cluster, data, timeline)
+    text = _INSTRUCTIONS.format(source=cluster.data, user=cluster.user, programs=cluster.bin_dir, port=PORT)
+    write_file(target / "README", text, cluster.user, 0o644)
+
+
+def _sources(cluster: PostgresCluster) -> dict[str, Path]:
+    """Return the directories of the cluster by their names in the result."""
+    linked = {_name_of(link): link.resolve() for link in _links(cluster.data) if link.is_dir()}
+    return {"data": cluster.data.resolve(), **linked}
+
+
+def _name_of(link: Path) -> str:
+    return "wal" if link.name == "pg_wal" else f"tablespace-{link.name}"
+
+
+def _links(data: Path) -> list[Path]:
+    return [path for path in (data / "pg_wal", *sorted(data.glob("pg_tblspc/*"))) if path.is_symlink()]
+
+
+def _configure(cluster: PostgresCluster, data: Path, timeline: int | None) -> None:
+    for name in (*_REPLACED, "standby.signal", "recovery.signal", "tablespace_map"):
+        if os.path.lexists(data / name):
+            (data / name).rename(data / f"{name}.original")
+    slots = len(list(data.glob("pg_replslot/*")))
+    # Origins count too.
+    settings = {**_SETTINGS, **standby_parameters.required_limits(cluster), "max_replication_slots": slots + 100}
+    control = control_data.read_control(cluster)
+    # A former primary needs only crash recovery. Archive recovery would empty its unlogged tables.
+    if control is not None and not control.was_primary:
+        settings["recovery_target_timeline"] = timeline or "current"
+        write_file(data / "recovery.signal", "", cluster.user)
+    write_file(
+        data / "postgresql.conf", "".join(f"{name} = '{value}'\n" for name, value in settings.items()), cluster.user
+    )
+    write_file(data / "pg_hba.conf", f"local all {cluster.user} peer\n", cluster.user)
+    write_file(data / "pg_ident.conf", "", cluster.user)

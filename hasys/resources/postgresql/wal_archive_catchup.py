@@ -1,0 +1,142 @@
+"""Archive the WAL that a former primary had not archived when it lost its role.
+
+With ``archive_mode = on``, a standby marks the WAL that it receives as archived, so the new primary never archives it.
+Only the former primary knows which files are missing, and it forgets them as soon as it is rewound or follows.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from pathlib import Path
+
+import anyio
+
+from hasys.resources.postgresql import control_data, divergence
+from hasys.resources.postgresql.cluster_discovery import PostgresCluster, read_setting, start_setting_query
+from hasys.resources.postgresql.interfaces import ReplicaState
+from hasys.resources.postgresql.managed_files import write_file
+from hasys.resources.postgresql.replica_context import ReplicaContext
+from hasys.resources.postgresql.upstream import Upstream
+
+COMMAND_TIMEOUT_SECONDS = 30.0
+"""The time that ``archive_command`` may take for one file."""
+TOTAL_TIMEOUT_SECONDS = 300.0
+"""The longest time for which archiving may delay the return of the replica."""
+MAX_FAILURES = 3
+"""The number of failures that ends archiving.
+
+One is tolerated, because a command may refuse the file that it was copying at the crash.
+"""
+_ARCHIVE_LIBRARY_VERSION = 15
+_INSTRUCTIONS = """\
+These WAL files were not in the archive when this server stopped being the primary, and hasys could not archive them.
+Until they are there, a restore from an earlier base backup stops at the first of them.
+Run your archive_command for each file in wal/, or take a new base backup. Then delete this entry.
+"""
+
+
+async def catch_up(context: ReplicaContext, upstream: Upstream) -> None:
+    """Archive the pending files of a stopped former primary, and quarantine those that cannot be archived.
+
+    Raise ``PermanentError`` if they do not fit into the quarantine.
+    """
+    threads = context.cluster.threads
+    names = await threads.run(pending_files, context.cluster, upstream)
+    command = await threads.run(_archive_command, context.cluster) if names else None
+    if command is None:
+        return
+    context.set_state(ReplicaState.STARTING, "archives the WAL that it wrote as the primary")
+    remaining, failures = list(names), 0
+    deadline = anyio.current_time() + TOTAL_TIMEOUT_SECONDS
+    for name in names if command else ():
+        started = anyio.current_time()
+        argv = (
+            "-c",
+            'cd "$1" && exec /bin/sh -c "$2"',
+            "hasys-archive",
+            str(context.cluster.data),
+            expand_placeholders(command, name),
+        )
+        if await context.server.run_tool("/bin/sh", *argv, timeout=COMMAND_TIMEOUT_SECONDS):
+            failures += 1
+        else:
+            await threads.run(_mark_done, context.cluster, [name])
+            remaining.remove(name)
+        now = anyio.current_time()
+        if failures >= MAX_FAILURES or now >= min(deadline, started + COMMAND_TIMEOUT_SECONDS):
+            break
+    if remaining:
+        reason = "the WAL archive lacks these files, and a restore stops there until you archive them"
+        await threads.run(context.quarantine_writer.save_wal, reason, remaining, _INSTRUCTIONS)
+        await threads.run(_mark_done, context.cluster, remaining)
+
+
+def pending_files(cluster: PostgresCluster, upstream: Upstream) -> list[str]:
+    """Return the unarchived files that belong to the upstream's history, with the timeline history files first.
+
+    Diverged WAL is left out, because in the archive it could lead a restore onto the abandoned timeline. The segment in
+    which a timeline ended is not needed either, because the next timeline begins with a copy of it.
+    """
+    control, marker = control_data.read_control(cluster), control_data.read_marker(cluster)
+    if control is None or control.system_id != upstream.system_id or not _status_dir(cluster).is_dir():
+        return []
+    local_history = divergence.local_history(cluster, control, marker, upstream) or []
+    upstream_history = divergence.history_spans(upstream.forks, upstream.timeline)
+    ends = {}
+    for local, remote in zip(local_history, upstream_history, strict=False):
+        if (local.timeline, local.start) != (remote.timeline, remote.start) or remote.end is None:
+            break
+        ends[local.timeline] = min(remote.end, local.end or remote.end)
+    ready = {file.stem for file in _status_dir(cluster).glob("*.ready")}
+    names = [file.name for timeline, file in sorted(control_data.history_files(cluster).items()) if timeline in ends]
+    for segment in divergence.list_segments(cluster, upstream.segment_size):
+        if segment.end <= ends.get(segment.timeline, 0):
+            names += [segment.name, *sorted(name for name in ready if re.fullmatch(rf"{segment.name}.+backup", name))]
+            # A crash can come between the last write to a segment and the creation of its status file.
+            if segment.end > control.checkpoint and not (_status_dir(cluster) / f"{segment.name}.done").exists():
+                later = divergence.WalSpan(segment.timeline, segment.end)
+                if divergence.segments_in_span(
+                    cluster, later, upstream.segment_size
+                ):  # Otherwise it is partial or recycled.
+                    ready.add(segment.name)
+    return [name for name in names if name in ready]
+
+
+def expand_placeholders(command: str, name: str) -> str:
+    """Fill in the placeholders of ``archive_command`` as PostgreSQL does."""
+    values = {"%p": f"pg_wal/{name}", "%f": name, "%%": "%"}
+    return re.sub("%[pf%]", lambda match: values[match[0]], command)
+
+
+def mark_inherited_done(cluster: PostgresCluster) -> None:
+    """Mark the files as archived that ``pg_rewind`` copied from the queue of the primary, which archives them itself.
+
+    After a promotion this replica would archive them again, and a command that refuses to overwrite would fail forever.
+    """
+    ready = [file.stem for file in _status_dir(cluster).glob("*.ready")]
+    if ready and _get_setting(cluster, "archive_mode") != "always":
+        _mark_done(cluster, ready)
+
+
+def _archive_command(cluster: PostgresCluster) -> str | None:
+    """Return ``archive_command``, an empty string if only the server can archive, or None if archiving is off."""
+    if _get_setting(cluster, "archive_mode") == "off":
+        return None
+    if cluster.version >= _ARCHIVE_LIBRARY_VERSION and _get_setting(cluster, "archive_library"):
+        return ""
+    return _get_setting(cluster, "archive_command")
+
+
+def _get_setting(cluster: PostgresCluster, name: str) -> str:
+    return read_setting(cluster.config.parent, start_setting_query(cluster, name))
+
+
+def _mark_done(cluster: PostgresCluster, names: Sequence[str]) -> None:
+    for name in names:
+        write_file(_status_dir(cluster) / f"{name}.done", "", cluster.user)
+        (_status_dir(cluster) / f"{name}.ready").unlink(missing_ok=True)
+
+
+def _status_dir(cluster: PostgresCluster) -> Path:
+    return cluster.data / "pg_wal/archive_status"

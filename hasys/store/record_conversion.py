@@ -1,0 +1,176 @@
+"""Convert between the records in hasys/model/placement_records.py and the stored objects that hold them.
+
+A plain field with the same name on both sides is copied automatically. Timestamps belong to the store: they are set
+when a value changes, and no decision reads them.
+"""
+
+from __future__ import annotations
+
+from dataclasses import fields
+from typing import Any, TypeVar
+
+from google.protobuf.message import Message
+from google.protobuf.timestamp_pb2 import Timestamp
+
+from hasys.api.schema.protobuf_conversion import duration, seconds
+from hasys.model import placement_records
+from hasys.model.buckets import from_hex, to_hex
+from hasys.model.database_replica_record import ReplicaRecord
+from hasys.model.in_sync_set import CopySet, ReplicaMetadata
+from hasys.v1 import objects_pb2 as pb
+
+_T = TypeVar("_T")
+_LOCAL_FIELDS: dict[str, Any] = {"until": 0, "clock": ""}
+"""The fields of a replica's metadata that are not sent to other nodes, with the values that they get on reading."""
+
+
+def write_record(record: placement_records.Record, obj: pb.Object, now: Timestamp) -> None:
+    """Write the record into its object, and set the timestamps of the values that differ from the stored ones."""
+    match record:
+        case placement_records.GroupRecord():
+            _write_group(record, obj.group.status, now)
+        case placement_records.NodeRecord():
+            _write_node(record, obj.node, now)
+        case placement_records.FencingRecord():
+            set_fields(obj.fencing.status, _field_values(record))
+        case placement_records.OperationRecord():
+            _write_operation(record, obj.operation.status, now)
+
+
+# ---------------------------------------------------------------- groups
+def group_record(status: pb.GroupStatus) -> placement_records.GroupRecord:
+    assignment = status.assignment
+    return _from_message(
+        placement_records.GroupRecord,
+        status,
+        assignment=_from_message(
+            placement_records.Assignment,
+            assignment,
+            earlier=tuple((holder.node, holder.epoch) for holder in assignment.earlier),
+        ),
+        phase=placement_records.Phase(status.phase or "Stopped"),
+        failures={node: _from_message(placement_records.Failure, failure) for node, failure in status.failures.items()},
+        failovers=tuple(status.failovers),
+        paused_until=status.paused_until.seconds,
+        copies={name: replica_record_of(stored) for name, stored in status.copies.items()},
+        directories=in_sync_set_of(status.directories),
+        seed=status.farm.seed,
+        shares={node: from_hex(buckets) for node, buckets in status.farm.shares.items()},
+    )
+
+
+def replica_record_of(stored: pb.Copies) -> ReplicaRecord:
+    """Return the record of which replicas of a database may take over."""
+    return _from_message(ReplicaRecord, stored)
+
+
+def in_sync_set_of(stored: pb.CopySet) -> CopySet:
+    """Return the in-sync set of a group's directories."""
+    return _from_message(CopySet, stored, members=dict(stored.members))
+
+
+def in_sync_set_message(in_sync_set: CopySet) -> pb.CopySet:
+    """Return the stored form of an in-sync set."""
+    return pb.CopySet(**_field_values(in_sync_set))
+
+
+def replica_metadata_of(stored: pb.CopyNotes) -> ReplicaMetadata:
+    """Return a directory replica's metadata from the message that its node reported."""
+    return _from_message(ReplicaMetadata, stored, copies=in_sync_set_of(stored.copies), **_LOCAL_FIELDS)
+
+
+def replica_metadata_message(metadata: ReplicaMetadata) -> pb.CopyNotes:
+    """Return the message in which a node reports a replica's metadata."""
+    shared = {name: value for name, value in _field_values(metadata).items() if name not in _LOCAL_FIELDS}
+    return pb.CopyNotes(**shared | {"copies": in_sync_set_message(metadata.copies)})
+
+
+def _write_group(record: placement_records.GroupRecord, status: pb.GroupStatus, now: Timestamp) -> None:
+    a, before = record.assignment, group_record(status)
+    since = status.assignment.since if a.epoch == before.assignment.epoch else now
+    earlier = [pb.Holder(node=node, epoch=epoch) for node, epoch in a.earlier]
+    assignment = pb.Assignment(**_field_values(a) | {"earlier": earlier, "since": since})
+    failures = {}
+    for node, failure in record.failures.items():
+        unchanged = before.failures.get(node) == failure
+        failures[node] = pb.StartFailure(
+            **_field_values(failure), time=status.failures[node].time if unchanged else now
+        )
+    if record.phase is not before.phase or not status.phase:
+        status.phase_since.CopyFrom(now)
+    copies = {name: pb.Copies(**_field_values(copies)) for name, copies in record.copies.items()}
+    directories = in_sync_set_message(record.directories) if record.directories.generation else None
+    changed = {
+        "phase": record.phase.value, "assignment": assignment, "failures": failures, "copies": copies,
+        "directories": directories,
+    }  # fmt: skip
+    until = Timestamp(seconds=record.paused_until) if record.paused_until else None
+    values = _field_values(record) | changed | {"paused_until": until}
+    seed, shares = values.pop("seed"), {node: to_hex(buckets) for node, buckets in values.pop("shares").items()}
+    set_fields(status, values | {"farm": pb.FarmStatus(seed=seed, shares=shares) if seed else None})
+
+
+# ---------------------------------------------------------------- nodes
+def node_record(node: pb.Node) -> placement_records.NodeRecord:
+    status = node.status
+    return _from_message(
+        placement_records.NodeRecord,
+        status,
+        state=placement_records.NodeState(status.state) if status.state else None,
+        drained=node.spec.drained,
+        cut=tuple(status.cut),
+        networks=dict(status.networks),
+        watchdog=seconds(status.watchdog),
+        reboot=_from_message(placement_records.Reboot, status.reboot) if status.HasField("reboot") else None,
+    )
+
+
+def _write_node(record: placement_records.NodeRecord, node: pb.Node, now: Timestamp) -> None:
+    state = record.state.value if record.state else ""
+    if state != node.status.state:
+        node.status.state_since.CopyFrom(now)
+    values = _field_values(record)
+    node.spec.drained = values.pop("drained")
+    values["state"] = state
+    values["watchdog"] = duration(record.watchdog) if record.watchdog else None
+    values["reboot"] = pb.NodeReboot(**_field_values(record.reboot)) if record.reboot else None
+    set_fields(node.status, values)
+
+
+# ---------------------------------------------------------------- operations
+def operation_record(status: pb.OperationStatus) -> placement_records.OperationRecord:
+    """Return the record of an operation from its stored status."""
+    state = placement_records.OperationState(status.state or "Pending")
+    return _from_message(placement_records.OperationRecord, status, state=state, duration=seconds(status.duration))
+
+
+def _write_operation(record: placement_records.OperationRecord, status: pb.OperationStatus, now: Timestamp) -> None:
+    ended = record.state in (placement_records.OperationState.SUCCEEDED, placement_records.OperationState.FAILED)
+    if not status.HasField("started"):
+        status.started.CopyFrom(now)
+    if ended:
+        status.finished.CopyFrom(now)
+    elapsed = duration(round(max(0.0, record.duration), 3)) if ended or record.duration else None
+    set_fields(status, _field_values(record) | {"state": record.state.value, "duration": elapsed})
+
+
+def fencing_record(status: pb.FencingStatus) -> placement_records.FencingRecord:
+    return _from_message(placement_records.FencingRecord, status)
+
+
+# ---------------------------------------------------------------- fields with matching names
+def _from_message(kind: type[_T], message: Message, **overrides: object) -> _T:
+    """Build a dataclass from the message's fields of the same names, except for those given in ``overrides``."""
+    copied = {f.name: getattr(message, f.name) for f in fields(kind) if f.name not in overrides}  # type: ignore[arg-type]
+    return kind(**copied, **overrides)
+
+
+def _field_values(value: Any) -> dict[str, Any]:
+    return {f.name: getattr(value, f.name) for f in fields(value)}
+
+
+def set_fields(message: Message, values: dict[str, Any]) -> None:
+    """Replace the given fields of a message and leave the others unchanged. None clears a field."""
+    for name in values:
+        message.ClearField(name)
+    message.MergeFrom(type(message)(**values))
