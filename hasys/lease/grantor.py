@@ -5,7 +5,7 @@ hold a group") and in docs/decisions/0002. The simulation in tests/sim/grants ru
 
 The rules use three times. ``t_q`` is the send time of the heartbeat round that proves a grant. After ``silent_since``,
 the voters of this leader answered no earlier leader (both are in
-:class:`~hasys.lease.guard_observations.LeadershipProof`). ``with_drift(ttl)`` is how long the local clock must run until a
+:class:`~hasys.lease.guard_observations.LeadershipProof`). ``over(ttl)`` is how long the local clock must run until a
 TTL has elapsed on every other clock.
 
 A grant to a node names a group at epoch E only if all of the following rules hold. :meth:`Grantor._verdict` first
@@ -14,7 +14,7 @@ checks the conditions that only an event can change, and then those that change 
 1.  The applied state assigns the group to the node at E. Alternatively, the node is the previous holder at E, is not
    revoked, and reports E as held in the keep-alive being answered, which lets it stop gracefully.
 2.  No other node can hold the group by a grant of *this* leader. Every other grant that named the group has either
-   expired, counted ``with_drift(ttl)`` from its ``t_q``, or been released by the guard that received it. While the previous
+   expired, counted ``over(ttl)`` from its ``t_q``, or been released by the guard that received it. While the previous
    holder is not revoked, only its release counts and the expiry of its grant does not.
 3.  No other node can hold the group by a grant of an *earlier* leader. Either those grants have expired, at
    ``silent_since + over(ttl_max)``, or the node itself reports the group as held at E. A release proves nothing about
