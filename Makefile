@@ -85,7 +85,7 @@ layers: $(STAMP)  ## import-linter: who may import whom
 	@$(BIN)/lint-imports
 
 # What only computes comes last: at the end nothing else is left to use the time in which a test waits.
-FAST := tests/unit tests/compatibility tests/conformance tests/chaos tests/security tests/fuzz tests/scenarios tests/sim
+FAST := tests/unit tests/integration '--ignore-glob=*/kernel' tests/project tests/compatibility tests/conformance tests/chaos tests/security tests/fuzz tests/scenarios tests/sim
 
 unit: $(STAMP)  ## pure logic and adapters, no root needed
 	@$(BIN)/pytest -q --durations=25 -n 2 --dist worksteal -m "not deep" $(FAST)
@@ -110,22 +110,22 @@ fuzz: $(STAMP)  ## coverage-guided, every decoder (long); ARGS="--seconds 600 ma
 	@$(BIN)/python -m tests.fuzz $(ARGS)
 
 lifecycle: $(STAMP)  ## faults and operator commands in random order; no acknowledged write is lost (root, long); ARGS="--minutes 30 --seed 1"
-	@$(BIN)/python -m tests.lab.lifecycle $(ARGS)
+	@$(BIN)/python -m tests.e2e.randomized.lifecycle $(ARGS)
 
 chaos: $(STAMP)  ## two and three faults at random on a live cluster (root, long); ARGS="--minutes 30 --seed 1"
-	@$(BIN)/python -m tests.lab.storm $(ARGS)
+	@$(BIN)/python -m tests.e2e.randomized.storm $(ARGS)
 
 disasters: $(STAMP)  ## sites lose power, lines break, operators give their word, at random (root, long); ARGS="--minutes 30 --seed 1"
-	@$(BIN)/python -m tests.lab.disasters $(ARGS)
+	@$(BIN)/python -m tests.e2e.randomized.disasters $(ARGS)
 
 restarts: $(STAMP)  ## orderly restarts of single members, redundant again within 10 s (root, long); ARGS="--times 1000 --labs 2"
-	@$(BIN)/python -m tests.lab.restarts $(ARGS)
+	@$(BIN)/python -m tests.e2e.randomized.restarts $(ARGS)
 
 silences: $(STAMP)  ## silent drops, each as soon as status says redundant, within its bound (root, long); ARGS="--times 100 --profile fast"
-	@$(BIN)/python -m tests.lab.silences $(ARGS)
+	@$(BIN)/python -m tests.e2e.randomized.silences $(ARGS)
 
 endurance: $(STAMP)  ## minutes of overload of each kind, and no role changes (root, long); ARGS="--minutes 10 --only disk"
-	@$(BIN)/python -m tests.lab.endurance $(ARGS)
+	@$(BIN)/python -m tests.e2e.randomized.endurance $(ARGS)
 
 powercuts: $(STAMP)  ## real stores on disks that forget what was not synced (root, long); ARGS="--times 50"
 	@$(BIN)/python -m tests.chaos.powercuts $(ARGS)
@@ -134,41 +134,43 @@ kills: $(STAMP)  ## kill -9 of real stores, nothing acknowledged is lost (long);
 	@$(BIN)/python -m tests.chaos.kills $(ARGS)
 
 directories: $(STAMP)  ## random faults of the workers of replicated directories (root, long); ARGS="--minutes 10 --seed 1 --nodes 3"
-	@$(BIN)/python -m tests.directories.random $(ARGS)
+	@$(BIN)/python -m tests.integration.directories.kernel.random $(ARGS)
 
 databases: $(STAMP)  ## real databases on a shared disk, killed and moved with a client writing (root, long); TIMES=20 MINUTES=60 SEED=1
 	@sh tools/debian.sh mariadb-server
-	@HASYS_TIMES=$(or $(TIMES),20) HASYS_MINUTES=$(or $(MINUTES),2) HASYS_SEED=$(or $(SEED),1) $(BIN)/pytest -q -s tests/databases
+	@HASYS_TIMES=$(or $(TIMES),20) HASYS_MINUTES=$(or $(MINUTES),2) HASYS_SEED=$(or $(SEED),1) $(BIN)/pytest -q -s tests/e2e/databases
 
 shares: $(STAMP)  ## clients of NFS and Samba while the files go to another node (root)
 	@sh tools/debian.sh samba smbclient nfs-ganesha nfs-ganesha-vfs rpcbind libnfs13
-	@$(BIN)/pytest -q tests/shares
+	@$(BIN)/pytest -q tests/e2e/shares
 
 monitoring: $(STAMP)  ## the alerts for Prometheus, judged by its own tool (root)
 	@sh tools/debian.sh prometheus
-	@$(BIN)/pytest -q tests/monitoring
+	@$(BIN)/pytest -q tests/e2e/monitoring
 
 MODULES := hasys/modules/library/*/test.yaml
 
 modules: $(STAMP)  ## modules with the real programs: installed by one command, then killed, moved, powered off (root, long); TIMES=5 ARGS="-k redis"
 	@sh tools/debian.sh $$(sed -n 's/^packages: \[\(.*\)\]/\1/p' $(MODULES) | tr -d ,)
-	@HASYS_TIMES=$(or $(TIMES),5) $(BIN)/pytest -q -s tests/modules $(ARGS)
+	@HASYS_TIMES=$(or $(TIMES),5) $(BIN)/pytest -q -s tests/e2e/modules $(ARGS)
 
 GUESTS := qemu-system-x86 mmdebstrap flex bison bc xz-utils
 
 modules-drbd: $(STAMP)  ## modules with their data on DRBD, in guests: killed, moved, powered off (root, QEMU, long); TIMES=5 ARGS="-k mariadb"
 	@sh tools/debian.sh $(GUESTS) $$(sed -n 's/^packages: \[\(.*\)\]/\1/p' $(MODULES) | tr -d ,)
-	@HASYS_TIMES=$(or $(TIMES),5) $(BIN)/pytest -q -s tests/vm/test_modules.py $(ARGS)
+	@HASYS_TIMES=$(or $(TIMES),5) $(BIN)/pytest -q -s tests/e2e/vm/test_modules.py $(ARGS)
 
 postgresql: $(STAMP)  ## copies of a PostgreSQL on real servers: every test, then random faults (root, long); ARGS="--minutes 10 --seed 1"
 	@sh tools/debian.sh faketime
-	@$(BIN)/pytest -q tests/postgresql
+	@$(BIN)/pytest -q tests/integration/postgresql/kernel
 	@$(MAKE) --no-print-directory postgresql-faults
 
 postgresql-faults: $(STAMP)  ## only those random faults (root, long); ARGS="--minutes 10 --seed 1"
-	@$(BIN)/python -m tests.postgresql.random $(ARGS)
+	@$(BIN)/python -m tests.integration.postgresql.kernel.random $(ARGS)
 
-KERNELS := tests/lab tests/matrix tests/postgresql tests/directories
+OWN_TARGET := $(addprefix tests/e2e/,ansible browser databases install modules monitoring sdk shares vm)
+CLUSTERS := $(filter-out $(OWN_TARGET),$(patsubst %/__init__.py,%,$(sort $(wildcard tests/e2e/*/__init__.py))))
+KERNELS := $(CLUSTERS) $(sort $(wildcard tests/integration/*/kernel))
 LAB := $(BIN)/pytest -q --durations=25 -n 3 --dist loadfile --no-loadscope-reorder
 
 lab: $(STAMP)  ## real kernels in namespaces (root)
@@ -187,38 +189,38 @@ long: $(STAMP)  ## the tests marked long, one at a time: etcd, upgrades, two nod
 	@$(BIN)/pytest -q --durations=25 -m long $(KERNELS) $(ARGS)
 
 two-nodes: $(STAMP)  ## every row of docs/two-nodes.md on real nodes (root, long); ARGS="-x"
-	@$(BIN)/pytest -q tests/lab/test_two_nodes.py tests/lab/test_two_nodes_arbiter.py tests/lab/test_two_nodes_alone_allowed.py $(ARGS)
+	@$(BIN)/pytest -q tests/e2e/two_nodes/test_two_nodes.py tests/e2e/two_nodes/test_two_nodes_arbiter.py tests/e2e/two_nodes/test_two_nodes_alone_allowed.py $(ARGS)
 
 observers: $(STAMP)  ## three nodes that vote and eight that only run groups (root, long); ARGS="-x"
-	@$(BIN)/pytest -q -s tests/lab/test_observers.py $(ARGS)
+	@$(BIN)/pytest -q -s tests/e2e/membership/test_observers.py $(ARGS)
 
 many-groups: $(STAMP)  ## 256 groups, and the node that has half of them is lost (root, long); ARGS="-x"
-	@$(BIN)/pytest -q -s tests/lab/test_many_groups.py $(ARGS)
+	@$(BIN)/pytest -q -s tests/e2e/failover/test_many_groups.py $(ARGS)
 
 upgrade: $(STAMP)  ## an older version replaced node by node, with a database, a directory and the manager (root, long); HASYS_OLD=COMMIT ARGS="-x"
-	@$(BIN)/pytest -q -s tests/lab/test_upgrade.py tests/lab/test_upgrade_data.py $(ARGS)
+	@$(BIN)/pytest -q -s tests/e2e/upgrade/test_upgrade.py tests/e2e/upgrade/test_upgrade_data.py $(ARGS)
 
 etcd: $(STAMP)  ## a cluster that keeps its state in etcd: engine, simulation, commands, chaos, faults and moves on real kernels (root, long)
-	@$(BIN)/pytest -q tests/conformance/test_etcd.py tests/sim/test_grants_etcd.py tests/unit/cli/test_etcd.py \
-		tests/lab/test_etcd.py tests/lab/test_etcd_separate_network.py tests/lab/test_etcd_edge_cases.py tests/lab/test_etcd_migration.py $(ARGS)
+	@$(BIN)/pytest -q tests/conformance/test_etcd.py tests/sim/test_grants_etcd.py tests/integration/cli/test_etcd.py \
+		tests/e2e/etcd/test_etcd.py tests/e2e/etcd/test_etcd_separate_network.py tests/e2e/etcd/test_etcd_edge_cases.py tests/e2e/etcd/test_etcd_migration.py $(ARGS)
 	@$(BIN)/python -m tests.chaos.linearize --etcd
 	@$(MAKE) matrix-etcd
 
 matrix-etcd: $(STAMP)  ## the failover tests on a cluster that keeps its state in etcd (root, long); ARGS="-x"
-	@HASYS_LAB_STORE=etcd $(BIN)/pytest -q tests/lab/test_failover_loss.py tests/lab/test_failover_processes.py \
-		tests/lab/test_public_network.py tests/matrix $(ARGS)
+	@HASYS_LAB_STORE=etcd $(BIN)/pytest -q tests/e2e/failover/test_failover_loss.py tests/e2e/failover/test_failover_processes.py \
+		tests/e2e/failover/test_public_network.py tests/e2e/matrix $(ARGS)
 
 matrix: $(STAMP)  ## every test that docs/matrix.md names, fault by fault (root, long); ARGS="-x"
-	@$(BIN)/python -m tests.matrix $(ARGS)
+	@$(BIN)/python -m tests.e2e.matrix $(ARGS)
 
 install-test: $(STAMP)  ## from bare Debian machines to a service, a database, and away again (root, long); ARGS="--suite trixie"
 	@sh tools/debian.sh mmdebstrap dpkg-dev elfutils
 	@$(BIN)/python -m tools.packages deb
-	@$(BIN)/pytest -q -s tests/install $(ARGS)
+	@$(BIN)/pytest -q -s tests/e2e/install $(ARGS)
 
 vm-test: $(STAMP)  ## real boots, power cuts, watchdogs, DRBD and IPVS in QEMU guests (root, half an hour)
 	@sh tools/debian.sh $(GUESTS) mariadb-server
-	@$(BIN)/pytest -q -s tests/vm $(ARGS)
+	@$(BIN)/pytest -q -s tests/e2e/vm $(ARGS)
 
 bench: $(STAMP)  ## failover beside keepalived and Pacemaker (root, long); ARGS="--runs 30"
 	@sh tools/debian.sh pacemaker corosync pacemaker-cli-utils resource-agents
@@ -263,11 +265,11 @@ packages: $(STAMP)  ## what users install, into dist/: wheel, sdist, .deb, .rpm;
 sdk: $(NODE)  ## clients for Python, Node.js and Go into dist/, and their examples on a cluster (root)
 	@sh tools/debian.sh golang-go golang-google-grpc-dev golang-google-protobuf-dev golang-gopkg-yaml.v3-dev
 	@VENV=$(abspath $(VENV)) sh tools/sdk.sh
-	@$(BIN)/pytest -q tests/sdk $(ARGS)
+	@$(BIN)/pytest -q tests/e2e/sdk $(ARGS)
 
 ansible: $(STAMP)  ## the collection for Ansible into dist/, and its playbooks on real machines (root, long)
 	@VENV=$(abspath $(VENV)) sh tools/ansible.sh
-	@$(BIN)/pytest -q tests/ansible $(ARGS)
+	@$(BIN)/pytest -q tests/e2e/ansible $(ARGS)
 
 # The page of the web manager, by this machine's Node.js, or by one in .venv.
 web web-check sdk web/node_modules/.package-lock.json: export PATH := $(abspath $(BIN)):$(PATH)
@@ -298,11 +300,11 @@ $(BUILT): $(wildcard $(shell git ls-files web proto/hasys/manager 2>/dev/null))
 
 browser: $(STAMP) $(BUILT)  ## the page in a real browser, on a real cluster (root)
 	@sh tools/debian.sh chromium-headless-shell
-	@$(BIN)/pytest -q --durations=5 -m "$(or $(MARKS),not deep)" tests/browser $(ARGS)
+	@$(BIN)/pytest -q --durations=5 -m "$(or $(MARKS),not deep)" tests/e2e/browser $(ARGS)
 
 pictures: $(STAMP) web  ## take the pictures of the web manager's manual anew (root)
 	@sh tools/debian.sh chromium-headless-shell
-	@HASYS_PICTURES=1 $(BIN)/pytest -q tests/browser/test_manual.py
+	@HASYS_PICTURES=1 $(BIN)/pytest -q tests/e2e/browser/test_manual.py
 
 clean:  ## remove what was built
 	@rm -rf $(VENV) out build dist *.egg-info web/node_modules hasys/manager/page .mypy_cache .ruff_cache .pytest_cache .hypothesis

@@ -20,7 +20,7 @@ from bench import patroni
 from bench.failover import describe_host, format_table
 from hasys.lab.database import Writer, install, version
 from hasys.lab.lab import missing
-from tests.lab.instrumented import Cluster, Lab
+from tests.support.lab.instrumented import Cluster, Lab
 
 VIP = "10.77.0.100"
 FAULTS = ("power loss", "switchover", "server killed")

@@ -20,7 +20,7 @@ from pathlib import Path
 
 from bench.failover_products import VIP, FailoverProduct, Hasys, HasysOnEtcd, Keepalived, Pacemaker
 from hasys.lab.lab import Lab, missing
-from tests.lab.etcd_cluster import EtcdLab
+from tests.support.lab.etcd_cluster import EtcdLab
 
 PRODUCTS: dict[str, Callable[[Lab, Sequence[str]], FailoverProduct]] = {
     "hasys": lambda lab, timing: Hasys(lab, timing=timing),

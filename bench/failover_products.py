@@ -17,8 +17,8 @@ from hasys.lab.cluster import Cluster, address_manifest, group_manifest
 from hasys.lab.instruments import Probe, Watch
 from hasys.lab.lab import Lab
 from hasys.lab.shell import LabError, until
-from tests.lab import booted
-from tests.lab.etcd_cluster import EtcdCluster, EtcdLab
+from tests.support.lab import booted
+from tests.support.lab.etcd_cluster import EtcdCluster, EtcdLab
 
 VIP = "10.77.0.100"
 NODES = ("n1", "n2")

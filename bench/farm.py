@@ -28,8 +28,8 @@ from statistics import median
 
 from bench.failover import describe_host, format_table
 from hasys.model.buckets import ALL_BUCKETS
-from tests.lab.farm import VIP4, Farm
-from tests.lab.guard_rig import Namespace, until
+from tests.support.lab.farm import VIP4, Farm
+from tests.support.lab.guard_rig import Namespace, until
 
 PORT = 8090
 TRANSFER_BYTES = 1 << 20

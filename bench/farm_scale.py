@@ -34,7 +34,7 @@ from hasys.lab.feed import Status
 from hasys.lab.lab import missing
 from hasys.lab.shell import in_netns, until
 from hasys.linux.netlink import attributes, messages, read_events
-from tests.lab.instrumented import Cluster, Lab
+from tests.support.lab.instrumented import Cluster, Lab
 
 NFT_MSG_NEWSETELEM, NFT_MSG_DELSETELEM = 12, 14
 """Message types from linux/netfilter/nf_tables.h."""

@@ -24,8 +24,8 @@ from pathlib import Path
 from statistics import median
 
 from bench.failover import describe_host, format_table
-from tests.vm.director import PORT, DirectorEnv, RealServer
-from tests.vm.guests import NET, SLOW_TIMEOUT, VIP, missing_prerequisite
+from tests.e2e.vm.director import PORT, DirectorEnv, RealServer
+from tests.e2e.vm.guests import NET, SLOW_TIMEOUT, VIP, missing_prerequisite
 
 SERVER_ADDRESS = f"{NET}.11"
 UPLOAD_BYTES = 32 << 20

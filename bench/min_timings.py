@@ -5,7 +5,7 @@
 Requires root. Every duration of the profile is multiplied by a factor, except ``agent_grace`` and those that the
 network and the disks dictate (``rtt``, ``fsync``). Each factor gets its own cluster. The benchmark measures the idle
 cost and the outage after power losses. It then overloads the machine for minutes, during which no role may change
-(``tests/lab/endurance``).
+(``tests/e2e/randomized/endurance``).
 """
 
 from __future__ import annotations
@@ -21,9 +21,9 @@ from hasys.lab.cluster import CommandFailed
 from hasys.lab.lab import missing
 from hasys.lab.shell import LabError
 from hasys.model.timing import PROFILES, Timing, timing_settings
-from tests.lab.endurance.runner import run_load
-from tests.lab.environment import GROUP, MANIFEST, PORT, VIP, VIP6, FailoverEnv
-from tests.lab.instrumented import Cluster, Lab
+from tests.e2e.randomized.endurance.runner import run_load
+from tests.support.lab.environment import GROUP, MANIFEST, PORT, VIP, VIP6, FailoverEnv
+from tests.support.lab.instrumented import Cluster, Lab
 
 UNSCALED_FIELDS = ("rtt", "fsync", "agent_grace")
 IDLE_SECONDS = 10.0

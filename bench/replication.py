@@ -30,7 +30,7 @@ import psutil
 from bench.directories import MIB, create_rate, scattered_write_rate, sequential_write_rate, synced_write_rate
 from bench.failover import describe_host, format_table
 from bench.pgbench import transaction_rate
-from tests.directories.environment import create_environment
+from tests.support.directories.environment import create_environment
 
 HOST_ADDRESS = "10.99.0.1"
 """The address of this machine in a private network namespace. GlusterFS rejects loopback addresses."""

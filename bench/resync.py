@@ -26,7 +26,7 @@ from pathlib import Path
 
 from bench.failover import describe_host
 from hasys.directories import control_protocol
-from tests.directories import environment
+from tests.support.directories import environment
 
 DISK_BYTES_PER_FILE = 5400
 """The disk space for each file: one block, its inode, and the overhead of the file system."""

@@ -20,9 +20,9 @@ from bench.failover import describe_host, format_table
 from hasys.lab.cluster import address_manifest, group_manifest
 from hasys.lab.lab import missing
 from hasys.lab.shell import until
-from tests.lab.instrumented import Cluster, Lab
-from tests.lab.remote_site import SHOP_PRIORITIES, SLOW_WAN, start_two_sites
-from tests.lab.replicated_directory import PATH
+from tests.support.lab.instrumented import Cluster, Lab
+from tests.support.lab.remote_site import SHOP_PRIORITIES, SLOW_WAN, start_two_sites
+from tests.support.lab.replicated_directory import PATH
 
 LOCAL_ONLY_PATH = "/media"
 """The path of the directory without a remote replica. Like the other path, it exists on every Debian system."""

@@ -35,7 +35,7 @@ from hasys.api.client import Client, load_context
 from hasys.store.limits import MAX_GROUP_MEMBERS
 from hasys.store.main import NICE
 from hasys.v1 import objects_pb2 as pb
-from tests.certs import issue, make_ca
+from tests.support.certs import issue, make_ca
 
 CONNECTIONS = 4
 """The number of connections that all clients share."""

@@ -25,8 +25,8 @@ from typing import Any
 from hasys.config import Member, NodeConfig
 from hasys.model.timing import PROFILES
 from hasys.store.raft.engine import RaftEngine
-from tests.certs import issue, make_ca
-from tests.ports import free_ports
+from tests.support.certs import issue, make_ca
+from tests.support.ports import free_ports
 
 NAMES = ("n1", "n2", "n3")
 

@@ -31,11 +31,11 @@ from hasys.directories import control_protocol
 from hasys.lab.shell import run, until
 from hasys.model.in_sync_set import initial_set
 from tests import ROOT
-from tests.certs import make_ca
-from tests.directories import environment as directories
-from tests.directories.environment import GROUP, FakeStore, Node
-from tests.vm.drbd_guests import DrbdEnv
-from tests.vm.guests import NET, NODES, READY_TIMEOUT, SLOW_TIMEOUT, VmEnv, missing_prerequisite
+from tests.e2e.vm.drbd_guests import DrbdEnv
+from tests.e2e.vm.guests import NET, NODES, READY_TIMEOUT, SLOW_TIMEOUT, VmEnv, missing_prerequisite
+from tests.support.certs import make_ca
+from tests.support.directories import environment as directories
+from tests.support.directories.environment import GROUP, FakeStore, Node
 
 DISK_MIB = 512
 """The size of each disk."""

@@ -25,8 +25,8 @@ from hasys.store.leader.assignment_cache import AssignmentCache
 from hasys.store.leader.status import StatusBuilder
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import store_pb2
+from tests.support.store.builders import delay, group, vip
 from tests.support.store.controller_harness import ControllerHarness, config, running_controllers
-from tests.unit.store.builders import delay, group, vip
 
 
 async def create_groups(harness: ControllerHarness, groups: int) -> None:

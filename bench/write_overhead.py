@@ -26,7 +26,7 @@ from bench.failover import describe_host, format_table
 from hasys.directories.fuse import mount
 from hasys.directories.worker.tls_socket import TLS_RECORD_BYTES
 from hasys.util.tls import tls_context
-from tests.certs import issue, make_ca
+from tests.support.certs import issue, make_ca
 
 SERVER_SCRIPT = """
 import os, sys

@@ -14,7 +14,7 @@ from hypothesis import HealthCheck, settings
 
 pytest.register_assert_rewrite("tests.support")  # It must precede the first import from that package.
 
-from tests import loops  # noqa: E402
+from tests.support import loops  # noqa: E402
 
 pytest_plugins = ["tests.skips", "tests.smoke"]
 

@@ -12,8 +12,8 @@ from fnmatch import fnmatchcase
 import pytest
 
 ALLOWED_SKIPS = {
-    "tests/browser/test_manual.py::*": "It writes the manual's screenshots, and only 'make pictures' asks for that.",
-    "tests/lab/test_etcd_separate_network.py::*two members-silently?": (
+    "tests/e2e/browser/test_manual.py::*": "It writes the manual's screenshots, which only 'make pictures' requests.",
+    "tests/e2e/etcd/test_etcd_separate_network.py::*two members-silently?": (
         "Two members cannot tell which of them is cut off."
     ),
 }

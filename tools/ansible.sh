@@ -3,9 +3,9 @@
 set -eu
 cd "$(dirname "$0")/.."
 home=$VENV/ansible
-[ "$home/bin/ansible-lint" -nt tests/ansible/requirements.txt ] || {
+[ "$home/bin/ansible-lint" -nt tests/e2e/ansible/requirements.txt ] || {
     python3 -m venv "$home"
-    "$home/bin/pip" install -q --disable-pip-version-check --require-hashes -r tests/ansible/requirements.txt
+    "$home/bin/pip" install -q --disable-pip-version-check --require-hashes -r tests/e2e/ansible/requirements.txt
     touch "$home/bin/ansible-lint"
 }
 PATH=$home/bin:$PATH

@@ -22,7 +22,14 @@ PIP_VERSIONS = ("22.0", "22.3", "23.0.1", "23.3", "24.0", "25.0", "")
 """The empty string stands for the newest version."""
 OLD_PIP_COUNT = 3
 """The number of leading entries of ``PIP_VERSIONS`` that do not start on a Python newer than 3.11."""
-TEST_PATHS = ["tests/unit", "tests/scenarios", "tests/conformance", "tests/security"]
+TEST_PATHS = [
+    "tests/unit",
+    "tests/integration",
+    "tests/project",
+    "tests/scenarios",
+    "tests/conformance",
+    "tests/security",
+]
 PYTEST_OPTIONS = [
     "-q",
     "-n",
@@ -31,6 +38,7 @@ PYTEST_OPTIONS = [
     "worksteal",
     "-p",
     "no:cacheprovider",
+    "--ignore-glob=*/kernel",
     "-m",
     "not slow and not long and not lab",
 ]

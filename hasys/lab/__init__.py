@@ -1,6 +1,6 @@
 """A test lab of machines built from Linux namespaces, with fault injection and independent measurement.
 
-``hasys demo``, tests/lab and bench/ use the lab. It never touches the host's own network: the switch, the machines and
+``hasys demo``, the tests and bench/ use the lab. It never touches the host's own network: the switch, the machines and
 the client each have their own namespaces, named after the lab. Everything requires root.
 
 - :mod:`hasys.lab.lab` creates and removes a lab with its switch, machines and client.

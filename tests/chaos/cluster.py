@@ -18,8 +18,8 @@ from hasys.api.client import Client, Context
 from hasys.config import API_PORT, LEASE_PORT, RAFT_PORT
 from hasys.lease.wire import derive_key
 from hasys.model.errors import TimedOut, Unavailable
-from tests.certs import CertificateFiles, ClusterCa, issue, make_ca
-from tests.fork_server import Process, shared_fork_server
+from tests.support.certs import CertificateFiles, ClusterCa, issue, make_ca
+from tests.support.fork_server import Process, shared_fork_server
 
 NAMES = ("n1", "n2", "n3")
 CLIENT = "client"

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import yaml
 
-from tests.certs import issue, make_ca
 from tests.chaos.cluster import NAMES, StoreCluster
+from tests.support.certs import issue, make_ca
 
 CLIENT_PORT, PEER_PORT = 2379, 2380
 

@@ -12,7 +12,6 @@ import pytest
 
 from hasys.api.client import Client
 from hasys.model.errors import TimedOut, Unavailable, Unknown
-from tests import waiting
 from tests.chaos import linearize
 from tests.chaos.checker import check
 from tests.chaos.cluster import NAMES, StoreCluster
@@ -21,6 +20,7 @@ from tests.chaos.nemesis import Nemesis, Proxies
 from tests.chaos.registers import INITIAL, LABEL, MAX_THINK_SECONDS, DirectClient, HistoryRecorder
 from tests.chaos.toxiproxy_launcher import toxiproxy_server
 from tests.chaos.writers import make_group
+from tests.support import waiting
 
 
 @pytest.fixture

@@ -53,7 +53,7 @@ from hasys.store.leader.status import StatusBuilder
 from hasys.store.leader.view_conversion import resource_of
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
-from tests.unit.placement.builders import make_node
+from tests.support.placement.builders import make_node
 
 pytestmark = pytest.mark.anyio
 NONSENSE = "xyzzy"

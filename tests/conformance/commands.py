@@ -5,12 +5,12 @@ from __future__ import annotations
 from hasys.store.interfaces import ApplyResult, ConsensusEngine
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1.store_pb2 import Command, Mutation
-from tests import waiting
 from tests.conformance.harnesses import (
     EngineHarness,
     RunningMember,
     wait_until,
 )
+from tests.support import waiting
 
 TIMEOUT = waiting.LIMIT_SECONDS
 

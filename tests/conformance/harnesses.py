@@ -16,11 +16,11 @@ from hasys.store.interfaces import ConsensusEngine
 from hasys.store.raft.engine import RaftEngine
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.store.watch import WatchHub
-from tests import waiting
-from tests.certs import issue, make_ca
-from tests.etcd_server import EtcdServer
-from tests.memory_engine import MemoryEngine
-from tests.ports import free_ports
+from tests.support import waiting
+from tests.support.certs import issue, make_ca
+from tests.support.etcd_server import EtcdServer
+from tests.support.memory_engine import MemoryEngine
+from tests.support.ports import free_ports
 
 NAMES = ("n1", "n2", "n3")
 

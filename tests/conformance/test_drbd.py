@@ -12,7 +12,7 @@ import pytest
 from hasys.model.drbd_status import Volume
 from hasys.resources.volume.drbd import DrbdAdmin
 from tests.conformance.drbd import CHECKS, DrbdHarness
-from tests.lab.fake_drbd import FakeDrbd
+from tests.support.lab.fake_drbd import FakeDrbd
 
 
 class FakeHarness:

@@ -36,13 +36,13 @@ from hasys.store.etcd.retired_log import retire_local_log
 from hasys.store.etcd.v3 import rpc_pb2 as pb
 from hasys.store.raft.journal import JOURNAL_FILE
 from hasys.v1.store_pb2 import Mutation, Outcome
-from tests import waiting
-from tests.certs import issue, make_ca
 from tests.conformance.commands import TIMEOUT, encode_command, group_names, make_group, put_group, wait_until_applied
 from tests.conformance.harnesses import EtcdHarness, RunningMember, wait_for_leader, wait_until
-from tests.etcd_server import EtcdServer
 from tests.sim.grants.etcd import FakeEtcd as SimulatedEtcd
 from tests.sim.grants.world import World
+from tests.support import waiting
+from tests.support.certs import issue, make_ca
+from tests.support.etcd_server import EtcdServer
 
 pytestmark = pytest.mark.anyio
 

@@ -9,7 +9,7 @@ import pytest
 
 from hasys.resources.load_balancer.ipvs import Ipvs
 from tests.conformance.ipvs import CHECKS
-from tests.unit.resources.fake_ipvs import FakeIpvs
+from tests.support.resources.fake_ipvs import FakeIpvs
 
 
 @pytest.mark.parametrize("check", CHECKS, ids=lambda check: check.__name__)

@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from tests.conformance.watchdog import CHECKS, OpenWatchdog
-from tests.unit.guard.fakes import FakeWatchdog
+from tests.support.guard.fakes import FakeWatchdog
 
 
 @pytest.mark.parametrize("check", CHECKS, ids=lambda check: check.__name__)

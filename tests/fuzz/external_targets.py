@@ -35,7 +35,7 @@ from hasys.util.http_server import MAX_REQUEST_BYTES
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 from tests.fuzz import samples, scratch
-from tests.unit.guard.fakes import FakeFileWriter, GuardHarness
+from tests.support.guard.fakes import FakeFileWriter, GuardHarness
 
 _T = TypeVar("_T")
 ARBITER_SLOT = arbiter_disk.ArbiterSlot(Path("/dev/sdx"), "c1", "n1", "n2")

@@ -27,7 +27,7 @@ from hasys.store.state_machine import ClusterStateMachine
 from hasys.store.watch import WatchHub
 from hasys.v1 import api_pb2, store_pb2
 from hasys.v1 import objects_pb2 as pb
-from tests.memory_engine import MemoryEngine
+from tests.support.memory_engine import MemoryEngine
 
 CALLERS = (Caller(ADMIN, "bob"), Caller(NODE, "n1"), Caller(USER, "kim", user=UserIdentity("kim")))
 MAX_STEPS = 100

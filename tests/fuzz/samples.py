@@ -9,7 +9,7 @@ from hasys.model import arp
 from hasys.store.log.connections import encode_frame
 from hasys.store.log.membership import pack_snapshot
 from hasys.v1 import raft_pb2 as pb
-from tests.memory_engine import voters
+from tests.support.memory_engine import voters
 
 LINK_PACKETS = [
     arp.build_frame(2, b"\2\0\0\0\0\1", b"\n\0\0\x09", b"\n\0\0\x09"),

@@ -48,8 +48,8 @@ from hasys.util.role_lock import RoleLock
 from hasys.v1 import api_pb2, raft_pb2, store_pb2
 from hasys.v1 import objects_pb2 as pb
 from tests.fuzz import external_targets, rpcs, samples, scratch
-from tests.memory_engine import voters
 from tests.sim.raft_disk import SimulatedDisk
+from tests.support.memory_engine import voters
 
 KEY = b"k" * 32
 SALT = b"saltsalt"

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.api import cluster as api
 from tests.support.raft import engine_cluster as raft
-from tests.unit.api import cluster as api
 
 
 @pytest.fixture

@@ -16,7 +16,7 @@ from hasys.node.pki import CertificateAuthority
 from hasys.store.log.file_operations import LogDirectory
 from hasys.util.files import ensure_private_directory
 from tests.proofs import proves
-from tests.unit.cli.conftest import Run, cluster_dir, hasys  # noqa: F401  (fixtures)
+from tests.support.cli.fixtures import Run, cluster_dir, hasys  # noqa: F401  (fixtures)
 
 
 @proves("T53")

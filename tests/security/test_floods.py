@@ -14,9 +14,9 @@ import pytest
 from hasys.lease.wire import Grant
 from hasys.store.log.acceptor import MAX_HANDSHAKES
 from tests.proofs import proves
+from tests.support.api.cluster import Cluster
 from tests.support.lease.server_harness import TIMING, FakeGuard, running_server
 from tests.support.raft import engine_cluster as raft
-from tests.unit.api.cluster import Cluster
 
 pytestmark = pytest.mark.anyio
 CONNECTION_COUNT = 300

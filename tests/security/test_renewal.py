@@ -15,10 +15,10 @@ from hasys.api.client import Client
 from hasys.api.client.tls import TlsIdentity
 from hasys.model.errors import ConfigRefused
 from hasys.store.log.connections import TlsContexts
-from tests.certs import issue, make_ca
+from tests.support.api.cluster import Cluster, second_address
+from tests.support.api.pki import TlsFiles
+from tests.support.certs import issue, make_ca
 from tests.support.raft import engine_cluster as raft
-from tests.unit.api.cluster import Cluster, second_address
-from tests.unit.api.pki import TlsFiles
 
 pytestmark = pytest.mark.anyio
 

@@ -12,8 +12,8 @@ from hasys.api.schema.kinds import Ref
 from hasys.api.server import maintenance_service
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
-from tests.unit.api.cluster import Cluster
-from tests.unit.store.builders import group
+from tests.support.api.cluster import Cluster
+from tests.support.store.builders import group
 
 pytestmark = pytest.mark.anyio
 

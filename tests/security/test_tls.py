@@ -10,10 +10,10 @@ from collections.abc import Callable
 import pytest
 
 from hasys.store.log import acceptor
-from tests.certs import issue
 from tests.proofs import proves
+from tests.support.api.cluster import Cluster
+from tests.support.certs import issue
 from tests.support.raft import engine_cluster as raft
-from tests.unit.api.cluster import Cluster
 
 pytestmark = pytest.mark.anyio
 

@@ -8,8 +8,8 @@ from hasys.config import Member
 from hasys.model.errors import Unavailable
 from hasys.store.raft.core import RaftCore
 from hasys.store.raft.journal import open_journal
-from tests.memory_engine import voters
 from tests.sim.raft_world import Machine, RecordingStateMachine, World
+from tests.support.memory_engine import voters
 
 
 class MembershipWorld(World):

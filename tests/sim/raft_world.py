@@ -18,8 +18,8 @@ from hasys.store.raft.journal import WriteJob, open_journal
 from hasys.store.raft.log import ProposalFailure
 from hasys.store.raft.state import OutgoingMessage
 from hasys.v1 import raft_pb2 as pb
-from tests.memory_engine import voters
 from tests.sim.raft_disk import PowerCut, SimulatedDisk
+from tests.support.memory_engine import voters
 
 TIMING = PROFILES["default"]
 

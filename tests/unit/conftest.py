@@ -5,7 +5,7 @@ The check is process-wide, so it also covers other test directories that run in 
 
 from __future__ import annotations
 
-from tests import blocking
+from tests.support import blocking
 
 
 def pytest_configure() -> None:

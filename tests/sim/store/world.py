@@ -21,7 +21,6 @@ from hasys.store.raft.log import ProposalFailure
 from hasys.store.raft.state import OutgoingMessage
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.store.watch import WatchHub
-from tests.memory_engine import voters
 from tests.sim.raft_world import Machine, RecordingStateMachine, World
 from tests.sim.store import leases
 from tests.sim.store.checks import LeaseChecker, LogView, RaftChecker, Violation
@@ -29,6 +28,7 @@ from tests.sim.store.clients import Clients, read_confirmed
 from tests.sim.store.disk import FailingDisk
 from tests.sim.store.versions import WireVersion
 from tests.sim.store.watchers import VirtualLoop, Watcher
+from tests.support.memory_engine import voters
 
 WATCH_HISTORY_SIZE = 60
 """The number of changes that a hub retains. It is so small that slow watchers must list again."""

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from hasys.model.errors import Unknown
 from hasys.store.interfaces import ApplyResult
 from hasys.v1 import store_pb2
-from tests.unit.api.cluster import Cluster
+from tests.support.api.cluster import Cluster
 
 
 class ConcurrentWriter:

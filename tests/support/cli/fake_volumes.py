@@ -13,7 +13,7 @@ from hasys.model.errors import NotFound
 from hasys.model.volume_plan import ReplicaPlan, VolumePlan
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
-from tests.unit.cli.fake_cluster import FakeCluster
+from tests.support.cli.fake_cluster import FakeCluster
 
 PLAN = VolumePlan(
     "data", 3, 7789, "ext4", 10, 8, 0,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.unit.cli.real_cluster import RealCluster
+from tests.support.cli.real_cluster import RealCluster
 
 GROUP = """\
 apiVersion: hasys/v1

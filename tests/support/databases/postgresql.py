@@ -6,7 +6,7 @@ import shutil
 import subprocess
 from pathlib import Path
 
-from tests.databases.conftest import VIP
+from tests.support.databases.harness import VIP
 
 BIN_DIR = next(iter(sorted(Path("/usr/lib/postgresql").glob("*/bin"), reverse=True)), Path("/none"))
 MANIFEST = f"""---

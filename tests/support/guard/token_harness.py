@@ -9,7 +9,7 @@ from hasys.guard.plan_entries import AddressEntry, CgroupEntry
 from hasys.guard.protocol import Plan
 from hasys.guard.state_file import AgentProcess, PersistentState
 from hasys.guard.system_interfaces import FileWriter
-from tests.unit.guard.fakes import GuardHarness
+from tests.support.guard.fakes import GuardHarness
 
 IP = AddressEntry("eth0", "10.77.0.100", "web-ip")
 APP = CgroupEntry("/cg/groups/web/web-app", "web-app")

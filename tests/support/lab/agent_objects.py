@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from hasys.v1 import objects_pb2 as pb
-from tests.lab.agent_harness import NODE
+from tests.support.lab.agent_harness import NODE
 
 
 def make_group(name: str = "web", node: str = NODE, epoch: int = 1, **assignment_fields: object) -> pb.Group:

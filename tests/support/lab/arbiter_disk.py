@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from tests.lab.instrumented import Cluster
+from tests.support.lab.instrumented import Cluster
 
 _LOOP_GET_STATUS64, _LOOP_SET_STATUS64 = 0x4C05, 0x4C04  # See loop(4).
 _LOOP_INFO_BYTES, _LO_OFFSET_POSITION = 232, 24  # The layout of struct loop_info64.

@@ -22,7 +22,7 @@ from hasys.resources.driver import DriverContext, ResourceInstance, State
 from hasys.resources.volume.mounts import MountManager
 from hasys.resources.volume.shared_disk import SharedDiskDriver
 from hasys.v1 import objects_pb2 as pb
-from tests.lab.disks import SharedDisk as Loop
+from tests.support.lab.disks import SharedDisk as Loop
 
 
 class DiskHarness:

@@ -11,10 +11,10 @@ from hasys.lab.cluster import (
 from hasys.lab.feed import Status
 from hasys.lab.instruments import Watch
 from hasys.lab.shell import until
-from tests.bind import ZONE, NameServer
-from tests.lab.environment import GROUP, VIP, WEB_SERVER
-from tests.lab.instrumented import Cluster, Lab
-from tests.lab.remote_site import PRIMARY_SITE_MEMBERS, REMOTE_VIP
+from tests.support.bind import ZONE, NameServer
+from tests.support.lab.environment import GROUP, VIP, WEB_SERVER
+from tests.support.lab.instrumented import Cluster, Lab
+from tests.support.lab.remote_site import PRIMARY_SITE_MEMBERS, REMOTE_VIP
 
 NAME = f"www.{ZONE}"
 MANIFEST = (

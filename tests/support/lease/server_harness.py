@@ -18,7 +18,7 @@ from hasys.lease.wire import Grant, KeepAlive, LeaderHint, decode, derive_key, e
 from hasys.model.timing import PROFILES
 from hasys.store.interfaces import ApplyResult, EngineStatus, LeadershipProof
 from hasys.store.leader.lease_server import LeaseServer
-from tests.ports import free_port
+from tests.support.ports import free_port
 
 SECRET = bytes(range(32))
 TIMING = PROFILES["default"]

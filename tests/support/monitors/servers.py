@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests import ports
+from tests.support import ports
 
 
 class _Handler(http.server.BaseHTTPRequestHandler):

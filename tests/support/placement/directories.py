@@ -15,8 +15,8 @@ from hasys.model.cluster_view import (
 from hasys.model.in_sync_set import CopySet, ReplicaMetadata
 from hasys.model.placement_records import Assignment, GroupRecord
 from hasys.model.timing import PROFILES
-from tests.unit.placement.builders import make_node
-from tests.unit.placement.decisions import DecisionSummary, decide
+from tests.support.placement.builders import make_node
+from tests.support.placement.decisions import DecisionSummary, decide
 
 NOW = 100.0
 BOOT = "boot"

@@ -6,7 +6,7 @@ from hasys.model.cluster_view import Candidate, ClusterView, Group, Node, Resour
 from hasys.model.placement_records import Assignment, GroupRecord, Phase
 from hasys.model.timing import PROFILES
 from hasys.placement.bucket_distribution import distribute_buckets
-from tests.unit.placement.builders import make_node
+from tests.support.placement.builders import make_node
 
 NOW = 100.0
 NODES = ("n1", "n2", "n3")

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from hasys.model.cluster_view import ClusterView, Node
 from hasys.model.timing import PROFILES
-from tests.unit.placement import builders
+from tests.support.placement import builders
 
 TIMING = PROFILES["default"]
 NOW = 100.0

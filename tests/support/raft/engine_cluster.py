@@ -13,9 +13,9 @@ from hasys.config import Member, NodeConfig
 from hasys.model.timing import PROFILES, Timing
 from hasys.store.interfaces import ConsensusEngine
 from hasys.store.raft.engine import RaftEngine
-from tests import waiting
-from tests.certs import ClusterCa, issue, make_ca
-from tests.ports import free_ports
+from tests.support import waiting
+from tests.support.certs import ClusterCa, issue, make_ca
+from tests.support.ports import free_ports
 
 NAMES = ("n1", "n2", "n3")
 

@@ -14,7 +14,7 @@ from hasys.resources.virtual_ip.driver import (
     VirtualIPDriver,
 )
 from hasys.v1 import objects_pb2 as pb
-from tests.unit.reconciler.fakes import FakeAddresses
+from tests.support.reconciler.fakes import FakeAddresses
 
 
 class VirtualIPHarness:

@@ -18,7 +18,7 @@ from hasys.resources.virtual_ip.farm_driver import (
     FarmSettings,
 )
 from hasys.v1 import objects_pb2 as pb
-from tests.unit.reconciler.fakes import FakeAddresses
+from tests.support.reconciler.fakes import FakeAddresses
 
 ON_LO, ON_ETH0 = AssignedAddress("lo", "10.0.0.9", 32), AssignedAddress("eth0", "10.0.0.9", 24)
 

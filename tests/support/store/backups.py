@@ -14,8 +14,8 @@ from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2
 from hasys.v1.api_pb2 import BackupHeader
-from tests.certs import issue, make_ca
-from tests.ports import free_ports
+from tests.support.certs import issue, make_ca
+from tests.support.ports import free_ports
 
 TERM, EPOCH = 7, 4
 

@@ -15,7 +15,7 @@ from hasys.store.leader.controllers import Controllers
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2
-from tests.memory_engine import MemoryEngine
+from tests.support.memory_engine import MemoryEngine
 
 MEMBERS = (
     Member("n1", "Voter", ("10.0.0.1",)),

@@ -5,7 +5,7 @@ from __future__ import annotations
 from hasys.node.telemetry.exporter import Exporter
 from hasys.v1 import objects_pb2 as pb
 from tests.support.api.failover_events import failover_timeline, lost_node_events
-from tests.unit.telemetry.sample_status import sample_status
+from tests.support.telemetry.sample_status import sample_status
 
 TIMELINE = failover_timeline(lost_node_events())
 

@@ -8,7 +8,7 @@ from hasys.api.server.address_conflicts import check_address_conflicts
 from hasys.store.metrics import StoreMetrics
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
-from tests.unit.store.builders import CommandLog, group, vip
+from tests.support.store.builders import CommandLog, group, vip
 
 
 def node(name: str) -> pb.Object:

@@ -14,7 +14,7 @@ from hasys.reconciler.store_client import WatchBatch
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.support.api.nodes import node
-from tests.unit.store.builders import CommandLog, group, vip
+from tests.support.store.builders import CommandLog, group, vip
 
 pytestmark = proves("A29")
 

@@ -15,7 +15,7 @@ from hasys.store.metrics import StoreMetrics
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 from tests import ROOT
-from tests.unit.store.builders import CommandLog
+from tests.support.store.builders import CommandLog
 
 EXAMPLES = sorted((ROOT / "examples").glob("*.yaml"))
 

@@ -11,7 +11,7 @@ from hasys.api.schema.validation import check_objects
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1.store_pb2 import Mutation
 from tests.proofs import proves
-from tests.unit.store.builders import CommandLog, delay, group, vip
+from tests.support.store.builders import CommandLog, delay, group, vip
 
 pytestmark = proves("E1")
 

@@ -11,7 +11,7 @@ from hasys.api.schema.validation import check_objects
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.support.api.nodes import node
-from tests.unit.store.builders import CommandLog, group, vip
+from tests.support.store.builders import CommandLog, group, vip
 
 pytestmark = proves("E3")
 

@@ -17,7 +17,7 @@ from hasys.store.member_discovery import MemberDirectory
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
-from tests.unit.store.builders import CommandLog, group
+from tests.support.store.builders import CommandLog, group
 
 
 @dataclass(frozen=True)

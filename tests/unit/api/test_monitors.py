@@ -20,7 +20,7 @@ from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1.store_pb2 import Mutation
-from tests.unit.store.builders import CommandLog, group, vip
+from tests.support.store.builders import CommandLog, group, vip
 
 MONITOR_HEADER = "apiVersion: hasys/v1\nkind: Monitor\nmetadata: {name: m, group: web}\n"
 

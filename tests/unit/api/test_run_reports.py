@@ -9,7 +9,7 @@ from hasys.api.server.agent_reports import MAX_OUTPUT_CHARS, plan_report
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1.store_pb2 import Mutation
-from tests.unit.store.builders import CommandLog
+from tests.support.store.builders import CommandLog
 
 
 def store_with_operation(state: str, **spec: object) -> CommandLog:

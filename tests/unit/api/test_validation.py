@@ -23,7 +23,7 @@ from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1.store_pb2 import Mutation
 from tests.support.api.nodes import node
-from tests.unit.store.builders import CommandLog, delay, group, operation, vip
+from tests.support.store.builders import CommandLog, delay, group, operation, vip
 
 
 @pytest.fixture

@@ -9,8 +9,8 @@ import pytest
 
 from hasys.model.errors import Unavailable
 from hasys.v1 import api_pb2 as api
-from tests.unit.cli.conftest import Run
-from tests.unit.cli.fake_cluster import FakeCluster
+from tests.support.cli.fake_cluster import FakeCluster
+from tests.support.cli.fixtures import Run
 
 PLUGIN_OUTPUT = re.compile(
     r"HASYS (OK|WARNING|CRITICAL|UNKNOWN) - [^|\n]+( \| groups=\d+;;;0;\d+ nodes=\d+;;;0;\d+)?\n"

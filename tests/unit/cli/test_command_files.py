@@ -20,7 +20,7 @@ from hasys.node.command_files import (
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
-from tests.unit.cli.fake_cluster import FakeCluster
+from tests.support.cli.fake_cluster import FakeCluster
 
 pytestmark = proves("A20")
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from hasys.node import paths as node_paths
-from tests.unit.cli.conftest import Run
+from tests.support.cli.fixtures import Run
 
 
 def write_settings(cluster: str) -> Path:

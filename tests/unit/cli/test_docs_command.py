@@ -11,7 +11,7 @@ import yaml
 
 from hasys.cli.commands.docs import list_pages
 from tests import ROOT
-from tests.unit.cli.conftest import Run
+from tests.support.cli.fixtures import Run
 
 PAGE_REFERENCE = re.compile(r"hasys docs ([a-z][\w/.-]*)")
 

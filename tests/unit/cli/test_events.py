@@ -9,8 +9,8 @@ import pytest
 
 from hasys.cli.time_arguments import parse_time_argument
 from hasys.v1 import objects_pb2 as pb
-from tests.unit.cli.conftest import Run
-from tests.unit.cli.fake_cluster import FakeCluster
+from tests.support.cli.fake_cluster import FakeCluster
+from tests.support.cli.fixtures import Run
 
 NOW = datetime.fromisoformat("2026-12-24T14:00:00+09:00")
 

@@ -6,8 +6,8 @@ import json
 
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
-from tests.unit.cli.conftest import Run
-from tests.unit.cli.fake_cluster import FakeCluster, contract_view, operation_ends, web_group, web_ip
+from tests.support.cli.fake_cluster import FakeCluster, contract_view, operation_ends, web_group, web_ip
+from tests.support.cli.fixtures import Run
 
 
 def add_farm(cluster: FakeCluster) -> None:

@@ -17,10 +17,10 @@ from hasys.model import event_catalog
 from hasys.model.cluster_view import OperationType, ResourceState, Role
 from hasys.model.placement_records import NodeState, Phase
 from hasys.util.i18n import CATALOG_PATH, Catalog, korean_catalog
-from tests.unit.cli import degraded_cluster
-from tests.unit.cli.conftest import Run
-from tests.unit.cli.fake_cluster import FakeCluster
-from tests.unit.cli.source_messages import SourceMessage, find_error_messages, find_messages
+from tests.support.cli import degraded_cluster
+from tests.support.cli.fake_cluster import FakeCluster
+from tests.support.cli.fixtures import Run
+from tests.support.cli.source_messages import SourceMessage, find_error_messages, find_messages
 
 FIX_HINT = "give it a Korean line in hasys/locale/ko.po, then 'make korean'"
 ENGLISH_WORD = re.compile(

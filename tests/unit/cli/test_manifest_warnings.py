@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.manifest_warnings import find_warnings
-from tests.unit.cli.fake_cluster import web_group
+from tests.support.cli.fake_cluster import web_group
 
 
 def test_warns_when_stop_timeout_may_outlast_shutdown() -> None:

@@ -14,9 +14,9 @@ from hasys.cli.command_suggestions import COMMAND_SUGGESTIONS
 from hasys.cli.main import app
 from hasys.model.errors import Unreached
 from hasys.v1 import objects_pb2 as pb
+from tests.support.cli.fake_cluster import FakeCluster, contract_view, web_group, web_ip
+from tests.support.cli.fixtures import Run
 from tests.support.cli.samples import make_event
-from tests.unit.cli.conftest import Run
-from tests.unit.cli.fake_cluster import FakeCluster, contract_view, web_group, web_ip
 
 Completer = Callable[[str], list[str]]
 

@@ -12,9 +12,9 @@ from rich.console import Console
 from hasys.cli.commands import status
 from hasys.cli.output import printing
 from hasys.v1 import api_pb2 as api
-from tests.unit.cli import degraded_cluster
-from tests.unit.cli.conftest import Run
-from tests.unit.cli.fake_cluster import FakeCluster
+from tests.support.cli import degraded_cluster
+from tests.support.cli.fake_cluster import FakeCluster
+from tests.support.cli.fixtures import Run
 
 COMMANDS = ("status", "events", "history", "history scada-historian", "get events", "get op", "describe group web")
 

@@ -12,7 +12,7 @@ from hasys.cli.commands.new import directory
 from hasys.model.errors import Refused
 from hasys.workflows.group_addresses import GroupAddresses, resolve_addresses
 from tests.proofs import proves
-from tests.unit.cli.fake_cluster import FakeCluster
+from tests.support.cli.fake_cluster import FakeCluster
 
 
 @proves("D3")

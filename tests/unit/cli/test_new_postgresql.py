@@ -15,8 +15,8 @@ from hasys.model.errors import Refused
 from hasys.resources.postgresql.settings import matches_password
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.group_addresses import parse_virtual_address
-from tests.unit.cli.conftest import Run
-from tests.unit.cli.fake_cluster import FakeCluster, operation_ends
+from tests.support.cli.fake_cluster import FakeCluster, operation_ends
+from tests.support.cli.fixtures import Run
 
 POSTGRES_BIN_DIR = Path("/usr/lib/postgresql/15/bin")
 

@@ -16,9 +16,9 @@ from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 from tests.conformance.golden_store import MessageFiller, filled_object
+from tests.support.cli.fake_cluster import FakeCluster, contract_view, deleted, modified, web_group, web_ip
+from tests.support.cli.fixtures import Run
 from tests.support.cli.samples import WEB_MANIFEST, make_event
-from tests.unit.cli.conftest import Run
-from tests.unit.cli.fake_cluster import FakeCluster, contract_view, deleted, modified, web_group, web_ip
 
 
 @pytest.fixture

@@ -9,8 +9,8 @@ from hasys.api.schema.kinds import Ref
 from hasys.model.errors import HasysError, NoMajority, TimedOut, Unavailable, Unknown, Unreached
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
-from tests.unit.cli.conftest import Run
-from tests.unit.cli.fake_cluster import FakeCluster, operation_ends
+from tests.support.cli.fake_cluster import FakeCluster, operation_ends
+from tests.support.cli.fixtures import Run
 
 Spec = pb.OperationSpec
 

@@ -7,8 +7,8 @@ import json
 import pytest
 
 from hasys.v1 import objects_pb2 as pb
-from tests.unit.cli.conftest import Run
-from tests.unit.cli.fake_cluster import FakeCluster
+from tests.support.cli.fake_cluster import FakeCluster
+from tests.support.cli.fixtures import Run
 
 PREVIOUS_VERSION = {
     "apiVersion": "hasys/v1",

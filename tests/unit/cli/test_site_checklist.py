@@ -10,9 +10,9 @@ from rich.cells import cell_len
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
-from tests.unit.cli.conftest import Run
-from tests.unit.cli.fake_cluster import FakeCluster
-from tests.unit.store.builders import vip
+from tests.support.cli.fake_cluster import FakeCluster
+from tests.support.cli.fixtures import Run
+from tests.support.store.builders import vip
 
 pytestmark = proves("A25")
 MAX_LINES = 60

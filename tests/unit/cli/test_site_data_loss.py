@@ -13,7 +13,7 @@ from hasys.cli.output.site_data_loss import LocalReplicaState, TakeoverForecast,
 from hasys.config import NodeConfig
 from hasys.directories.storage.local_replica import ReplicaLag
 from tests.proofs import proves
-from tests.unit.store.two_sites import TwoSites
+from tests.support.store.two_sites import TwoSites
 
 pytestmark = proves("A25")
 DR1 = cast(NodeConfig, SimpleNamespace(name="dr1", me=SimpleNamespace(site="busan"), data_dir=Path("/unused")))

@@ -13,7 +13,7 @@ from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows import site_switchover
 from tests.proofs import proves
-from tests.unit.cli import virtual_time
+from tests.support.cli import virtual_time
 
 pytestmark = proves("A25")
 REPLICA_BEHIND = "db: dr1: its replica is behind"

@@ -15,8 +15,8 @@ from hasys.model.cluster_view import ResourceState
 from hasys.model.placement_records import NodeState, Phase
 from tests import ROOT
 from tests.proofs import proves
-from tests.unit.cli.conftest import Run
-from tests.unit.cli.fake_cluster import FakeCluster, contract_view
+from tests.support.cli.fake_cluster import FakeCluster, contract_view
+from tests.support.cli.fixtures import Run
 
 JSON_REFERENCE = (ROOT / "docs/reference/json.md").read_text("utf-8")
 CONTRACT = JSON_REFERENCE[

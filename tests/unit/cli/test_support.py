@@ -13,8 +13,8 @@ from hasys.model.errors import Refused
 from hasys.node.support_bundle import redact_secrets
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
-from tests.unit.cli.conftest import Run
-from tests.unit.cli.fake_cluster import FakeCluster, contract_view, web_group
+from tests.support.cli.fake_cluster import FakeCluster, contract_view, web_group
+from tests.support.cli.fixtures import Run
 
 
 @pytest.mark.parametrize(

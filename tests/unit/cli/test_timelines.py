@@ -7,8 +7,8 @@ from pathlib import Path
 from xml.etree import ElementTree
 
 from tests.support.api.failover_events import lost_node_events
-from tests.unit.cli.conftest import Run
-from tests.unit.cli.fake_cluster import FakeCluster
+from tests.support.cli.fake_cluster import FakeCluster
+from tests.support.cli.fixtures import Run
 
 SVG_NAMESPACE = "{http://www.w3.org/2000/svg}"
 

@@ -12,8 +12,8 @@ from hasys.cli.top.details import render_details
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
-from tests.unit.cli.fake_cluster import web_group, web_ip
-from tests.unit.cli.top_support import example_cluster, example_view, make_event, web_app
+from tests.support.cli.fake_cluster import web_group, web_ip
+from tests.support.cli.top_support import example_cluster, example_view, make_event, web_app
 
 pytestmark = proves("A21")
 

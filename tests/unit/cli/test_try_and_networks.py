@@ -10,8 +10,8 @@ import pytest
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
-from tests.unit.cli.conftest import Run
-from tests.unit.cli.fake_cluster import FakeCluster, web_group
+from tests.support.cli.fake_cluster import FakeCluster, web_group
+from tests.support.cli.fixtures import Run
 
 MONITOR = """\
 apiVersion: hasys/v1

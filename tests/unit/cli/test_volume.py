@@ -26,8 +26,8 @@ from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.support.cli.fake_volumes import PLAN, FakeVolumeCluster, respond_ready, use_cluster
-from tests.unit.cli.conftest import Run
-from tests.unit.store.builders import CommandLog
+from tests.support.cli.fixtures import Run
+from tests.support.store.builders import CommandLog
 
 CREATE_ARGS = ("volume", "create", "data", "-g", "db", "--mount", "/srv/db")
 

@@ -20,7 +20,7 @@ from hasys.node.volumes import resize_remove
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.support.cli.fake_volumes import PLAN, FakeVolumeCluster, use_cluster
-from tests.unit.cli.conftest import Run
+from tests.support.cli.fixtures import Run
 
 Responses = dict[str, Any]
 

@@ -8,7 +8,7 @@ from hasys.api.schema.kinds import Ref, wrap
 from hasys.model.errors import HasysError, NoMajority, Refused, TimedOut, Unknown, Unreached
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.wait import unmet_conditions, wait_until_gone, wait_until_running
-from tests.unit.cli.fake_cluster import FakeCluster, deleted, modified, web_group, web_ip
+from tests.support.cli.fake_cluster import FakeCluster, deleted, modified, web_group, web_ip
 
 GROUP, ADDRESS = Ref("Group", "", "web"), Ref("VirtualIP", "web", "web-ip")
 

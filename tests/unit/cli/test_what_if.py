@@ -10,8 +10,8 @@ from hasys.api.schema.protobuf_conversion import duration
 from hasys.model.errors import NoMajority
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
-from tests.unit.cli.conftest import Run
-from tests.unit.cli.fake_cluster import FakeCluster, contract_view
+from tests.support.cli.fake_cluster import FakeCluster, contract_view
+from tests.support.cli.fixtures import Run
 
 
 def move_forecast() -> api.WhatIfResponse:

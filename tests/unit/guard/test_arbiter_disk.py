@@ -34,8 +34,8 @@ from hasys.lease.rights import LOCK_LIFETIME_TTLS
 from hasys.model.errors import Refused
 from hasys.model.timing import with_drift
 from tests.proofs import proves
+from tests.support.guard.fakes import TIMING, GuardHarness
 from tests.support.guard.token_harness import DeferredWriter
-from tests.unit.guard.fakes import TIMING, GuardHarness
 
 SLOT = ArbiterSlot(Path("/nowhere"), "id-1", "n1", "n2")
 BLOCK = ClaimBlock("n1", 3, 7, 5.0, {"web": LockClaim(7, owned=True), "db": LockClaim(6)})

@@ -20,7 +20,7 @@ from hasys.model.buckets import ALL_BUCKETS, to_hex
 from hasys.model.errors import Refused
 from hasys.model.farm_names import MAX_INSTANCES_PER_NODE
 from tests.proofs import proves
-from tests.unit.guard.fakes import KEY, TIMING, FakeFarmFilter, FakeFileWriter, GuardHarness
+from tests.support.guard.fakes import KEY, TIMING, FakeFarmFilter, FakeFileWriter, GuardHarness
 
 pytestmark = proves("E1")
 

@@ -12,8 +12,8 @@ from hasys.guard.plan_entries import Address
 from hasys.guard.state_file import AgentProcess, PersistentState
 from hasys.lease.holder import ISOLATION_TTLS
 from tests.proofs import proves
+from tests.support.guard.fakes import TIMING, GuardHarness
 from tests.support.guard.token_harness import IP, PLAN, DeferredWriter, TokenHarness
-from tests.unit.guard.fakes import TIMING, GuardHarness
 
 OWN, PEER, OTHER_MAC = "10.77.0.1", "10.77.0.2", "02:00:00:00:00:09"
 WAIT_SECONDS = (ISOLATION_TTLS + 1) * TIMING.ttl

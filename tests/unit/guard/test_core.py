@@ -15,7 +15,7 @@ from hasys.lease.wire import DISK_FAILURE_PREFIX
 from hasys.model import cluster_level
 from hasys.model.errors import Refused
 from tests.proofs import proves
-from tests.unit.guard.fakes import TIMING, GuardHarness
+from tests.support.guard.fakes import TIMING, GuardHarness
 
 IP = AddressEntry("eth0", "10.77.0.100", "web-ip")
 APP = CgroupEntry("/cg/groups/web/web-app", "web-app")

@@ -17,7 +17,7 @@ from hasys.guard.protocol import Plan
 from hasys.guard.report_journal import FenceReport, OverrideReport
 from hasys.guard.state_file import AgentProcess, PersistentState, StateFile
 from tests.proofs import proves
-from tests.unit.guard.fakes import FakeFileWriter, GuardHarness
+from tests.support.guard.fakes import FakeFileWriter, GuardHarness
 
 IP = AddressEntry("eth0", "10.77.0.100", "web-ip")
 APP = CgroupEntry("/cg/groups/web/web-app", "web-app")

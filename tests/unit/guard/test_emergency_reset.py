@@ -12,7 +12,7 @@ from hasys.guard.protocol import Plan
 from hasys.guard.state_file import AgentProcess, PersistentState, StoredPlan
 from hasys.model import cluster_level
 from tests.proofs import proves
-from tests.unit.guard.fakes import TIMING, GuardHarness
+from tests.support.guard.fakes import TIMING, GuardHarness
 
 pytestmark = proves("S1b")
 

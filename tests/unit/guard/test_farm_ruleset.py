@@ -1,6 +1,6 @@
 """Test the text of the nftables rules that distribute a farm's clients.
 
-tests/lab/test_farm_filter.py tests their effect on traffic.
+tests/integration/guard/kernel/test_farm_filter.py tests their effect on traffic.
 """
 
 from __future__ import annotations

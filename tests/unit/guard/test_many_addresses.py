@@ -9,7 +9,7 @@ import pytest
 from hasys.guard.plan_entries import AddressEntry
 from hasys.guard.protocol import Plan
 from hasys.guard.state_file import AgentProcess, PersistentState
-from tests.unit.guard.fakes import GuardHarness
+from tests.support.guard.fakes import GuardHarness
 
 ENTRIES = tuple(AddressEntry("eth0", f"10.77.1.{i}", f"ip-{i}") for i in range(1, 201))
 

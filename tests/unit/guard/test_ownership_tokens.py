@@ -16,9 +16,9 @@ from hasys.lease.holder import ISOLATION_TTLS, LeaseHolder
 from hasys.lease.holder_state import HolderState
 from hasys.model.errors import Refused
 from tests.proofs import proves
+from tests.support.full_disk import limit_file_size
+from tests.support.guard.fakes import TIMING
 from tests.support.guard.token_harness import APP, IP, PLAN, TokenHarness
-from tests.unit.full_disk import limit_file_size
-from tests.unit.guard.fakes import TIMING
 
 
 @pytest.fixture

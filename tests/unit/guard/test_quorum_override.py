@@ -14,7 +14,7 @@ from hasys.guard.state_file import AgentProcess, PersistentState, StateFile, Sto
 from hasys.lease.holder_state import PlannedGroup
 from hasys.model.errors import Refused
 from hasys.model.timing import with_drift
-from tests.unit.guard.fakes import TIMING, GuardHarness
+from tests.support.guard.fakes import TIMING, GuardHarness
 
 IP = AddressEntry("eth0", "10.77.0.100", "web-ip")
 APP = CgroupEntry("/cg/groups/web/web-app", "web-app")

@@ -9,7 +9,7 @@ from hasys.guard.plan_entries import CgroupEntry
 from hasys.guard.protocol import Plan
 from hasys.guard.restart_fencer import MAX_INTERVAL_SECONDS, RestartWatchdog
 from hasys.guard.state_file import AgentProcess, PersistentState, StoredPlan
-from tests.unit.guard.fakes import FakeMachine
+from tests.support.guard.fakes import FakeMachine
 
 CGROUP = "/cg/web"
 FENCE_BUDGET_SECONDS = 0.1

@@ -10,7 +10,7 @@ from hasys.lease.connectivity_probe import NetworkPath, ProbeReply, ProbeRequest
 from hasys.lease.wire import DatagramRefused
 from hasys.model import cluster_level
 from tests.proofs import proves
-from tests.unit.guard.fakes import KEY, GuardHarness
+from tests.support.guard.fakes import KEY, GuardHarness
 
 N2, W = ("n2", 0), ("w", 0)
 

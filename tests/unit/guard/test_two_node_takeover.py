@@ -15,8 +15,8 @@ from hasys.lease.holder import ISOLATION_TTLS
 from hasys.lease.wire import LeaderHint, encode
 from hasys.model.network_faults import FaultLevel, InterfaceFault
 from tests.proofs import proves
+from tests.support.guard.fakes import KEY, TIMING
 from tests.support.guard.token_harness import TokenHarness
-from tests.unit.guard.fakes import KEY, TIMING
 
 ISOLATION_SECONDS = ISOLATION_TTLS * TIMING.ttl
 PUBLIC = Address("eth0", "10.77.0.100")

@@ -9,7 +9,7 @@ import pytest
 
 from hasys.lab.cluster import CommandFailed
 from hasys.lab.feed import Status, holds
-from tests.lab.instrumented import Cluster
+from tests.support.lab.instrumented import Cluster
 
 
 def status(active: str, *, redundant: bool) -> Status:

@@ -5,8 +5,8 @@ data.
 from __future__ import annotations
 
 from hasys.lab.cluster import address_manifest, application_manifest, group_manifest
-from tests.lab.exclusive_resources import UNIT, Disk, Program, exclusive_resources_of
-from tests.lab.instrumented import disk_manifest
+from tests.support.lab.exclusive_resources import UNIT, Disk, Program, exclusive_resources_of
+from tests.support.lab.instrumented import disk_manifest
 
 UNIT_MANIFEST = "---\nkind: SystemdUnit\nmetadata: {name: web-unit, group: web}\nspec: {unit: shop.service}\n"
 

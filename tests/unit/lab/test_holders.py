@@ -10,7 +10,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from hasys.lab.verdict import Hold, Overlap, together
-from tests.lab.holders import GUARD_RECOVERY_SECONDS, SAMPLE_SECONDS, UsageHistory, exclude_unguarded, merge_intervals
+from tests.support.lab.holders import (
+    GUARD_RECOVERY_SECONDS,
+    SAMPLE_SECONDS,
+    UsageHistory,
+    exclude_unguarded,
+    merge_intervals,
+)
 
 
 def sampled(

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from tests.lab.lifecycle.checks import status_error, unexcused
-from tests.lab.lifecycle.reports import CLUSTER, downtime_errors, open_alerts, outages
-from tests.lab.lifecycle.workloads import Write
-from tests.lab.lifecycle.world import AnnouncedLoss
-from tests.lab.manager import Alert
+from tests.e2e.randomized.lifecycle.checks import status_error, unexcused
+from tests.e2e.randomized.lifecycle.reports import CLUSTER, downtime_errors, open_alerts, outages
+from tests.e2e.randomized.lifecycle.workloads import Write
+from tests.e2e.randomized.lifecycle.world import AnnouncedLoss
+from tests.support.lab.manager import Alert
 
 
 def test_announced_loss_excuses_only_writes_within_it():

@@ -10,8 +10,8 @@ from hasys.manager.outages.no_quorum_status import merge_responses
 from hasys.manager.outages.tracker import OutageTracker
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as objects
-from tests.unit.manager.event_builders import T0, event
-from tests.unit.manager.statuses import with_majority, without_majority
+from tests.support.manager.event_builders import T0, event
+from tests.support.manager.statuses import with_majority, without_majority
 
 
 def _add_objects(cluster_state: ClusterState, *stored: objects.Object) -> None:

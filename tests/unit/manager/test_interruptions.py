@@ -7,7 +7,7 @@ import pytest
 from hasys.manager.history.event_store import TimeSpan
 from hasys.manager.history.interruptions import AvailabilityRecord, compute_availability
 from hasys.v1 import objects_pb2 as pb
-from tests.unit.manager.event_builders import T0, event
+from tests.support.manager.event_builders import T0, event
 
 APP = pb.Key(kind="Application", group="web", name="web-app")
 HOUR = 3600.0

@@ -16,8 +16,8 @@ from hasys.placement import what_if
 from hasys.placement.destination_sync import LIFETIME_SECONDS
 from hasys.placement.redundancy import explain_not_redundant
 from tests.proofs import proves
-from tests.unit.placement.decisions import DecisionSummary, decide
-from tests.unit.store.two_sites import NOW, TwoSites
+from tests.support.placement.decisions import DecisionSummary, decide
+from tests.support.store.two_sites import NOW, TwoSites
 
 pytestmark = proves("A25")
 TO_DR1 = Operation("op", OperationType.SWITCHOVER, group="db", node="dr1", since=NOW)

@@ -24,8 +24,8 @@ from hasys.placement import directory_replica_eligibility, what_if
 from hasys.store.leader.view_conversion import group_of
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
+from tests.support.placement.decisions import DecisionSummary, decide
 from tests.support.placement.directories import BOOT, IN_SYNC_SET, INCARNATIONS, NOW, decide_for, make_group, make_view
-from tests.unit.placement.decisions import DecisionSummary, decide
 
 
 @proves("D6")

@@ -13,9 +13,9 @@ from hasys.model.placement_records import Phase
 from hasys.placement import farms
 from hasys.placement.bucket_distribution import distribute_buckets
 from tests.proofs import proves
+from tests.support.placement.builders import with_changes
+from tests.support.placement.decisions import decide
 from tests.support.placement.farms import EVEN_SHARES, NODES, NOW, make_instance, make_view
-from tests.unit.placement.builders import with_changes
-from tests.unit.placement.decisions import decide
 
 
 def bucket_counts(view: ClusterView) -> dict[str, int]:

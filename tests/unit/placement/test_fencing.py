@@ -11,8 +11,8 @@ from hasys.model.placement_records import Assignment, FencingRecord, GroupRecord
 from hasys.model.timing import PROFILES
 from hasys.placement.decision import FenceRequest, RecordWrite
 from tests.proofs import proves
-from tests.unit.placement import builders
-from tests.unit.placement.decisions import decide
+from tests.support.placement import builders
+from tests.support.placement.decisions import decide
 
 pytestmark = proves("A27")
 

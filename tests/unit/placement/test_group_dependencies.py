@@ -10,8 +10,8 @@ from hasys.model.placement_records import Assignment, GroupRecord, Phase, boot_h
 from hasys.model.timing import PROFILES
 from hasys.placement import group_dependencies
 from tests.proofs import proves
-from tests.unit.placement import builders
-from tests.unit.placement.decisions import DecisionSummary, decide
+from tests.support.placement import builders
+from tests.support.placement.decisions import DecisionSummary, decide
 
 pytestmark = proves("E5")
 NOW = 100.0

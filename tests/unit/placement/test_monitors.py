@@ -13,8 +13,8 @@ from hasys.model.timing import PROFILES
 from hasys.placement import node_selection
 from hasys.placement.redundancy import explain_not_redundant
 from tests.proofs import proves
-from tests.unit.placement.builders import make_node, with_changes
-from tests.unit.placement.decisions import DecisionSummary, decide
+from tests.support.placement.builders import make_node, with_changes
+from tests.support.placement.decisions import DecisionSummary, decide
 
 NOW = 100.0
 APP = Resource("Application", "app", "n1", 3, ResourceState.RUNNING)

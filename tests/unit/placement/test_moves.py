@@ -25,8 +25,8 @@ from hasys.model.placement_records import (
     Reboot,
 )
 from hasys.model.timing import PROFILES
-from tests.unit.placement.builders import make_node, with_changes
-from tests.unit.placement.decisions import DecisionSummary, decide
+from tests.support.placement.builders import make_node, with_changes
+from tests.support.placement.decisions import DecisionSummary, decide
 
 NOW = 100.0
 RUNNING = OperationRecord(OperationState.RUNNING, epoch=2)

@@ -8,8 +8,8 @@ from hasys.model.cluster_view import ClusterView, Node, Role
 from hasys.model.placement_records import NodeState
 from hasys.model.timing import PROFILES, Timing
 from hasys.placement.node_conditions import boot_grace, discovery_timeout, lost_at
-from tests.unit.placement.builders import make_node, with_changes
-from tests.unit.placement.decisions import condition_at
+from tests.support.placement.builders import make_node, with_changes
+from tests.support.placement.decisions import condition_at
 
 ALL_PROFILES = pytest.mark.parametrize("timing", PROFILES.values(), ids=list(PROFILES))
 

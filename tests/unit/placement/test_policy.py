@@ -11,8 +11,8 @@ from hasys.model.network_faults import LARGE_PACKETS_LOST, FaultLevel, Interface
 from hasys.model.placement_records import Assignment, GroupRecord, Phase
 from hasys.placement.role_table import ROLE_TABLE, Outcome, Policy, Situation, policy_of, situation_of
 from tests.proofs import proves
+from tests.support.placement.builders import with_changes
 from tests.support.placement.views import NOW, make_node, make_view
-from tests.unit.placement.builders import with_changes
 
 
 def make_group(**changes: object) -> Group:

@@ -9,8 +9,8 @@ from hasys.model.placement_records import Assignment, GroupRecord
 from hasys.model.timing import PROFILES
 from hasys.placement import node_selection
 from hasys.placement.redundancy import explain_not_redundant
-from tests.unit.placement import builders
-from tests.unit.placement.builders import with_changes
+from tests.support.placement import builders
+from tests.support.placement.builders import with_changes
 
 NOW = 100.0
 WEB = Group(

@@ -13,8 +13,8 @@ from hasys.model.timing import PROFILES
 from hasys.placement.node_conditions import discovery_deadline
 from hasys.placement.redundancy import explain_not_redundant
 from tests.proofs import proves
-from tests.unit.placement.builders import make_node, with_changes
-from tests.unit.placement.decisions import decide
+from tests.support.placement.builders import make_node, with_changes
+from tests.support.placement.decisions import decide
 
 TIMING = PROFILES["default"]
 NOW = 100.0

@@ -12,8 +12,8 @@ from hasys.model.timing import PROFILES
 from hasys.placement.redundancy import STABLE_SECONDS, explain_not_redundant
 from hasys.placement.roles import role_of
 from tests.proofs import proves
-from tests.unit.placement.builders import make_node, with_changes
-from tests.unit.placement.decisions import DecisionSummary, condition_at, decide
+from tests.support.placement.builders import make_node, with_changes
+from tests.support.placement.decisions import DecisionSummary, condition_at, decide
 
 WEB = Group("web", (Candidate("n1", 100), Candidate("n2", 50)), record=GroupRecord(Assignment("n1", 3)))
 

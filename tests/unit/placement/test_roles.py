@@ -8,7 +8,7 @@ from hasys.model.cluster_view import Candidate, ClusterView, Group
 from hasys.model.placement_records import Assignment, Failure, GroupRecord, Phase
 from hasys.model.timing import PROFILES
 from hasys.placement.roles import explain_not_standby, role_of
-from tests.unit.placement.builders import make_node, with_changes
+from tests.support.placement.builders import make_node, with_changes
 
 WEB = Group("web", (Candidate("n1", 100), Candidate("n2", 50)), record=GroupRecord(Assignment("n1", 3), Phase.RUNNING))
 NODES = {n: make_node(n, 9.0) for n in ("n1", "n2")}

@@ -8,8 +8,8 @@ from hasys.model.cluster_view import ClusterView, Operation, OperationType
 from hasys.model.placement_records import OperationRecord, OperationState
 from hasys.placement import operations
 from hasys.placement.decision_builder import DecisionBuilder
+from tests.support.placement.decisions import DecisionSummary, summarize
 from tests.support.placement.views import NOW, make_node, make_view
-from tests.unit.placement.decisions import DecisionSummary, summarize
 
 RUN = Operation("run-x", OperationType.RUN, node="n1", command="uptime", timeout=10.0, since=NOW)
 RUNNING = OperationRecord(OperationState.RUNNING)

@@ -10,8 +10,8 @@ from hasys.model.cluster_view import Candidate, ClusterView, Group, Operation, O
 from hasys.model.placement_records import Assignment, GroupRecord, NodeState, OperationRecord, OperationState, Phase
 from hasys.model.timing import PROFILES
 from tests.proofs import proves
-from tests.unit.placement.builders import make_node, with_changes
-from tests.unit.placement.decisions import DecisionSummary, decide
+from tests.support.placement.builders import make_node, with_changes
+from tests.support.placement.decisions import DecisionSummary, decide
 
 pytestmark = proves("A10", "A13")
 

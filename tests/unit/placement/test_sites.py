@@ -12,8 +12,8 @@ from hasys.model.timing import PROFILES
 from hasys.placement import what_if
 from hasys.placement.redundancy import explain_not_redundant
 from tests.proofs import proves
-from tests.unit.placement.builders import make_node
-from tests.unit.placement.decisions import decide
+from tests.support.placement.builders import make_node
+from tests.support.placement.decisions import decide
 
 NOW = 100.0
 MANUAL_ONLY_REASON = "dr1: by an operator's word alone: hasys switchover web --to dr1"

@@ -5,8 +5,8 @@ from __future__ import annotations
 from hasys.model.cluster_view import Candidate, ClusterView, Group, Node, Resource, ResourceState
 from hasys.model.placement_records import Assignment, GroupRecord, Phase, boot_hash
 from hasys.model.timing import PROFILES
-from tests.unit.placement import builders
-from tests.unit.placement.decisions import decide
+from tests.support.placement import builders
+from tests.support.placement.decisions import decide
 
 NOW = 100.0
 

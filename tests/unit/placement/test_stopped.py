@@ -17,8 +17,8 @@ from hasys.model.cluster_view import (
 )
 from hasys.model.placement_records import Assignment, GroupRecord, Phase
 from hasys.model.timing import PROFILES
-from tests.unit.placement.builders import make_node, with_changes
-from tests.unit.placement.decisions import DecisionSummary, decide
+from tests.support.placement.builders import make_node, with_changes
+from tests.support.placement.decisions import DecisionSummary, decide
 
 NOW = 100.0
 DISK = Resource("SharedDisk", "data", "n1", 3, ResourceState.RUNNING, move_blocker="bash (4711) uses it", is_disk=True)

@@ -8,7 +8,7 @@ from hasys.model.timing import PROFILES
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.node_decisions import reconcile
 from tests.proofs import proves
-from tests.unit.placement.builders import make_node, with_changes
+from tests.support.placement.builders import make_node, with_changes
 
 SEEN_NODE = make_node("n1", 50.0, watchdog=10.0)
 ARMED = NodeRecord(watchdog=10.0)

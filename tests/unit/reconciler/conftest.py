@@ -1,13 +1,3 @@
-"""Run the tests in virtual time, on trio's mock clock, which jumps ahead whenever all tasks are waiting."""
+"""Run the anyio tests in virtual time."""
 
-from __future__ import annotations
-
-from typing import Any
-
-import pytest
-from trio.testing import MockClock
-
-
-@pytest.fixture
-def anyio_backend() -> tuple[str, dict[str, Any]]:
-    return "trio", {"clock": MockClock(autojump_threshold=0)}
+from tests.support.trio_backend import *  # noqa: F403

@@ -8,7 +8,7 @@ from hasys.api.schema import kinds
 from hasys.reconciler.cache import ObjectCache
 from hasys.reconciler.store_client import WatchBatch
 from hasys.v1 import objects_pb2 as pb
-from tests.unit.reconciler.fakes import deleting, group, vip
+from tests.support.reconciler.fakes import deleting, group, vip
 
 
 def apply_objects(cache: ObjectCache, *objects: pb.VirtualIP | pb.Group, synced: bool = False) -> set[str]:

@@ -6,7 +6,7 @@ import pytest
 
 from hasys.reconciler.desired_role import DesiredRole, DesiredState, compute_desired_state
 from hasys.v1 import objects_pb2 as pb
-from tests.unit.reconciler.fakes import group
+from tests.support.reconciler.fakes import group
 
 
 @pytest.mark.parametrize(

@@ -25,7 +25,7 @@ from hasys.resources.noop_driver import NoopDriver
 from hasys.resources.replicated_directory import mount_points
 from hasys.resources.replicated_directory.driver import ReplicatedDirectoryDriver
 from hasys.v1 import objects_pb2 as pb
-from tests.unit.reconciler.fakes import NODE, AgentHarness, app, deleting, group, running_agent
+from tests.support.reconciler.fakes import NODE, AgentHarness, app, deleting, group, running_agent
 
 pytestmark = pytest.mark.anyio
 

@@ -4,7 +4,7 @@ import anyio
 import pytest
 
 from hasys.v1 import objects_pb2 as pb
-from tests.unit.reconciler.fakes import group, running_agent
+from tests.support.reconciler.fakes import group, running_agent
 
 pytestmark = pytest.mark.anyio
 

@@ -22,7 +22,7 @@ from hasys.util import group_state_files
 from hasys.util.group_state_files import GroupState
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
-from tests.unit.reconciler.fakes import AgentHarness, app, deleting, group, running_agent, vip
+from tests.support.reconciler.fakes import AgentHarness, app, deleting, group, running_agent, vip
 
 pytestmark = pytest.mark.anyio
 

@@ -8,7 +8,7 @@ import anyio
 import pytest
 
 from hasys.resources.virtual_ip.addresses import AssignedAddress
-from tests.unit.reconciler.fakes import group, running_agent, vip
+from tests.support.reconciler.fakes import group, running_agent, vip
 
 pytestmark = pytest.mark.anyio
 

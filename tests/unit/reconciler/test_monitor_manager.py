@@ -21,7 +21,7 @@ from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
-from tests.unit.reconciler.fakes import NODE, AgentHarness, app, group, running_agent
+from tests.support.reconciler.fakes import NODE, AgentHarness, app, group, running_agent
 
 pytestmark = pytest.mark.anyio
 

@@ -11,7 +11,7 @@ from hasys.guard.plan_entries import AddressEntry
 from hasys.guard.protocol import Plan
 from hasys.resources.virtual_ip.addresses import AssignedAddress
 from hasys.v1 import objects_pb2 as pb
-from tests.unit.reconciler.fakes import AgentHarness, deleting, group, running_agent, vip
+from tests.support.reconciler.fakes import AgentHarness, deleting, group, running_agent, vip
 
 pytestmark = pytest.mark.anyio
 

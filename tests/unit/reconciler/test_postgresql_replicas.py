@@ -13,7 +13,7 @@ from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql.interfaces import ReplicaState, ReplicaStatus
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
-from tests.unit.reconciler.fakes import app, deleting, group, running_agent
+from tests.support.reconciler.fakes import app, deleting, group, running_agent
 
 pytestmark = [pytest.mark.anyio, proves("J4")]
 

@@ -20,7 +20,7 @@ from hasys.reconciler.guard_reports import GuardReporter
 from hasys.reconciler.persistent_object_cache import DiskCache
 from hasys.reconciler.store_client import AgentReport, WatchBatch, merge_initial_listing
 from hasys.resources.virtual_ip.addresses import AssignedAddress
-from tests.unit.reconciler.fakes import NODE, AgentHarness, FakeDriver, app, group, running_agent, vip
+from tests.support.reconciler.fakes import NODE, AgentHarness, FakeDriver, app, group, running_agent, vip
 
 pytestmark = pytest.mark.anyio
 

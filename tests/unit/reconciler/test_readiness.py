@@ -15,7 +15,7 @@ from hasys.reconciler.standby_readiness import FULL_CHECK_SECONDS, RECHECK_SECON
 from hasys.reconciler.store_client import WatchBatch
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
-from tests.unit.reconciler.fakes import NODE, app, group
+from tests.support.reconciler.fakes import NODE, app, group
 
 pytestmark = [pytest.mark.anyio, proves("A30")]
 

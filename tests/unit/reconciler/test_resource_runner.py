@@ -19,7 +19,7 @@ from hasys.resources.driver import (
     State,
     TemporaryError,
 )
-from tests.unit.reconciler.fakes import app
+from tests.support.reconciler.fakes import app
 
 pytestmark = pytest.mark.anyio
 

@@ -26,7 +26,7 @@ from hasys.reconciler.store_client import AgentReport, WatchBatch
 from hasys.reconciler.two_node_standby import StandbySender, takeover_epoch
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
-from tests.unit.reconciler.fakes import NODE, app, group, vip
+from tests.support.reconciler.fakes import NODE, app, group, vip
 
 pytestmark = pytest.mark.anyio
 

@@ -1,6 +1,6 @@
 """Tests for the virtual IP driver on a fake kernel, in virtual time: links, drift and announcements.
 
-The tests in tests/lab use a real kernel.
+tests/integration/resources/kernel/test_virtual_ip_kernel.py uses a real kernel.
 """
 
 from __future__ import annotations

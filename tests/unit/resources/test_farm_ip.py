@@ -1,6 +1,6 @@
 """Test the addresses of a farm on a fake machine, in virtual time.
 
-tests/lab/test_farm_cluster.py tests them on real kernels.
+tests/e2e/farms/test_farm_cluster.py tests them on real kernels.
 """
 
 from __future__ import annotations

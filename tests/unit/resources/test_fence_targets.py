@@ -21,7 +21,7 @@ from hasys.resources.registry import DriverFactory
 from hasys.resources.systemd_unit.systemctl import Systemctl
 from tests import ROOT
 from tests.proofs import proves
-from tests.unit.reconciler.fakes import FakeAddresses, FakeMounts
+from tests.support.reconciler.fakes import FakeAddresses, FakeMounts
 
 AFTER_A_FENCE: dict[str, tuple[set[type], str]] = {
     "VirtualIP": ({AddressTarget}, ""),

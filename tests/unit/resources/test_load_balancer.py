@@ -35,7 +35,7 @@ from hasys.resources.load_balancer.ipvs import (
 )
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
-from tests.unit.resources.fake_ipvs import FakeIpvs
+from tests.support.resources.fake_ipvs import FakeIpvs
 
 pytestmark = [pytest.mark.anyio, proves("E3")]
 

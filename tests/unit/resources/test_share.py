@@ -1,6 +1,6 @@
 """Test what happens to the client state of the kernel's NFS server when a share stops.
 
-tests/vm/test_share.py uses a real server.
+tests/e2e/vm/test_share.py uses a real server.
 """
 
 from __future__ import annotations

@@ -14,7 +14,7 @@ from hasys.resources.application.service_interface import ServicePaths
 from hasys.resources.driver import DriverContext, PermanentError, ResourceInstance
 from hasys.resources.volume.shared_disk import DeviceBusy, SharedDiskDriver
 from hasys.v1 import objects_pb2 as pb
-from tests.unit.reconciler.fakes import FakeMounts
+from tests.support.reconciler.fakes import FakeMounts
 
 pytestmark = pytest.mark.anyio
 

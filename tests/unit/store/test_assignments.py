@@ -14,7 +14,7 @@ from hasys.store.leader.assignment_cache import AssignmentCache
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1.store_pb2 import Mutation
 from tests.proofs import proves
-from tests.unit.store.builders import CommandLog, delay, group, vip
+from tests.support.store.builders import CommandLog, delay, group, vip
 
 TTL = LEGACY_PROFILES["default"].ttl
 

@@ -21,9 +21,9 @@ from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2
-from tests.memory_engine import MemoryEngine
+from tests.support.memory_engine import MemoryEngine
+from tests.support.store.builders import delay, group
 from tests.support.store.controller_harness import config, running_controllers
-from tests.unit.store.builders import delay, group
 
 
 @pytest.mark.anyio

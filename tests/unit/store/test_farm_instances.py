@@ -15,7 +15,7 @@ from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2
 from hasys.v1.store_pb2 import Mutation
-from tests.unit.store.builders import CommandLog, delay, group, vip
+from tests.support.store.builders import CommandLog, delay, group, vip
 
 NODES = ("n1", "n2", "n3")
 INSTANCES = ["web@n1", "web@n2", "web@n3"]

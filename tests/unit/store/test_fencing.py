@@ -14,7 +14,7 @@ from hasys.store.leader.view_conversion import fencing_of, operation_of
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1.store_pb2 import Mutation
-from tests.unit.store.builders import CommandLog
+from tests.support.store.builders import CommandLog
 
 FENCE_CHANGE = Change("Node", "n1", (FenceRequest("n1", "n2", "n2 with fence_dummy: no keep-alive"),))
 

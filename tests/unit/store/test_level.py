@@ -19,8 +19,8 @@ from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2
 from tests import ROOT
 from tests.proofs import proves
+from tests.support.store.builders import CommandLog, delay, group
 from tests.support.store.controller_harness import MEMBERS, config
-from tests.unit.store.builders import CommandLog, delay, group
 
 pytestmark = proves("row-26")
 

@@ -12,7 +12,7 @@ from hasys.store.leader.view_conversion import group_of, observation_of
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
-from tests.unit.store.builders import group
+from tests.support.store.builders import group
 
 
 def test_settings_omitted_by_older_client_get_defaults() -> None:

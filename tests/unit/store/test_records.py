@@ -25,7 +25,7 @@ from hasys.store.record_conversion import (
     write_record,
 )
 from hasys.v1 import objects_pb2 as pb
-from tests.unit.store.builders import GROUP, CommandLog, group
+from tests.support.store.builders import GROUP, CommandLog, group
 
 READERS: dict[type, Callable[[pb.Object], Record]] = {
     GroupRecord: lambda obj: group_record(obj.group.status),

@@ -9,8 +9,8 @@ import pytest
 from hasys.model.placement_records import Phase
 from hasys.store.sites.switchover import destinations_at, list_blockers, prepare_destinations
 from tests.proofs import proves
-from tests.unit.placement.decisions import decide
-from tests.unit.store.two_sites import NOW, TwoSites
+from tests.support.placement.decisions import decide
+from tests.support.store.two_sites import NOW, TwoSites
 
 pytestmark = proves("A25")
 

@@ -11,8 +11,8 @@ from hasys.store.leader.assignment_cache import AssignmentCache
 from hasys.store.sites.switchover import build_final_entry, list_blockers
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
-from tests.unit.placement.builders import make_node
-from tests.unit.store.builders import CommandLog, group
+from tests.support.placement.builders import make_node
+from tests.support.store.builders import CommandLog, group
 
 pytestmark = proves("A25")
 NOW = 100.0

@@ -12,7 +12,7 @@ from hasys.v1 import objects_pb2 as pb
 from hasys.v1.api_pb2 import WatchResponse
 from hasys.v1.store_pb2 import Mutation, Outcome
 from tests.proofs import proves
-from tests.unit.store.builders import GROUP, CommandLog, delay, group, operation, vip
+from tests.support.store.builders import GROUP, CommandLog, delay, group, operation, vip
 
 IP = Ref("VirtualIP", "web", "ip")
 

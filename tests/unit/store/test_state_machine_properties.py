@@ -16,7 +16,7 @@ from hasys.store import state_machine as machine_module
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1.store_pb2 import Command, Mutation
-from tests.unit.store.builders import delay, group, operation, vip
+from tests.support.store.builders import delay, group, operation, vip
 
 names = st.sampled_from(["a", "b", "c"])
 groups = st.sampled_from(["web", "db"])

@@ -18,8 +18,8 @@ from hasys.v1 import objects_pb2 as pb
 from hasys.v1.api_pb2 import WatchResponse
 from hasys.v1.store_pb2 import Mutation
 from tests.proofs import proves
+from tests.support.store.builders import GROUP, CommandLog, delay, group, vip
 from tests.support.store.watch_changes import ADDED, DELETED, MODIFIED, SYNCED, change_summary
-from tests.unit.store.builders import GROUP, CommandLog, delay, group, vip
 
 pytestmark = pytest.mark.anyio
 

@@ -16,7 +16,7 @@ from hasys.manager.notifications.incidents import (
 )
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.event_catalog import CATALOG, Severity
-from tests.unit.manager.notifications.event_builders import MONDAY, event, failover
+from tests.support.manager.notifications.event_builders import MONDAY, event, failover
 
 
 @pytest.fixture

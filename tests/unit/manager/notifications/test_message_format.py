@@ -11,8 +11,8 @@ from hasys.manager.notifications.incidents import MAX_EVENTS, merge_incidents
 from hasys.manager.notifications.message_format import MAX_SUBJECT_LENGTH, Message, MessageFormatter
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.event_catalog import CATALOG, Severity
-from tests.unit.manager.notifications.event_builders import event, failover, incident
-from tests.unit.manager.notifications.harness import NOON, mail_contact
+from tests.support.manager.notifications.event_builders import event, failover, incident
+from tests.support.manager.notifications.harness import NOON, mail_contact
 
 MANAGER_URL = "https://manager.example:7443"
 

@@ -8,7 +8,7 @@ from hasys.manager.notifications.rules import check_rule, is_rule_active, is_sil
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Refused
 from tests.proofs import proves
-from tests.unit.manager.notifications.event_builders import MONDAY, event, incident
+from tests.support.manager.notifications.event_builders import MONDAY, event, incident
 
 HOUR = 3600.0
 pytestmark = proves("F6")

@@ -1,0 +1,114 @@
+"""Fixtures for the browser tests: a browser, and one shared cluster as ``hasys demo --manager`` creates it."""
+
+from __future__ import annotations
+
+import re
+import shutil
+import threading
+from collections.abc import Iterator
+from ssl import _create_unverified_context
+from urllib.request import urlopen
+
+import pytest
+from playwright.sync_api import Browser, BrowserContext, Page, expect, sync_playwright
+
+from hasys.lab.cluster import address_manifest, application_manifest, group_manifest
+from hasys.lab.playground import Playground
+from tests import ROOT
+from tests.support.lab.environment import lab_or_skip
+from tests.support.lab.instrumented import Cluster
+
+INDEX_HTML = ROOT / "hasys/manager/page/index.html"
+VIP, PORT = "10.77.0.100", 8080
+UI_TIMEOUT_MS = 20_000
+"""The time within which an element must appear. It allows for a busy machine."""
+
+
+@pytest.fixture(scope="session")
+def browser() -> Iterator[Browser]:
+    # The same engine as Chromium, without the cost of drawing windows.
+    program = shutil.which("chromium-headless-shell")
+    if program is None or not INDEX_HTML.exists():
+        pytest.skip("needs Debian's chromium-headless-shell, and the page: make web")
+    with sync_playwright() as playwright:
+        browser = playwright.chromium.launch(executable_path=program)
+        yield browser
+        browser.close()
+
+
+@pytest.fixture(scope="session")
+def cluster() -> Iterator[Cluster]:
+    """Yield a cluster with two groups: ``web`` on two nodes and ``report`` on one."""
+    with lab_or_skip() as lab:
+        demo = Cluster(lab)
+        demo.start()
+        demo.wait_ready()
+        serve = ["python3", "-m", "http.server", str(PORT), "--directory", "/srv"]
+        demo.apply(group_manifest("web") + address_manifest(f"{VIP}/24") + application_manifest(serve))
+        demo.apply(
+            group_manifest("report", nodes={"n2": 0})
+            + address_manifest("10.77.0.101/24", "report-ip", "report")
+            + application_manifest(["sleep", "infinity"], "report-app", "report")
+        )
+        demo.wait_redundant("web")
+        demo.wait_running("report")
+        yield demo
+
+
+@pytest.fixture(scope="session")
+def url(cluster: Cluster) -> Iterator[str]:
+    """Start the manager and yield its login link."""
+    service = cluster.lab.http_probe(VIP, PORT)
+    service.wait_answer(10)
+    playground = Playground(cluster.lab, cluster, service, f"http://{VIP}:{PORT}")
+    stop = threading.Event()
+    thread = threading.Thread(target=playground.play, args=(stop.is_set,))
+    thread.start()
+    link = re.sub(r"//[^:]+:", "//127.0.0.1:", playground.url)
+    # Wait for the manager to start.
+    urlopen(link.partition("/enter")[0], timeout=120, context=_create_unverified_context()).close()
+    yield link
+    stop.set()
+    thread.join()
+    playground.close()
+
+
+@pytest.fixture
+def external_requests() -> list[str]:
+    """Return the list that collects the URLs that pages request from other hosts."""
+    return []
+
+
+@pytest.fixture
+def context(
+    browser: Browser, url: str, external_requests: list[str], request: pytest.FixtureRequest
+) -> Iterator[BrowserContext]:
+    """Yield a browser context in the test's ``language`` that records requests to other hosts."""
+    case = getattr(request.node, "callspec", None)
+    korean = case is not None and case.params.get("language") == "ko"
+    origin = url.partition("/enter")[0]
+    context = browser.new_context(
+        ignore_https_errors=True,
+        locale="ko-KR" if korean else "en-US",
+        viewport={"width": 1440, "height": 900},
+        reduced_motion="reduce",  # Without a GPU, every animation frame costs CPU time.
+    )
+    context.set_default_timeout(UI_TIMEOUT_MS)
+    context.on(
+        "request",
+        lambda outgoing: (
+            None if outgoing.url.startswith((origin, "data:", "blob:")) else external_requests.append(outgoing.url)
+        ),
+    )
+    yield context
+    context.close()
+
+
+@pytest.fixture
+def page(context: BrowserContext, url: str) -> Page:
+    """Return a page that is logged in and shows the live overview."""
+    expect.set_options(timeout=UI_TIMEOUT_MS)
+    page = context.new_page()
+    page.goto(url)
+    expect(page.get_by_role("table").get_by_text("web", exact=True)).to_be_visible()
+    return page

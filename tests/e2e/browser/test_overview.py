@@ -1,0 +1,83 @@
+"""Test that a new user can view, move, break and repair a service without reading the manual."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+from playwright.sync_api import BrowserContext, Page, expect
+
+from tests.e2e.browser.accessibility import AXE_SCRIPT
+from tests.proofs import proves
+from tests.support.lab.instrumented import Cluster
+
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
+PAGES = (
+    "/", "/nodes", "/events", "/moves", "/availability", "/notifications", "/clusters/demo",
+    "/clusters/demo/groups/web", "/clusters/demo/nodes/n1", "/clusters/demo/groups/web/settings",
+    "/clusters/demo/groups/web/flow", "/clusters/demo/settings", "/new", "/new?way=import", "/new?way=module",
+)  # fmt: skip
+
+DIALOG_PAGE = "/clusters/demo/groups/web?dialog"
+"""A group's page with a confirmation dialog open."""
+MOVE_LABELS = {"en": "Move to another node", "ko": "수동 Failover"}
+
+
+@proves("F2")
+def test_overview_shows_failover_and_recovery_live_after_a_power_loss(page: Page, cluster: Cluster) -> None:
+    active = cluster.wait_redundant("web")
+    page.get_by_role("button", name=f"Pull the plug of {active}").click()
+    expect(page.get_by_text("Since the plug was pulled it waited for")).to_be_visible()
+    standby = {"n1": "n2", "n2": "n1"}[active]
+    row = page.get_by_role("row").filter(has_text="10.77.0.100")
+    expect(row).to_contain_text(standby)
+    expect(row).to_contain_text("Not redundant")
+    page.get_by_role("button", name=f"Plug {active} in").click()
+    expect(row).to_contain_text("Well", timeout=60_000)
+    assert cluster.wait_redundant("web") == standby
+
+
+@proves("F3", "F4")
+def test_switchover_from_the_group_page_shows_the_new_active_node(page: Page, cluster: Cluster) -> None:
+    active = cluster.wait_redundant("web")
+    page.get_by_role("table").get_by_text("web", exact=True).click()
+    expect(page.get_by_text(re.compile(f"web runs on {active} since"))).to_be_visible()
+    page.get_by_role("button", name="Move to another node").click()
+    page.get_by_role("dialog").get_by_role("button", name="Move to another node").click()
+    standby = {"n1": "n2", "n2": "n1"}[active]
+    expect(page.get_by_role("dialog").get_by_text("Done")).to_be_visible()
+    page.keyboard.press("Escape")
+    expect(page.get_by_text(re.compile(f"web runs on {standby} since"))).to_be_visible()
+    assert cluster.wait_running("web") == standby
+
+
+@proves("F14")
+@pytest.mark.parametrize(
+    ("language", "theme", "paths"),
+    [
+        pytest.param("en", "light", (*PAGES[::2], DIALOG_PAGE), id="en-light"),
+        pytest.param("ko", "dark", PAGES[1::2], id="ko-dark"),
+        pytest.param("en", "dark", (*PAGES, DIALOG_PAGE), id="en-dark-all", marks=pytest.mark.deep),
+        pytest.param("ko", "light", (*PAGES, DIALOG_PAGE), id="ko-light-all", marks=pytest.mark.deep),
+    ],
+)
+def test_pages_have_no_accessibility_violations_and_make_no_external_requests(
+    context: BrowserContext, page: Page, external_requests: list[str], language: str, theme: str, paths: tuple[str, ...]
+) -> None:
+    page.emulate_media(color_scheme=theme)
+    script, violations = AXE_SCRIPT.read_text("utf-8"), dict[str, str]()
+    for path in paths:
+        page.goto(re.sub(r"(https://[^/]+).*", rf"\1{path}", page.url))
+        expect(page.get_by_role("main").get_by_role("heading").first).to_be_visible()
+        if path == DIALOG_PAGE:
+            page.get_by_role("button", name=MOVE_LABELS[language]).click()
+            expect(page.get_by_role("dialog")).to_be_visible()
+        page.evaluate(script)
+        result = page.evaluate("axe.run()")
+        violations |= {
+            f"{violation['id']}: {node['html'][:200]}": path
+            for violation in result["violations"]
+            for node in violation["nodes"]
+        }
+    assert not violations, "\n".join(f"{path}  {description}" for description, path in violations.items())
+    assert not external_requests

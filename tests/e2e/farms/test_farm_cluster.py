@@ -1,0 +1,131 @@
+"""Test a farm on three complete nodes: all nodes serve, and every client is answered even after a node dies."""
+
+from __future__ import annotations
+
+import json
+import sys
+import time
+from collections import Counter
+
+import pytest
+
+from hasys.lab.cluster import address_manifest, application_manifest
+from hasys.lab.shell import run, until
+from hasys.lab.switch import port_name
+from hasys.model.farm_names import multicast_mac
+from tests.proofs import proves
+from tests.support.lab.instrumented import Cluster, Lab
+
+pytestmark = [pytest.mark.lab, pytest.mark.deep, proves("S1a")]
+
+VIP = "10.77.0.100"
+NODES = ("n1", "n2", "n3")
+SERVER_SCRIPT = f"""
+import os, socketserver
+class Answer(socketserver.BaseRequestHandler):
+    def handle(self):
+        self.request.sendall(os.environ["HASYS_NODE"].encode())
+class Server(socketserver.ThreadingTCPServer):
+    allow_reuse_address = True
+Server(("{VIP}", 8080), Answer).serve_forever()
+"""
+CLIENTS_SCRIPT = f"""
+import json, socket
+found = []
+for _ in range(40):
+    try:
+        with socket.create_connection(("{VIP}", 8080), timeout=0.3) as s:
+            found.append(s.recv(16).decode())
+    except OSError as e:
+        found.append("")
+print(json.dumps(found))
+"""
+FARM_MANIFEST = """---
+apiVersion: hasys/v1
+kind: Group
+metadata: {name: web}
+spec: {mode: Farm, nodes: [{name: n1}, {name: n2}, {name: n3}]}
+"""
+
+
+def count_answers(lab: Lab) -> Counter[str]:
+    """Make 40 connections in sequence, and count the answers by node."""
+    return Counter(json.loads(lab.client.run(sys.executable, "-c", CLIENTS_SCRIPT)))
+
+
+def wait_served_by(lab: Lab, names: set[str], timeout: float) -> float:
+    """Wait until every client is answered and exactly these nodes answer, and return the elapsed seconds."""
+    started_at = time.monotonic()
+    while set(counts := count_answers(lab)) != names:
+        assert time.monotonic() < started_at + timeout, f"{counts} in place of {names}"
+    return time.monotonic() - started_at
+
+
+def set_multicast_flooding(lab: Lab, node: str, state: str) -> None:
+    """Turn multicast flooding on the node's public switch port ``"on"`` or ``"off"``."""
+    run("bridge", "-n", lab.switch.netns, "link", "set", "dev", port_name(node, 0), "mcast_flood", state)
+
+
+@pytest.fixture
+def cluster(lab: Lab) -> Cluster:
+    """Return a cluster with a farm that serves on each of its three nodes."""
+    cluster = Cluster(lab, nodes=NODES, witness=None)
+    cluster.start()
+    cluster.wait_ready()
+    cluster.apply(
+        FARM_MANIFEST + address_manifest(f"{VIP}/24") + application_manifest([sys.executable, "-c", SERVER_SCRIPT])
+    )
+    wait_served_by(lab, {*NODES}, 30)
+    return cluster
+
+
+def relay_of(cluster: Cluster) -> str:
+    return str(next(g["active"] for g in cluster.status()["groups"] if g["name"] == "web"))
+
+
+@pytest.mark.usefixtures("two_may_run")
+def test_three_nodes_share_one_address_and_survive_loss_of_one(lab: Lab, cluster: Cluster) -> None:
+    lab.machines["n2"].power_off()
+    wait_served_by(lab, {"n1", "n3"}, 15)
+    relay = relay_of(cluster)
+    lab.power_on("n2")
+    wait_served_by(lab, {"n1", "n2", "n3"}, 60)
+    deaf = min({"n1", "n3"} - {relay})
+    set_multicast_flooding(lab, deaf, "off")
+    wait_served_by(lab, {"n1", "n2", "n3"} - {deaf}, 20)
+    assert "deaf: no frame for" in cluster.hasys("status", "-o", "json")
+    set_multicast_flooding(lab, deaf, "on")
+    wait_served_by(lab, {"n1", "n2", "n3"}, 20)
+    lab.machines[relay].power_off()
+    wait_served_by(lab, {"n1", "n2", "n3"} - {relay}, 15)
+
+
+@pytest.mark.usefixtures("two_may_run")
+def test_farm_recovers_from_removed_addresses_and_recreated_interface(lab: Lab, cluster: Cluster) -> None:
+    """Network management services remove unknown addresses and recreate interfaces.
+
+    The node must receive client traffic again afterwards.
+    """
+    relay = relay_of(cluster)
+    for node in NODES:
+        lab.machines[node].run("ip", "address", "del", f"{VIP}/32", "dev", "lo")
+    lab.machines[relay].run("ip", "address", "del", f"{VIP}/24", "dev", "eth0")
+    wait_served_by(lab, {*NODES}, 5)
+    machine = lab.machines[next(node for node in NODES if node != relay)]
+    machine.run("ip", "link", "del", "eth0")
+    wait_served_by(lab, {*NODES} - {machine.name}, 10)
+    lab.switch.connect(machine.name, 0, machine.netns, machine.mac(0))
+    machine.run("ip", "address", "add", f"{machine.address()}/24", "dev", "eth0")
+    machine.run("ip", "link", "set", "eth0", "up")
+    wait_served_by(lab, {*NODES}, 15)
+    farm_mac = multicast_mac(VIP).hex(":")
+    until(lambda: farm_mac in machine.run("ip", "maddress", "show", "dev", "eth0"), 15, "the farm's multicast address")
+
+
+@pytest.mark.usefixtures("two_may_run")
+def test_farm_recovers_when_all_nodes_boot_at_once(lab: Lab, cluster: Cluster) -> None:
+    for node in NODES:
+        lab.power_off(node)
+    for node in NODES:
+        lab.power_on(node)
+    wait_served_by(lab, {*NODES}, 60)

@@ -1,0 +1,47 @@
+"""Test that alerts are still sent, exactly once, when the manager dies together with its node."""
+
+from __future__ import annotations
+
+import time
+
+from hasys.lab.cluster import address_manifest, application_manifest, group_manifest
+from tests.support.lab.environment import GROUP, VIP, WEB_SERVER, lab_or_skip
+from tests.support.lab.instrumented import Cluster
+from tests.support.lab.manager import Manager
+
+MAX_ALERT_DELAY_SECONDS = 15.0
+
+
+def test_surviving_members_send_alerts_when_manager_dies_with_its_node() -> None:
+    with lab_or_skip() as lab:
+        cluster = Cluster(lab)
+        cluster.start()
+        cluster.wait_ready(60)
+        cluster.apply(group_manifest(GROUP) + address_manifest(f"{VIP}/24") + application_manifest(WEB_SERVER))
+        assert cluster.wait_settled(GROUP) == "n1"
+        manager = Manager(cluster, cluster.machine("n1"))
+        for member in ("n2", "w"):
+            manager.add_notifier(member)
+        manager.wait_notifiers("n2", "w")
+        receiver, n2, witness = manager.receiver, cluster.machine("n2").address(), cluster.machine("w").address()
+
+        first_fault_time = time.monotonic()
+        lab.power_off("n1")
+        failover = receiver.wait("FailoverStarted", first_fault_time)
+        print(f"failover alert after {failover.received - first_fault_time:.1f} s: {failover.subject}")
+        assert "Sent by the fallback notifier on n2." in failover.body["text"]
+        receiver.wait("ManagerUnreachable", first_fault_time)
+        assert [alert.sender for alert in receiver.since(first_fault_time, "FailoverStarted")] == [n2]
+
+        second_fault_time = time.monotonic()
+        lab.power_off("n2")
+        outage = receiver.wait("MajorityLost", second_fault_time)
+        print(f"outage alert after {outage.received - second_fault_time:.1f} s: {outage.subject}")
+        assert (outage.sender, outage.subject[:10]) == (witness, "[Critical]")
+        assert outage.received - second_fault_time < MAX_ALERT_DELAY_SECONDS
+
+        lab.power_on("n1")
+        lab.power_on("n2")
+        manager.restart()
+        assert receiver.wait("MajorityRestored", second_fault_time).sender == witness
+        receiver.wait("ManagerReachable", second_fault_time)

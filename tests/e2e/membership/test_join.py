@@ -1,0 +1,77 @@
+"""Test forming a cluster from bare machines, adding a member and removing one, with the commands an operator types."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+from hasys.lab.cluster import address_manifest, group_manifest
+from hasys.lab.machine import Machine
+from hasys.lab.shell import LabError, until
+from tests.support.lab import booted
+from tests.support.lab.environment import GROUP, VIP, lab_or_skip
+from tests.support.lab.joining import JOIN_COMMAND_PATTERN, hasys
+
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(600)]
+
+
+@pytest.fixture(scope="module")
+def machines() -> Iterator[dict[str, Machine]]:
+    """Yield four bare machines that run systemd."""
+    with lab_or_skip() as lab:
+        yield {name: booted.bare(lab, name, host) for host, name in enumerate(("n1", "n2", "w", "n3"), start=1)}
+
+
+def status(machine: Machine) -> dict[str, Any]:
+    parsed = json.loads(hasys(machine, "status", "-o", "json"))
+    assert isinstance(parsed, dict)
+    return parsed
+
+
+@pytest.mark.deep
+def test_bare_machines_form_cluster_whose_service_survives_leaving_member(machines: dict[str, Machine]) -> None:
+    n1, n2, n3, w = (machines[name] for name in ("n1", "n2", "n3", "w"))
+    members = [f"--node=n1={n1.address()},{n1.address(1)}", f"--node=n2={n2.address()},{n2.address(1)}"]
+    join_commands = dict(
+        JOIN_COMMAND_PATTERN.findall(hasys(n1, "init", "--cluster", "shop", *members, f"--witness=w={w.address()}"))
+    )
+    assert join_commands.keys() == {"n2", "w"}
+    with pytest.raises(LabError, match="this machine has no address of n2"):
+        hasys(w, *join_commands["n2"].split())
+    assert "does not serve yet: w does not run yet" in hasys(n2, *join_commands["n2"].split())
+    assert "cluster shop serves: n1, n2, w run" in hasys(w, *join_commands["w"].split())
+
+    manifest = group_manifest(GROUP) + address_manifest(f"{VIP}/24")
+    hasys(n2, "apply", "-f", "-", "--wait", feed=manifest)  # A node that has joined may make changes.
+    for machine in (n1, n2, w):
+        assert [group["phase"] for group in status(machine)["groups"]] == ["Running"]
+    with pytest.raises(LabError, match="ask for"):
+        hasys(w, "drain", "n1")
+
+    [(name, join_command)] = JOIN_COMMAND_PATTERN.findall(
+        hasys(n1, "member", "add", "n3", "--role", "Observer", "--address", n3.address())
+    )
+    assert name == "n3"
+    assert "cluster shop serves" in hasys(n3, *join_command.split())
+
+    with pytest.raises(LabError, match="n3 has no administrator's certificate: type 'hasys member remove n3'"):
+        hasys(n3, "leave", "--yes")
+    hasys(n1, "member", "remove", "n3")
+    hasys(n3, "install", "--remove", "--config", "/etc/hasys/shop/n3")
+    assert not n3.processes("hasys")
+
+    hasys(n1, "switchover", GROUP, "--to", "n2")
+    w.run("systemctl", "stop", "hasys-shop-w", "hasys-shop-w-store")
+    until(lambda: "Silent" in hasys(n1, "member", "list"), 30, "the witness to be missed")
+    with pytest.raises(LabError, match="without n2 there would be no majority: w must run first"):
+        hasys(n2, "leave", "--yes")
+    w.run("systemctl", "start", "hasys-shop-w")
+    until(lambda: "Silent" not in hasys(n1, "member", "list"), 30, "the witness to be back")
+    assert "nothing of the cluster is left here" in hasys(n2, "leave", "--yes")
+    assert not n2.processes("hasys")
+    assert n2.run("ls", "-A", "/etc/hasys") == ""
+    [group] = status(n1)["groups"]
+    assert (group["active"], group["phase"], list(group["nodes"])) == ("n1", "Running", ["n1"])

@@ -1,0 +1,99 @@
+"""Test replacing members while a group runs.
+
+The group must stay on its node, and the guards must discover stores that no ``node.yaml`` lists.
+"""
+
+from __future__ import annotations
+
+import json
+import subprocess
+from typing import Any
+
+import anyio
+import pytest
+import yaml
+
+from hasys.guard import client as guard_client
+from hasys.lab.cluster import address_manifest, group_manifest, hasys_command
+from hasys.lab.shell import until
+from tests.support.lab.instrumented import Cluster, Lab
+
+pytestmark = pytest.mark.lab
+
+
+def guard_status(cluster: Cluster, node: str) -> dict[str, Any]:
+    """Return the status that the node's guard reports."""
+
+    async def query() -> dict[str, Any]:
+        path = cluster.machine(node).root / f"run/hasys/demo-{node}/guard.sock"
+        async with guard_client.connect(path) as connection:
+            return await connection.status()
+
+    return anyio.run(query)
+
+
+def member_states(cluster: Cluster) -> dict[str, str]:
+    response = json.loads(cluster.hasys("member", "list", "-o", "json"))
+    return {member["name"]: member["state"] for member in response["members"]}
+
+
+@pytest.mark.deep
+def test_witness_is_replaced_while_group_runs_and_new_witness_grants_leases(lab: Lab) -> None:
+    cluster = Cluster(lab)
+    cluster.start()
+    cluster.wait_ready()
+    cluster.apply(group_manifest(nodes={"n1": 100, "n2": 50}) + address_manifest("10.77.0.100/24"))
+    active = cluster.wait_redundant("web")
+    before = cluster.group("web")
+
+    options = ("--role", "Witness", "--address", "10.77.0.9,10.78.0.9", "--ca", str(cluster.folder / "ca"))
+    cluster.hasys("member", "add", "w2", *options, "--out", str(cluster.folder))
+    config = str(cluster.folder / "w2" / "node.yaml")
+    lab.machine("w2", 9, (*hasys_command(), "witness", "run", "--config", config))
+    until(lambda: member_states(cluster).get("w2") == "Follower", 15, "w2 to vote")
+    cluster.hasys("member", "remove", "w")
+    lab.power_off("w")
+    for node in ("n1", "n2"):
+        until(
+            lambda node=node: set(guard_status(cluster, node)["stores"]) == {"n1", "n2", "w2"},  # type: ignore[misc]
+            10,
+            "the guards to know",
+        )
+
+    cluster.make_leader("w2", "web")
+    standby = "n2" if active == "n1" else "n1"
+    lab.power_off(standby)  # The local store is now a follower, and every grant comes from w2.
+    cluster.wait(lambda s: any(n["name"] == standby and n["state"] == "Lost" for n in s["nodes"]), 10, "it to be lost")
+    guard_report = guard_status(cluster, active)
+    assert guard_report["leader"] == "w2"
+    assert guard_report["lease"]["valid"]
+    after = cluster.group("web")
+    assert (after["active"], after["epoch"]) == (before["active"], before["epoch"])
+    assert [resource for resource in after["resources"] if resource["state"] != "Running"] == []
+
+
+@pytest.mark.deep
+def test_removed_node_logs_removal_once_keeps_running_and_shows_it_in_status(lab: Lab) -> None:
+    cluster = Cluster(lab)
+    cluster.start()
+    cluster.wait_ready()
+    removed = cluster.machine("n2")
+    agents = removed.processes("agent")
+    cluster.hasys("member", "remove", "n2")
+    log_line = "hasys.reconciler.store_client: n2 is no member of the cluster any more: stop hasys here"
+    until(lambda: log_line in removed.log.read_text(), 15, "its agent to say so")
+
+    settings = cluster.client_settings
+    n2_context = settings.with_name("n2.yaml")
+    context = yaml.safe_load(settings.read_text())
+    context["servers"] = [server for server in context["servers"] if server.startswith(removed.address())]
+    n2_context.write_text(yaml.safe_dump(context))
+
+    def status() -> str:
+        argv = lab.client.command(*hasys_command(), "--context", str(n2_context), "status")
+        return subprocess.run(argv, capture_output=True, text=True, check=False).stdout
+
+    until(lambda: "is no member any more" in status(), 15, "its store to tell")
+    assert removed.processes("agent") == agents
+    assert removed.log.read_text().count(log_line) == 1
+    assert {node["name"] for node in cluster.status()["nodes"]} == {"n1", "w"}

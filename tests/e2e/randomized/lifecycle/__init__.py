@@ -1,0 +1,5 @@
+"""The randomized life-cycle test: faults and operator commands in random order, checked from a client's view.
+
+``topologies`` and ``workloads`` describe the system under test, ``steps`` the faults and commands, and ``checks`` the
+invariants that must hold after each step. ``python -m tests.e2e.randomized.lifecycle`` runs the test.
+"""

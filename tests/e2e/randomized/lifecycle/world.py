@@ -1,0 +1,180 @@
+"""A running cluster with its workloads, and the test's knowledge of it: active faults and announced losses."""
+
+from __future__ import annotations
+
+import json
+import time
+import uuid
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from hasys.lab.cluster import group_of
+from hasys.lab.feed import Status
+from hasys.lab.shell import LabError
+from tests.e2e.randomized.lifecycle.topologies import Topology
+from tests.e2e.randomized.lifecycle.workloads import WORKLOADS, Workload, is_supported
+from tests.support.lab.commands import CommandResult, run_hasys
+from tests.support.lab.instrumented import Cluster, Lab
+from tests.support.lab.manager import Manager
+
+EXPORTS = Path("/run/exports")
+"""Where a node exports its quarantine entries. Each machine of the lab has its own /run."""
+
+
+@dataclass(frozen=True, slots=True)
+class AnnouncedLoss:
+    """The writes of a group that a command has declared lost: those acknowledged between two wall-clock times."""
+
+    group: str
+    after: float
+    until: float
+
+
+class RebootingLab(Lab):
+    """A lab that gives a machine a new boot ID at each start. Otherwise all machines show the ID of the host."""
+
+    def power_on(self, name: str) -> None:
+        boot_id = self.record.data / f"{name}.boot_id"
+        boot_id.write_text(f"{uuid.uuid4()}\n")
+        self.machines[name].devices["/proc/sys/kernel/random/boot_id"] = str(boot_id)
+        super().power_on(name)
+
+
+@dataclass
+class World:
+    """The system under test, and the state that the steps and checks share."""
+
+    cluster: Cluster
+    topology: Topology
+    workloads: Sequence[Workload]
+    manager: Manager
+    log: Callable[[str], None]
+    unsupported: frozenset[str] = frozenset()
+    """The steps that these machines cannot run."""
+    isolated: set[str] = field(default_factory=set)
+    """The members that a partition separates from the others."""
+    drained: set[str] = field(default_factory=set)
+    losses: list[AnnouncedLoss] = field(default_factory=list)
+    split_brains: list[tuple[float, float]] = field(default_factory=list)
+    """The monotonic intervals in which a mistaken command allowed two sites to serve."""
+    in_sync_at: float = field(default_factory=time.time)
+    """The last wall-clock time at which every replica was known to be in sync."""
+    reported_until: float = 0.0
+    """The wall-clock time up to which the availability report has been checked."""
+    unreportable: set[str] = field(default_factory=set)
+    """The groups whose downtime since then the manager cannot know, for a reason that the manual gives."""
+    unobserved: dict[str, float] = field(default_factory=dict)
+    """The seconds of each group that the report had declared as unobserved by then."""
+    _quarantined: dict[tuple[str, str], tuple[str, set[int]]] = field(default_factory=dict)
+
+    @property
+    def lab(self) -> Lab:
+        return self.cluster.lab
+
+    def disconnect(self, names: list[str]) -> None:
+        """Take the links of these machines down at one instant, because the power-off of each can take seconds."""
+        self.lab.switch.carrier([port for name in names for port in self.cluster.machine(name).ports], up=False)
+
+    def powered(self, names: Sequence[str] | None = None) -> list[str]:
+        """Return those of ``names``, by default of all members, that are switched on."""
+        return [name for name in (self.cluster.members if names is None else names) if self.cluster.machine(name).on]
+
+    def workload(self, name: str) -> Workload | None:
+        return next((workload for workload in self.workloads if workload.name == name), None)
+
+    def command(self, node: str, *argv: str, timeout: float = 200.0, feed: str | None = None) -> CommandResult:
+        """Run a hasys command on a member as its administrator, and log the outcome."""
+        result = self._run(node, *argv, timeout=timeout, feed=feed)
+        self.log(
+            f"    {node}# hasys {' '.join(argv)} -> {result.status}:"
+            f" {' '.join((result.err + result.out).split())[:500]}"
+        )
+        return result
+
+    def output(self, node: str, *argv: str) -> str:
+        """Return the output of a command or its error, for the records of a violation."""
+        try:
+            result = self._run(node, *argv, timeout=30)
+        except (TimeoutError, LabError) as error:
+            return str(error)
+        return result.out + result.err
+
+    def config(self, node: str) -> str:
+        return str(self.cluster.folder / node / "node.yaml")
+
+    def status(self, node: str) -> Status | None:
+        """Return the status that an administrator sees on a member, or None if there is none."""
+        with suppress(TimeoutError, LabError, ValueError):
+            return json.loads(self._run(node, "status", "-o", "json", timeout=30).out)
+        return None
+
+    def statuses(self) -> dict[str, Status]:
+        """Return the status on each side of a partition. Without a majority, every member has a view of its own."""
+        statuses: dict[str, Status] = {}
+        for side in (self.isolated, set(self.cluster.members) - self.isolated):
+            for name in self.powered(sorted(side)):
+                if status := self.status(name):
+                    statuses[name] = status
+                    if status["cluster"]["quorum"] and not status["cluster"]["rival"]:
+                        break
+        return statuses
+
+    def leading_status(self) -> Status | None:
+        return next((status for status in self.statuses().values() if status["cluster"]["quorum"]), None)
+
+    def active(self, group: str) -> str:
+        """Return the Active of a group, or an empty string if no majority names one."""
+        status = self.leading_status()
+        return group_of(status, group)["active"] if status else ""
+
+    def quarantined(self, workload: Workload) -> set[int]:
+        """Return the numbers that an administrator can recover with ``hasys quarantine``, on all nodes so far."""
+        for node in self.powered(workload.nodes):
+            listing = self._run(node, "quarantine", "list", "-o", "json", "--config", self.config(node))
+            if listing.status:
+                raise LabError(f"hasys quarantine list on {node}: {listing.err}")
+            listed = {entry["id"]: entry for entry in json.loads(listing.out) if entry["state"] == "Complete"}
+            for key in [key for key in self._quarantined if key[0] == node and key[1] not in listed]:
+                del self._quarantined[key]
+            for entry_id, entry in listed.items():
+                if entry["group"] == workload.name and (node, entry_id) not in self._quarantined:
+                    numbers = self._export(workload, node, entry_id)
+                    self.log(f"    {node} quarantined {len(numbers)} numbers of {workload.name}: {entry['reason']}")
+                    self._quarantined[node, entry_id] = workload.name, numbers
+        return set().union(*(numbers for group, numbers in self._quarantined.values() if group == workload.name))
+
+    def _export(self, workload: Workload, node: str, entry_id: str) -> set[int]:
+        machine, export = self.cluster.machine(node), EXPORTS / entry_id
+        machine.run("mkdir", "-p", str(EXPORTS))
+        result = self._run(node, "quarantine", "export", entry_id, str(export), "--config", self.config(node))
+        if result.status:
+            raise LabError(f"hasys quarantine export on {node}: {result.err}")
+        try:
+            return workload.read_export(machine, export)
+        finally:
+            machine.run("rm", "-rf", str(export))
+
+    def _run(self, node: str, *argv: str, timeout: float = 120.0, feed: str | None = None) -> CommandResult:
+        context = ("--context", str(self.cluster.client_settings))
+        return run_hasys(self.cluster.machine(node), (*context, *argv), feed, timeout)
+
+
+@contextmanager
+def running_world(topology: Topology, kinds: Sequence[str], log: Callable[[str], None]) -> Iterator[World]:
+    """Start a cluster with one group for each of ``kinds`` that the topology supports, and their clients."""
+    with RebootingLab() as lab:
+        cluster = Cluster(
+            lab, witness=topology.witness, observers=topology.observers, profile=topology.profile,
+            options=topology.options,
+        )  # fmt: skip
+        cluster.start()
+        workloads = [WORKLOADS[kind](cluster, topology) for kind in kinds if is_supported(kind, topology)]
+        for workload in workloads:
+            workload.prepare()
+        cluster.wait_ready(90)
+        cluster.apply("".join(workload.manifest() for workload in workloads))
+        for workload in workloads:
+            workload.start_clients()
+        yield World(cluster, topology, workloads, Manager(cluster), log)

@@ -1,0 +1,49 @@
+"""Run a short, fixed part of the lifecycle test. ``make lifecycle`` runs random steps on every topology."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from random import Random
+
+import pytest
+
+from hasys.lab.cluster import runs
+from tests.e2e.randomized.lifecycle import steps
+from tests.e2e.randomized.lifecycle.runner import run
+from tests.e2e.randomized.lifecycle.topologies import DR_NODE, DR_SITE, TOPOLOGIES
+from tests.e2e.randomized.lifecycle.workloads import WORKLOADS
+from tests.e2e.randomized.lifecycle.world import running_world
+
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(900)]
+
+
+def test_offline_work_and_blackout_lose_no_data_of_any_workload() -> None:
+    script = ("offline-edit", "offline-promotion", "blackout")
+    records = Path("out/lifecycle-witness")
+    with running_world(TOPOLOGIES["witness"], list(WORKLOADS), print) as world:
+        assert run(world, seed=1, script=script, records=records) == len(script) + 1
+
+
+@pytest.mark.deep
+def test_dr_site_can_yield_although_it_has_the_only_complete_replicas() -> None:
+    rng = Random(1)
+    with running_world(TOPOLOGIES["dr-site"], ["directory", "postgresql"], print) as world:
+        steps.restore(world, rng)
+        for workload in world.workloads:
+            assert world.command("n1", "switchover", workload.name, "--to", DR_NODE, "--timeout", "90s").status == 0
+        steps.restore(world, rng)
+        steps.split_and_yield(world, rng, DR_SITE)
+        steps.observe(world)
+
+
+@pytest.mark.deep
+def test_directory_restarts_after_planned_shutdown_of_primary_site() -> None:
+    with running_world(TOPOLOGIES["dr-site"], ["directory"], print) as world:
+        steps.restore(world, Random(1))
+        for node in ("n2", "n1"):
+            world.lab.shutdown(node, "node", timeout=180)
+        world.lab.power_on("n1")
+        world.cluster.wait(lambda status: runs(status, "directory"), 120, "the group to start without a command")
+        steps.restore(world, Random(1))
+        steps.observe(world)
+        assert world.active("directory") == "n1"

@@ -1,0 +1,79 @@
+"""D1: a module that creates a volume on an empty disk copies the existing data of its server onto the volume.
+
+Run with ``make vm-test``. tests/e2e/vm/volume_harness.py describes the setup.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator
+
+import pytest
+
+from hasys.cli import cluster_connection
+from hasys.lab.shell import until
+from hasys.model.errors import Refused
+from hasys.workflows.volumes import module_volume_setup
+from hasys.workflows.volumes.remote_steps import run_remote_step
+from tests.e2e.vm.drbd_guests import DrbdEnv
+from tests.e2e.vm.guests import NODES, SLOW_TIMEOUT
+from tests.e2e.vm.volume_harness import speed_up_resync, two_guests
+from tests.proofs import proves
+
+pytestmark = [
+    pytest.mark.long,
+    pytest.mark.timeout(1500),
+    pytest.mark.filterwarnings("ignore::ResourceWarning", "ignore::pytest.PytestUnraisableExceptionWarning"),
+]
+
+DATA_DIR = "/srv/data"
+ANSWERS = {"data": "volume", "device": "/dev/vdb", "resource": "r0", "folder": DATA_DIR}
+CREATE_DATA = (
+    f"mkdir -p {DATA_DIR}/db; chown 105:109 {DATA_DIR}; chmod 700 {DATA_DIR};"
+    f" cd {DATA_DIR}; echo old >db/rows; ln -s db link"
+)
+DESCRIBE_DATA = f"cat {DATA_DIR}/link/rows; stat -c '%u:%g %a' {DATA_DIR}; ls -A {DATA_DIR}"
+
+
+@pytest.fixture(scope="module")
+def env(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DrbdEnv]:
+    with two_guests(tmp_path_factory.mktemp("moving")) as env:
+        yield env
+
+
+@proves("D1")
+def test_d1_service_files_are_copied_to_new_volume_and_survive_power_loss(env: DrbdEnv) -> None:
+    cluster = cluster_connection.connect()
+    env.sh("n1", CREATE_DATA)
+    before = env.sh("n1", DESCRIBE_DATA)
+    new_volume = asyncio.run(module_volume_setup.plan_volume(cluster, "db", ANSWERS, NODES))
+    assert env.sh("n1", "ls /etc/drbd.d/r0.res 2>/dev/null || true") == ""
+    asyncio.run(module_volume_setup.create_volume(cluster, new_volume))
+    for name in NODES:
+        speed_up_resync(env, name)
+    asyncio.run(module_volume_setup.copy_data(cluster, new_volume))
+    env.wait_disks("n1", "UpToDate/UpToDate")
+    assert env.run_driver("n1", "start")["state"] == "Running"
+    assert env.sh("n1", DESCRIBE_DATA) == before
+    with pytest.raises(Refused, match="is in use at /srv/data"):
+        asyncio.run(module_volume_setup.copy_data(cluster, new_volume))
+    env.sh("n1", f"echo new >>{DATA_DIR}/db/rows && sync {DATA_DIR}/db/rows")
+    env.guests["n1"].power_cut()
+    until(
+        lambda: env.run_driver("n2", "start")["state"] == "Running", SLOW_TIMEOUT, "the power cut to be seen", every=1.0
+    )
+    assert env.sh("n2", f"cat {DATA_DIR}/db/rows").split() == ["old", "new"]
+
+
+@proves("D1")
+def test_d1_files_on_volume_are_never_replaced_by_older_ones(env: DrbdEnv) -> None:
+    """This happens when a user removes a group and installs its module again."""
+    env.run_driver("n2", "stop")
+    env.sh("n2", f"mkdir -p {DATA_DIR}; echo older >{DATA_DIR}/rows")
+    plan = env.sh("n2", "sed -n 's/^# plan: //p' /etc/drbd.d/r0.res")
+    result = asyncio.run(
+        run_remote_step(cluster_connection.connect(), "n2", "fill", "again", SLOW_TIMEOUT, text=plan, folder=DATA_DIR)
+    )
+    assert result == {"filled": False}
+    assert env.run_driver("n2", "start")["state"] == "Running"
+    assert env.sh("n2", f"cat {DATA_DIR}/db/rows").split() == ["old", "new"]

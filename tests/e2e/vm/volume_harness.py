@@ -1,0 +1,154 @@
+"""A harness for ``hasys volume`` on DRBD 8.4 in a real kernel.
+
+The commands run on the host, and their steps run in two guests as agents would run them. The ReplicatedVolume driver
+(tests/e2e/vm/volume.py) substitutes for a group.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner, Result
+
+from hasys.api.schema.kinds import Ref
+from hasys.cli import cluster_connection
+from hasys.cli.main import app
+from hasys.model.errors import NotFound
+from hasys.model.volume_plan import ReplicaPlan, VolumePlan, from_resource_file, render_resource_file, render_unit
+from hasys.v1 import api_pb2 as api
+from hasys.v1 import objects_pb2 as pb
+from tests.e2e.vm.drbd_guests import PORT, DrbdEnv
+from tests.e2e.vm.guests import NET, NODES, missing_prerequisite
+from tests.support.cli.fake_cluster import FakeCluster
+
+
+class GuestBackedCluster(FakeCluster):
+    """A fake cluster whose nodes are the guests. An operation has finished when the request for it returns."""
+
+    def __init__(self, env: DrbdEnv) -> None:
+        super().__init__()
+        self._env = env
+        for number, name in enumerate(NODES, 1):
+            node = pb.Node(metadata=pb.Metadata(name=name))
+            node.spec.addresses.append(f"{NET}.{number}")
+            self.put(node)
+
+    async def create_operation(self, spec: pb.OperationSpec) -> pb.Operation:
+        self.operations.append(spec)
+        began = time.monotonic()
+        output, status = await asyncio.to_thread(self._env.run_step, spec.node, *spec.command)
+        elapsed = f"{time.monotonic() - began:5.1f} s"
+        print(f"{elapsed}: {spec.node} {spec.command[3]}: {status} {output}"[:200], file=sys.__stderr__)
+        operation = pb.Operation(spec=spec)
+        operation.metadata.name = f"run-{len(self.operations)}"
+        operation.status.run.exited, operation.status.run.exit_code = True, status
+        operation.status.run.output = output
+        operation.status.state = "Failed" if status else "Succeeded"
+        return operation
+
+    async def delete(self, ref: Ref) -> api.DeleteResponse:
+        response = await super().delete(ref)
+        del self.objects[ref]
+        return response
+
+    async def status(self, group: str = "") -> api.StatusResponse:
+        if group and Ref("Group", "", group) not in self.objects:
+            raise NotFound(f"Group {group!r} does not exist")
+        return api.StatusResponse()
+
+
+@contextmanager
+def two_guests(directory: Path, env_class: type[DrbdEnv] = DrbdEnv) -> Iterator[DrbdEnv]:
+    """Yield two guests that each have an empty disk. Every hasys command in the block operates on them."""
+    if unmet := missing_prerequisite():
+        pytest.skip(unmet)
+    env = env_class(directory)
+    cluster = GuestBackedCluster(env)
+    try:
+        for name in NODES:
+            env.guests[name].start()
+        for name in NODES:
+            env.wait_boot(name)
+            env.start_step_server(name)
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr("hasys.cli.cluster_connection.connect", lambda: cluster)
+            yield env
+    finally:
+        env.close()
+
+
+def run_volume_command(*argv: str) -> Result:
+    return CliRunner().invoke(app, ["volume", *argv], prog_name="hasys")
+
+
+def create_volume(env: DrbdEnv, *backing_options: str) -> None:
+    """Create the volume r0 of the group db with ``hasys volume create``, wait for the resync, and start it on n1."""
+    result = run_volume_command(
+        "create", "r0", "-g", "db", "--mount", "/srv/data", *(backing_options or ("--disk", "/dev/vdb"))
+    )
+    assert result.exit_code == 0, result.output
+    assert "r0 is made, for the group db at /srv/data" in result.output
+    for name in NODES:
+        speed_up_resync(env, name)
+    env.wait_disks("n1", "UpToDate/UpToDate")
+    assert env.run_driver("n1", "start")["state"] == "Running"
+
+
+def set_up_volume(env: DrbdEnv) -> None:
+    """Set up the same volume as :func:`create_volume`, from the files that the command would write.
+
+    The initial resync is skipped by declaring both disks identical.
+    """
+    replicas = tuple(ReplicaPlan(name, name, f"{NET}.{number}", "/dev/vdb") for number, name in enumerate(NODES, 1))
+    text = render_resource_file(VolumePlan("r0", 0, PORT, "ext4", 2, 8, 0, replicas))
+    for name in NODES:
+        env.sh(name, "cat >/etc/drbd.d/r0.res; modprobe drbd", stdin=text)
+        env.sh(name, "drbdadm create-md r0 2>&1 && drbdadm up r0 2>&1")
+        speed_up_resync(env, name)
+    env.wait_disks("n1", "Inconsistent/Inconsistent")
+    env.sh("n1", "drbdadm new-current-uuid --clear-bitmap r0/0 2>&1")
+    env.wait_disks("n1", "UpToDate/UpToDate")
+    env.sh("n1", "drbdadm primary r0 && mkfs.ext4 -q /dev/drbd0 && drbdadm secondary r0")
+    group = pb.Group(metadata=pb.Metadata(name="db"))
+    for number, name in enumerate(NODES):
+        group.spec.nodes.add(name=name, priority=100 - number)
+    volume = pb.ReplicatedVolume(metadata=pb.Metadata(name="r0", group="db"))
+    volume.spec.drbd_resource, volume.spec.device, volume.spec.mount_point = "r0", "/dev/drbd0", "/srv/data"
+    cluster_connection.connect().put(group, volume)  # type: ignore[attr-defined]  # This is the fake cluster of the fixture.
+    assert env.run_driver("n1", "start")["state"] == "Running"
+
+
+def speed_up_resync(env: DrbdEnv, name: str) -> None:
+    """Make DRBD resync at full speed. By default it starts slowly, but nothing else competes for this disk."""
+    env.sh(name, "drbdsetup disk-options 0 --c-plan-ahead=0 --resync-rate=200M")
+
+
+def boot_with_volume(env: DrbdEnv, name: str) -> None:
+    """Start a guest, restore the resource file that its disk would have kept, and bring the volume up."""
+    resource_file = env.sh(env.other(name), "cat /etc/drbd.d/r0.res")
+    env.guests[name].start()
+    env.boot_counts[name] = 0
+    env.wait_boot(name)
+    env.start_step_server(name)
+    env.sh(name, "cat >/etc/drbd.d/r0.res", stdin=resource_file)
+    bring_up_volume(env, name, "r0")
+    speed_up_resync(env, name)
+
+
+def bring_up_volume(env: DrbdEnv, name: str, volume: str) -> None:
+    """Run the commands that the service of the volume runs at boot."""
+    plan = from_resource_file(env.sh(name, f"cat /etc/drbd.d/{volume}.res"))
+    assert plan is not None
+    for line in render_unit(plan, plan.replica_on(name)).splitlines():
+        if line.startswith("ExecStart="):
+            env.sh(name, line.removeprefix("ExecStart=").removeprefix("-"))
+
+
+def append_line(env: DrbdEnv, name: str, line: str) -> None:
+    env.sh(name, f"echo {line} >>/srv/data/said && sync /srv/data/said")

@@ -1,0 +1,1 @@
+"""Tests with real processes, sockets, TLS or databases, by feature. The ``kernel`` directories need root."""

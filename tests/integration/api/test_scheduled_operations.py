@@ -1,0 +1,60 @@
+"""Test how the server validates and stores operations that have a start or end time."""
+
+from __future__ import annotations
+
+import time
+
+import pytest
+from google.protobuf.duration_pb2 import Duration
+from google.protobuf.timestamp_pb2 import Timestamp
+
+from hasys.api.schema.errors import Invalid
+from hasys.model.cluster_level import SCHEDULED_OPERATIONS
+from hasys.v1 import objects_pb2 as pb
+from tests.support.api.cluster import Cluster
+from tests.support.store.builders import group
+
+pytestmark = pytest.mark.anyio
+Spec = pb.OperationSpec
+
+
+def from_now(seconds: float) -> Timestamp:
+    return Timestamp(seconds=int(time.time() + seconds))
+
+
+@pytest.mark.parametrize(
+    ("spec", "message"),
+    [
+        (Spec(type=Spec.Switchover, at=from_now(-3600)), "spec.at: is over: here it is"),
+        (Spec(type=Spec.Switchover, at=from_now(400 * 86400)), "more than a year"),
+        (Spec(type=Spec.Pause, until=from_now(-3600)), "spec.until: is over"),
+        (Spec(type=Spec.Stop, at=from_now(60)), "belongs to the type Switchover alone"),
+        (Spec(type=Spec.Resume, lasts=Duration(seconds=60)), "belongs to the types Pause and Stop alone"),
+        (Spec(type=Spec.Cancel), "spec.cancels: is missing"),
+        (Spec(type=Spec.Cancel, cancels="move-1"), "web has no operation 'move-1'"),
+        (Spec(type=Spec.Pause, cancels="move-1"), "belongs to the type Cancel alone"),
+    ],
+)
+async def test_invalid_schedule_is_rejected(cluster: Cluster, spec: Spec, message: str) -> None:
+    client = await cluster.client()
+    await client.apply([group()])
+    spec.group = "web"
+    with pytest.raises(Invalid) as raised:
+        await client.create_operation(spec)
+    assert message in "".join(f"{fault.field}: {fault.message}" for fault in raised.value.faults)
+
+
+async def test_pause_duration_is_converted_with_server_clock(cluster: Cluster) -> None:
+    client = await cluster.client()
+    await client.apply([group()])
+    spec = (await client.create_operation(Spec(type=Spec.Pause, group="web", lasts=Duration(seconds=7200)))).spec
+    assert not spec.HasField("lasts")
+    assert abs(spec.until.seconds - time.time() - 7200) < 30
+
+
+async def test_scheduling_is_rejected_until_all_members_support_it(cluster: Cluster) -> None:
+    client = await cluster.client()
+    await client.apply([group()])
+    cluster.set_feature_level(SCHEDULED_OPERATIONS - 1)
+    with pytest.raises(Invalid, match="Switchover for a time needs every member"):
+        await client.create_operation(Spec(type=Spec.Switchover, group="web", at=from_now(60)))

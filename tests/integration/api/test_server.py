@@ -1,0 +1,239 @@
+"""Test the API end to end on loopback, with real gRPC and TLS and an in-memory engine."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import fields
+
+import pytest
+
+from hasys.api.schema.errors import Denied, Invalid
+from hasys.api.schema.kinds import Ref
+from hasys.api.schema.protobuf_conversion import duration, timing_of
+from hasys.model.cluster_level import BASE_LEVEL, LEVEL
+from hasys.model.errors import Conflict, NotFound
+from hasys.model.timing import PROFILES, Timing
+from hasys.v1 import api_pb2
+from hasys.v1 import monitors_pb2 as mpb
+from hasys.v1 import objects_pb2 as pb
+from hasys.v1.api_pb2 import WatchResponse
+from tests.support.api.cluster import Cluster
+from tests.support.api.objects import group, vip
+
+pytestmark = pytest.mark.anyio
+
+
+def cluster_with_timing(profile: str, **overrides: float) -> pb.Object:
+    obj = pb.Object()
+    obj.cluster.metadata.name = "demo"
+    obj.cluster.spec.profile = profile
+    for name, value in overrides.items():
+        getattr(obj.cluster.spec.timing, name).CopyFrom(duration(value))
+    return obj
+
+
+async def test_apply_reports_created_then_unchanged_then_configured(cluster: Cluster) -> None:
+    client = await cluster.client()
+    first = await client.apply([vip("web-ip", "web"), group("web")])
+    assert [(result.key.name, result.action) for result in first.results] == [("web-ip", "created"), ("web", "created")]
+    second = await client.apply([group("web"), vip("web-ip", "web")])
+    assert {result.action for result in second.results} == {"unchanged"}
+    third = await client.apply([group("web", "n1", "n2", "n3")])
+    assert [result.action for result in third.results] == ["configured"]
+    stored = await client.get("Group", "web")
+    assert stored.group.metadata.generation == 2
+    assert stored.group.spec.failover.stop_timeout.seconds == 60
+
+
+async def test_all_timing_values_are_stored_so_other_versions_read_the_same(cluster: Cluster) -> None:
+    client = await cluster.client()
+    for desired in (cluster_with_timing("fast"), cluster_with_timing("wan", ttl=6.0)):
+        await client.apply([desired])
+        stored = cluster.machine.cluster()
+        assert stored is not None
+        assert len(stored.spec.timing.ListFields()) == len(fields(Timing))
+        assert timing_of(stored.spec) == timing_of(desired.cluster.spec)
+        assert (await client.apply([desired])).results[0].action == "unchanged"
+
+
+async def test_changing_only_profile_name_adopts_its_timing(cluster: Cluster) -> None:
+    client = await cluster.client()
+    await client.apply([cluster_with_timing("wan")])
+    fetched = await client.get("Cluster", "demo")
+    fetched.cluster.spec.profile = "fast"
+    await client.apply([fetched])
+    stored = cluster.machine.cluster()
+    assert stored is not None
+    assert timing_of(stored.spec) == PROFILES["fast"]
+
+
+async def test_follower_forwards_requests_with_caller_identity(cluster: Cluster) -> None:
+    client = await cluster.client("admin", "alice", "n2", "n1")
+    await client.apply([group("web")])
+    listed = await client.list("Group")
+    assert [obj.group.metadata.name for obj in listed.objects] == ["web"]
+    operation = await client.create_operation(pb.OperationSpec(type=pb.OperationSpec.Pause, group="web"))
+    assert operation.spec.actor == "alice"
+    assert operation.status.state == "Pending"
+
+
+async def test_invalid_apply_lists_every_fault_and_changes_nothing(cluster: Cluster) -> None:
+    client = await cluster.client()
+    revision = cluster.machine.revision
+    with pytest.raises(Invalid) as raised:
+        await client.apply(
+            [group("web", "n1", "n9"), vip("web-ip", "nope", "10.77.0.100"), vip("ip2", "web", "10.77.0.1/24")]
+        )
+    assert [(fault.ref.name, fault.field) for fault in raised.value.faults] == [
+        ("web-ip", "spec.address"),
+        ("web", "spec.nodes[1].name"),
+        ("ip2", "spec.address"),
+    ]
+    assert "node n1" in str(raised.value) or "node 'n1'" in str(raised.value)
+    assert cluster.machine.revision == revision
+
+
+async def test_new_features_are_rejected_until_all_members_are_upgraded(cluster: Cluster) -> None:
+    client = await cluster.client()
+    fencing = pb.Object()
+    fencing.fencing.metadata.name = "n1"
+    fencing.fencing.spec.agent = "fence_ipmilan"
+    restart = pb.OperationSpec(type=pb.OperationSpec.RestartProcess, node="n1", role="agent")
+    await client.apply([group("web")])
+    cluster.set_feature_level(BASE_LEVEL)
+    revision = cluster.machine.revision
+    with pytest.raises(Invalid, match="Fencing needs every member to run a version that knows it"):
+        await client.apply([group("web"), fencing])
+    prefer_monitor = pb.Object()
+    prefer_monitor.monitor.metadata.MergeFrom(pb.Metadata(name="near", group="web"))
+    prefer_monitor.monitor.spec.MergeFrom(mpb.MonitorSpec(cpu=mpb.LoadMonitor(limit=9), action="Prefer", on="All"))
+    with pytest.raises(Invalid, match="this monitor needs every member to run a version that knows it"):
+        await client.apply([group("web"), prefer_monitor])
+    with pytest.raises(Invalid, match="RestartProcess needs every member to run a version that knows it"):
+        await client.create_operation(restart)
+    for operation_type in (pb.OperationSpec.Stop, pb.OperationSpec.Start):
+        with pytest.raises(Invalid, match=r"needs every member to run a version that knows it \(level 6\)"):
+            await client.create_operation(pb.OperationSpec(type=operation_type, group="web"))
+    assert cluster.machine.revision == revision
+    cluster.set_feature_level(LEVEL)
+    await client.apply([group("web"), fencing])
+    assert (await client.create_operation(restart)).status.state == "Pending"
+
+
+async def test_dry_run_reports_actions_and_changes_nothing(cluster: Cluster) -> None:
+    client = await cluster.client()
+    revision = cluster.machine.revision
+    response = await client.apply([group("web")], dry_run=True)
+    assert [result.action for result in response.results] == ["created"]
+    assert cluster.machine.revision == revision
+
+
+async def test_prune_removes_unlisted_resources_of_applied_groups_only(cluster: Cluster) -> None:
+    client = await cluster.client()
+    await client.apply(
+        [
+            group("web"),
+            group("db"),
+            vip("a", "web"),
+            vip("b", "web", "10.77.0.101/24"),
+            vip("c", "db", "10.77.0.102/24"),
+        ]
+    )
+    response = await client.apply([group("web"), vip("a", "web")], prune=True)
+    assert [(result.key.name, result.action) for result in response.results] == [
+        ("web", "unchanged"), ("a", "unchanged"), ("b", "pruned"),
+    ]  # fmt: skip
+    with pytest.raises(NotFound):
+        await client.get("VirtualIP", "b", "web")
+    assert (await client.get("VirtualIP", "c", "db")).virtual_ip.metadata.name == "c"
+
+
+async def test_stale_resource_version_is_a_conflict(cluster: Cluster) -> None:
+    client = await cluster.client()
+    await client.apply([group("web")])
+    stale = await client.get("Group", "web")
+    await client.apply([group("web", "n1")])
+    stale.group.spec.nodes[0].priority = 77
+    with pytest.raises(Conflict):
+        await client.apply([stale])
+
+
+async def test_watch_lists_existing_objects_then_streams_changes(cluster: Cluster) -> None:
+    client = await cluster.client()
+    await client.apply([group("web")])
+    changes: list[tuple[int, str]] = []
+    async for response in client.watch(["Group"]):
+        for change in response.changes:
+            changes.append((change.type, change.object.group.metadata.name))
+            if change.type == WatchResponse.SYNCED:
+                await client.apply([group("db")])
+        if "db" in {name for _, name in changes}:
+            break
+    assert changes == [(WatchResponse.ADDED, "web"), (WatchResponse.SYNCED, ""), (WatchResponse.ADDED, "db")]
+
+
+async def test_watch_survives_leader_change_without_gap_or_duplicate(cluster: Cluster) -> None:
+    client = await cluster.client("node", "n2", "n2", follow_leader=False)
+    admin = await cluster.client("admin", "admin", "n1", "n3")
+    names = []
+    async for response in client.watch(["Group"]):
+        for change in response.changes:
+            if change.type == WatchResponse.SYNCED:
+                await admin.apply([group("g1")])
+            else:
+                names.append((change.type, change.object.group.metadata.name))
+                if names[-1][1] == "g1":
+                    cluster.elect("n3")
+                    await admin.apply([group("g2")])
+        if len(names) >= 2:
+            break
+    assert names == [(WatchResponse.ADDED, "g1"), (WatchResponse.ADDED, "g2")]
+
+
+async def test_node_reports_only_for_itself_and_stale_epoch_is_refused(cluster: Cluster) -> None:
+    admin = await cluster.client()
+    node = await cluster.client("node", "n1")
+    await admin.apply([group("web"), vip("web-ip", "web")])
+    status = pb.ResourceStatus(node="n1", epoch=1, state="Running")
+    report = api_pb2.StatusReport(key=Ref("VirtualIP", "web", "web-ip").key(), status=status)
+    response = await node.report("n1", [report], [pb.Event(type="Normal", reason="Started", message="up")])
+    assert response.refused == ["VirtualIP/web-ip: node n1 is not assigned to group 'web' (epoch 0)"]
+    with pytest.raises(Denied):
+        await node.report("n2", [report])
+    with pytest.raises(Denied):
+        await node.apply([group("db")])
+    events = await admin.list("Event", limit=1)
+    assert [(obj.event.reason, obj.event.actor, obj.event.node) for obj in events.objects] == [
+        ("Started", "agent/n1", "n1")
+    ]
+
+
+async def test_deleting_unassigned_group_deletes_its_resources(cluster: Cluster) -> None:
+    client = await cluster.client()
+    await client.apply([group("web"), vip("web-ip", "web")])
+    await client.delete(Ref("Group", "", "web"))
+    assert not (await client.list("VirtualIP")).objects
+    with pytest.raises(NotFound):
+        await client.delete(Ref("Group", "", "web"))
+
+
+async def test_status_is_served_once_and_as_a_stream(cluster: Cluster) -> None:
+    client = await cluster.client("admin", "admin", "n2")
+    assert (await client.status()).cluster.name == "demo"
+    async for response in client.watch_status():
+        assert response.cluster.name == "demo"
+        break
+
+
+async def test_concurrent_writes_to_one_object_all_succeed(cluster: Cluster) -> None:
+    client = await cluster.client()
+    await client.apply([group("web")])
+    responses = await asyncio.gather(*(client.apply([group_with_priority(number)]) for number in range(1, 33)))
+    assert {response.results[0].action for response in responses} == {"configured"}
+    assert (await client.get("Group", "web")).group.metadata.generation == 33
+
+
+def group_with_priority(priority: int) -> pb.Object:
+    obj = group("web")
+    obj.group.spec.nodes[0].priority = priority * 3
+    return obj

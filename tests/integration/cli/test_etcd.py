@@ -1,0 +1,139 @@
+"""Tests that create, change, back up and restore a cluster on a real etcd, using only the CLI."""
+
+from __future__ import annotations
+
+import asyncio
+import stat
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+import yaml
+
+from hasys.config.node_yaml_parser import load
+from tests.support.certs import CertificateFiles, issue, make_ca
+from tests.support.cli.fixtures import Run
+from tests.support.cli.groups import apply_group, group_names
+from tests.support.cli.real_cluster import RealCluster
+from tests.support.etcd_server import EtcdServer, delete_cluster_keys
+
+CLUSTER_ARGS = ("--cluster", "c", "--node", "n1=127.0.0.1:21411", "--node", "n2=127.0.0.1:21421")
+
+
+def etcd_args(files: CertificateFiles, *endpoints: str) -> tuple[object, ...]:
+    """Return the ``hasys init`` arguments that select an etcd as the store."""
+    servers = [arg for endpoint in endpoints for arg in ("--etcd", endpoint)]
+    tls = ("--etcd-ca", files.ca, "--etcd-cert", files.certificate, "--etcd-key", files.key)
+    return ("--store", "etcd", *servers, *tls)
+
+
+@pytest.fixture
+def tls_files(tmp_path: Path) -> CertificateFiles:
+    return issue(make_ca("etcd"), tmp_path / "tls", "hasys")
+
+
+def test_every_member_gets_etcd_endpoints_and_credentials(
+    hasys: Run, tmp_path: Path, tls_files: CertificateFiles
+) -> None:
+    out = tmp_path / "c"
+    result = hasys("init", *CLUSTER_ARGS, *etcd_args(tls_files, "10.0.0.1:2379", "https://10.0.0.2:2379"), "--out", out)
+    assert result.exit_code == 0, result.output
+    assert "its state is kept by etcd at 10.0.0.1:2379, 10.0.0.2:2379" in result.stdout
+    config = load(out / "n2")
+    assert config.etcd is not None
+    assert config.etcd.servers == ("10.0.0.1:2379", "10.0.0.2:2379")
+    assert config.etcd.space == f"/hasys/{config.cluster_id}/", "several clusters may share one etcd"
+    assert config.etcd.key.read_text() == tls_files.key.read_text()
+    assert stat.S_IMODE(config.etcd.key.stat().st_mode) == 0o600
+    written = yaml.safe_load((out / "n2" / "node.yaml").read_text())
+    assert written["profile"] == "wan"
+    assert "policy" not in written, "two nodes need none: etcd has the majority"
+
+
+@pytest.mark.parametrize(
+    ("changed", "message"),
+    [
+        (("--etcd", "nowhere"), "write HOST:PORT"),
+        (("--etcd", "http://10.0.0.3:2379"), "by TLS alone"),
+        (("--etcd", "10.0.0.1:2379"), "the same server twice"),
+        (("--profile", "fast"), "an election of etcd outlasts its leases"),
+        (("--policy", "safe"), "the majority of etcd decides"),
+        (("--site", "n1=busan"), "of one site"),
+        (("--etcd-key", "{ca}"), "not a private key"),
+        (("--etcd-key", "{other}"), "is not the key of"),
+        (("--etcd-cert", "{old}"), "ended on"),
+        (("--etcd-ca", "{none}"), "No such file"),
+    ],
+)
+def test_invalid_etcd_settings_are_refused_before_anything_is_written(
+    hasys: Run, tmp_path: Path, tls_files: CertificateFiles, changed: tuple[str, str], message: str
+) -> None:
+    other = issue(make_ca("etcd"), tmp_path / "other", "hasys")
+    expired = issue(make_ca("etcd"), tmp_path / "old", "hasys", valid_days=-1)
+    paths = {"ca": tls_files.ca, "other": other.key, "old": expired.certificate, "none": tmp_path / "none"}
+    extra_args = [str(arg).format(**paths) for arg in changed]
+    if "{old}" in changed:
+        extra_args += ["--etcd-key", str(expired.key)]
+    result = hasys("init", *CLUSTER_ARGS, *etcd_args(tls_files, "10.0.0.1:2379"), *extra_args, "--out", tmp_path / "c")
+    assert result.exit_code == 1
+    assert message in result.stderr
+    assert result.stderr.count("\n") == 1
+    assert not (tmp_path / "c").exists()
+
+
+def test_etcd_options_without_etcd_store_are_a_usage_error(hasys: Run, tmp_path: Path) -> None:
+    result = hasys("init", *CLUSTER_ARGS, "--etcd", "10.0.0.1:2379", "--out", tmp_path / "c")
+    assert result.exit_code == 2
+    assert "go with --store etcd" in result.stderr
+
+
+# ---------------------------------------------------------------- Tests with a real etcd.
+@pytest.fixture
+def cluster(hasys: Run, tmp_path: Path) -> Iterator[RealCluster]:
+    server = EtcdServer(tmp_path)
+    asyncio.run(server.start())
+    real_cluster = RealCluster(hasys, tmp_path / "c", init_options=etcd_args(server.issue("hasys"), server.endpoint))
+    try:
+        real_cluster.init()
+        yield real_cluster
+    finally:
+        real_cluster.close()
+        asyncio.run(server.stop())
+
+
+@pytest.mark.slow
+def test_members_can_be_added_and_removed_online(cluster: RealCluster) -> None:
+    cluster.run_ok(*cluster.add_args("n4"))
+    assert load(cluster.directory / "n4").etcd is not None
+    cluster.start(["n4"])
+    cluster.wait_until_voter("n4")
+    apply_group(cluster, "before", "n4")
+    leader = cluster.leader()
+    assert leader != "n4", "it came last"
+    cluster.run_ok("member", "remove", leader)
+    assert leader not in cluster.states()
+    cluster.wait_until(lambda: "is no member any more" in cluster.log(leader), "it knows")
+    assert group_names(cluster) == {"before"}
+    _, *others = sorted({"n1", "n2", "w"} - {leader})
+    cluster.kill("n4", *others)  # etcd provides the quorum, so one member is enough.
+    cluster.wait_until(cluster.states, "it leads")
+    apply_group(cluster, "after", "n4")
+
+
+@pytest.mark.slow
+def test_backup_is_restored_only_into_empty_namespace(cluster: RealCluster) -> None:
+    apply_group(cluster, "kept")
+    file = cluster.directory / "backup"
+    cluster.run_ok("backup", file)
+    apply_group(cluster, "lost")
+    restore = ("restore", file, "--config", cluster.directory / "n1" / "node.yaml")
+    assert "still runs: stop hasys on every member first" in cluster.run_refused(*restore)
+    cluster.kill("n1", "n2", "w")
+    assert "etcdctl del --prefix /hasys/" in cluster.run_refused(*restore)
+    config = load(cluster.directory / "n1").etcd
+    assert config is not None
+    asyncio.run(delete_cluster_keys(config))
+    assert "start hasys on every member" in cluster.run_ok(*restore)
+    cluster.start(["n1", "n2", "w"])
+    cluster.wait_until(cluster.states, "a leader")
+    assert group_names(cluster) == {"kept"}

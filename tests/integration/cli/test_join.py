@@ -1,0 +1,274 @@
+"""Tests for ``hasys join`` with a real join server on loopback. A join is atomic, and a token admits one machine."""
+
+from __future__ import annotations
+
+import json
+import os
+import socket
+import stat
+import time
+from pathlib import Path
+
+import pytest
+import yaml
+
+from hasys.api.client import load_context
+from hasys.config import node_yaml_parser as node_config
+from hasys.node import invitations as node_invitations
+from hasys.node import join
+from hasys.node.certificate_renewal import read_validity
+from hasys.node.pki import common_name, organizational_unit, read_certificate
+from hasys.util.files import exclusive_lock
+from tests.proofs import proves
+from tests.support.cli.fixtures import Run
+from tests.support.cli.join_servers import JoinableCluster, join_server_pids, joinable
+
+__all__ = ["join_server_pids", "joinable"]
+
+pytestmark = pytest.mark.slow
+
+
+@proves("T45")
+def test_join_moves_member_directory_to_token_holder(hasys: Run, joinable: JoinableCluster, tmp_path: Path) -> None:
+    before = {file.name: file.read_bytes() for file in (joinable.base_dir / "n2").iterdir()}
+    [token] = joinable.invite("n2")
+    result = hasys("join", token, "--home", tmp_path / "second")
+    assert result.exit_code == 0, result.output
+    assert "this machine is n2 of cluster demo" in result.stdout
+    node_dir = tmp_path / "second" / "n2"
+    assert {name: (node_dir / name).read_bytes() for name in before} == before
+    assert node_config.load(node_dir).name == "n2"
+    assert not (joinable.base_dir / "n2").exists()
+    for file in node_dir.parent.rglob("*"):
+        if file.suffix in (".key", ".secret"):
+            assert stat.S_IMODE(file.stat().st_mode) == 0o600
+
+
+def test_node_gets_own_admin_certificate_and_witness_uses_node_certificate(
+    hasys: Run, joinable: JoinableCluster, tmp_path: Path
+) -> None:
+    for name, token in zip(("n2", "w"), joinable.invite("n2", "w"), strict=True):
+        assert hasys("join", token, "--home", tmp_path / name).exit_code == 0
+    server, witness = (load_context(tmp_path / name / "client") for name in ("n2", "w"))
+    assert server.servers == witness.servers
+    certificates = [read_certificate(context.certificate) for context in (server, witness)]
+    assert [(organizational_unit(certificate), common_name(certificate)) for certificate in certificates] == [
+        ("admin", "admin-n2"),
+        ("node", "w"),
+    ]
+    assert witness.key.resolve() == (tmp_path / "w" / "w" / "node.key")
+
+
+def test_invite_and_member_here_print_json(
+    hasys: Run, joinable: JoinableCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("hasys.node.paths.CLUSTERS_DIR", tmp_path / "etc")
+    args = ("member", "here", "-o", "json")
+    assert json.loads(hasys(*args).stdout) == {"members": []}
+    invitation = json.loads(joinable.run("invite", "n2", "--door-port", joinable.port, "-o", "json").stdout)
+    base_dir = tmp_path / "etc/demo"
+    assert hasys("join", invitation["tokens"]["n2"], "--home", base_dir).exit_code == 0
+    n2 = {"name": "n2", "cluster": "demo", "config": str(base_dir / "n2/node.yaml"), "runs": False}
+    assert json.loads(hasys(*args).stdout) == {"members": [n2]}
+    join.JoinMarker("token", "number", confirmed=False).write(base_dir / "n2")
+    assert json.loads(hasys(*args).stdout) == {"members": []}, "an interrupted join is none yet"
+
+
+@proves("T39")
+def test_token_admits_one_machine_and_join_is_idempotent(hasys: Run, joinable: JoinableCluster, tmp_path: Path) -> None:
+    [token] = joinable.invite("n2")
+    args = ("join", token, "--home", tmp_path / "second")
+    assert hasys(*args).exit_code == 0
+    again = hasys(*args)
+    assert (again.exit_code, "this machine is n2" in again.stdout) == (0, True), again.output
+    other = hasys("join", token, "--home", tmp_path / "third")
+    assert other.exit_code == 1
+    assert "the token was used already" in other.stderr
+    assert not (tmp_path / "third").exists()
+
+
+@pytest.mark.parametrize("lost", ["before the folder was known", "after it"])
+def test_interrupted_join_resumes_with_same_token(
+    hasys: Run, joinable: JoinableCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, lost: str
+) -> None:
+    """The join is killed after it wrote the directory, either before or after the join server learned of that."""
+    [token] = joinable.invite("n2")
+    args = ("join", token, "--home", tmp_path / "second")
+    node_dir = tmp_path / "second" / "n2"
+
+    class Killed(BaseException):
+        pass
+
+    def killed(*_: object) -> None:
+        raise Killed
+
+    with monkeypatch.context() as patched:
+        if lost == "after it":
+            patched.setattr(
+                join.JoinMarker,
+                "write",
+                lambda marker, path, write=join.JoinMarker.write: killed() if marker.confirmed else write(marker, path),
+            )
+        else:
+            patched.setattr(join, "sync_directory", lambda path: killed() if path == node_dir.parent.parent else None)
+        with pytest.raises(Killed):
+            hasys(*args)
+    assert node_dir.exists()
+    assert (joinable.base_dir / "n2").exists() == (lost != "after it")
+    result = hasys(*args)
+    assert result.exit_code == 0, result.output
+    assert node_config.load(node_dir).name == "n2"
+    assert not (joinable.base_dir / "n2").exists()
+
+
+def test_full_disk_leaves_no_files_and_token_stays_valid(
+    hasys: Run, joinable: JoinableCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    [token] = joinable.invite("n2")
+
+    def disk_full(path: Path, *_: object) -> None:
+        raise OSError(28, "No space left on device", str(path))
+
+    with monkeypatch.context() as patched:
+        patched.setattr(join, "write_new", disk_full)
+        result = hasys("join", token, "--home", tmp_path / "second")
+    assert (result.exit_code, "No space left on device: nothing was kept" in result.stderr) == (1, True), result.output
+    assert not (tmp_path / "second").exists()
+    assert hasys("join", token, "--home", tmp_path / "second").exit_code == 0
+
+
+@proves("T40")
+def test_wrong_machine_gets_no_secrets(
+    hasys: Run, joinable: JoinableCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    [token] = joinable.invite("n2")
+    monkeypatch.setattr(join, "filter_local_addresses", lambda addresses: [])
+    result = hasys("join", token, "--home", tmp_path / "second")
+    assert result.exit_code == 1
+    assert "this machine has no address of n2 (127.0.0.2): type the line on n2" in result.stderr
+    assert not (tmp_path / "second").exists()
+    assert (joinable.base_dir / "n2" / "node.key").exists()
+
+
+@pytest.mark.parametrize(("skew", "message"), [(86_400.0, "the clocks differ by 24 hours"), (-86_400.0 * 3, "3 days")])
+def test_large_clock_skew_is_reported_before_download(
+    hasys: Run, joinable: JoinableCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, skew: float, message: str
+) -> None:
+    [token] = joinable.invite("n2")
+    now = time.time()
+    monkeypatch.setattr("hasys.node.join.time.time", lambda: now + skew)
+    result = hasys("join", token, "--home", tmp_path / "second")
+    assert (result.exit_code, message in result.stderr) == (1, True), result.output
+    assert not (tmp_path / "second").exists()
+
+
+def test_existing_files_are_not_overwritten(hasys: Run, joinable: JoinableCluster, tmp_path: Path) -> None:
+    [token] = joinable.invite("n2")
+    (tmp_path / "second" / "client").mkdir(parents=True)
+    result = hasys("join", token, "--home", tmp_path / "second")
+    assert (result.exit_code, "client exists: this machine was set up before" in result.stderr) == (1, True)
+    assert list((tmp_path / "second").iterdir()) == [tmp_path / "second" / "client"]
+
+
+@proves("T39")
+def test_token_is_revoked_by_newer_token_and_expires_after_an_hour(
+    hasys: Run, joinable: JoinableCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    [first], [second] = joinable.invite("n2"), joinable.invite("n2")
+    refused = hasys("join", first, "--home", tmp_path / "second")
+    assert (refused.exit_code, "the token is too old, or a newer one was made" in refused.stderr) == (1, True)
+    invitations = node_invitations.read(joinable.base_dir)
+    assert 3590 < invitations.all[-1].ends - node_invitations.uptime() <= node_invitations.TOKEN_LIFETIME_SECONDS
+    monkeypatch.setattr(node_invitations, "TOKEN_LIFETIME_SECONDS", 0.0)
+    [third] = joinable.invite("n2")
+    for token in (second, third):
+        assert "the token is too old" in hasys("join", token, "--home", tmp_path / "second").stderr
+
+
+def test_unknown_token_is_reported(hasys: Run, joinable: JoinableCluster, tmp_path: Path) -> None:
+    from hasys.api.join.token import create_token
+
+    joinable.invite("n2")
+    result = hasys("join", create_token("127.0.0.1", joinable.port), "--home", tmp_path / "second")
+    assert (result.exit_code, "127.0.0.1 does not know this token" in result.stderr) == (1, True), result.output
+
+
+def test_unreachable_join_server_exits_with_3_and_suggests_fix(
+    hasys: Run, joinable: JoinableCluster, tmp_path: Path
+) -> None:
+    from hasys.api.join.token import create_token
+
+    result = hasys("join", create_token("127.0.0.1", joinable.port), "--home", tmp_path / "second")
+    assert (result.exit_code, "'hasys invite NAME' there prints a new token" in result.stderr) == (3, True)
+
+
+def test_init_on_member_starts_join_server_and_prints_join_commands(
+    hasys: Run, joinable: JoinableCluster, tmp_path: Path
+) -> None:
+    nodes = ["--node=n1=127.0.0.1", "--node=n2=240.0.0.2", "--witness=w=240.0.0.3"]
+    result = hasys("init", "--cluster", "shop", *nodes, "--door-port", joinable.port)
+    assert result.exit_code == 0, result.output
+    for name in ("n2", "w"):
+        assert any(
+            f"on {name}: " in line and f"hasys join 127.0.0.1-{joinable.port}-" in line
+            for line in result.stdout.splitlines()
+        )
+    assert (tmp_path / "etc" / "shop" / "n1" / "node.yaml").exists()
+    assert yaml.safe_load((tmp_path / "etc" / "shop" / "client" / "client.yaml").read_text())["cluster"] == "shop"
+    assert read_validity(tmp_path / "etc" / "shop" / "n1" / "node.crt").not_after > time.time()
+
+
+@proves("T46")
+def test_token_is_prompted_for_to_keep_it_out_of_process_list(
+    hasys: Run, joinable: JoinableCluster, tmp_path: Path
+) -> None:
+    [token] = joinable.invite("n2")
+    result = hasys("join", "--home", tmp_path / "second", text=f"{token}\n")
+    assert (result.exit_code, "this machine is n2" in result.stdout) == (0, True), result.output
+
+
+def test_concurrent_join_is_refused(hasys: Run, joinable: JoinableCluster, tmp_path: Path) -> None:
+    [token] = joinable.invite("n2")
+    with exclusive_lock(tmp_path, ""):
+        result = hasys("join", token, "--home", tmp_path / "second")
+    assert (result.exit_code, "another 'hasys join' is under way" in result.stderr) == (1, True), result.output
+
+
+def test_join_server_dying_midway_is_reported_and_join_can_be_retried(
+    hasys: Run, joinable: JoinableCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    [token] = joinable.invite("n2")
+    save = join.JoinAttempt._save_files
+    with monkeypatch.context() as patched:
+        patched.setattr(join.JoinAttempt, "_save_files", lambda *args: (save(*args), joinable.kill()))
+        result = hasys("join", token, "--home", tmp_path / "second")
+    assert result.exit_code == 3, result.output
+    assert "broke: type the same line again" in result.stderr
+    again = hasys("join", token, "--home", tmp_path / "second")
+    assert "nobody waits at" in again.stderr
+    [newer] = joinable.invite("n2")
+    assert hasys("join", newer, "--home", tmp_path / "second").exit_code == 0
+
+
+def test_join_server_inherits_no_descriptors_from_caller(joinable: JoinableCluster) -> None:
+    """Otherwise a caller that reads a pipe until end of file would block for an hour."""
+    read_fd, write_fd = os.pipe()
+    os.set_inheritable(write_fd, True)
+    with open(read_fd, "rb") as pipe:
+        joinable.invite("n2")
+        os.close(write_fd)
+        assert pipe.read() == b""
+
+
+def test_init_without_local_address_writes_nothing_to_etc(hasys: Run, tmp_path: Path) -> None:
+    result = hasys("init", "--cluster", "shop", "--node=n1=240.0.0.1", "--node=n2=240.0.0.2")
+    assert (result.exit_code, "none of these addresses: type it on a member" in result.stderr) == (1, True)
+    assert not (tmp_path / "etc").exists()
+
+
+def test_init_checks_join_port_before_writing(hasys: Run, joinable: JoinableCluster, tmp_path: Path) -> None:
+    nodes = ("--node=n1=127.0.0.1", "--node=n2=240.0.0.2")
+    with socket.create_server(("127.0.0.1", joinable.port)):
+        result = hasys("init", "--cluster", "shop", *nodes, "--door-port", joinable.port)
+    assert (result.exit_code, "is in use: choose another --door-port" in result.stderr) == (1, True), result.output
+    assert not (tmp_path / "etc").exists()

@@ -1,0 +1,114 @@
+"""Tests for ``hasys leave``, which reports every obstacle before it changes anything."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+import yaml
+
+from hasys.model.errors import Refused
+from hasys.v1 import api_pb2 as api
+from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.members import check_can_leave
+from tests.support.cli.fixtures import Run
+from tests.support.cli.real_cluster import RealCluster
+
+
+def members(**states: str) -> list[api.MemberView]:
+    """Build member views from states such as ``n2="Silent"``. ``w`` is a witness and ``o`` is an observer."""
+    roles = {"w": "Witness", "o": "Observer"}
+    return [api.MemberView(name=n, role=roles.get(n, "Voter"), state=state) for n, state in states.items()]
+
+
+def group(*nodes: str) -> pb.Group:
+    return pb.Group(metadata=pb.Metadata(name="web"), spec=pb.GroupSpec(nodes=[pb.GroupNode(name=n) for n in nodes]))
+
+
+HEALTHY_MEMBERS = members(n1="Leader", n2="Follower", w="Follower")
+
+
+def test_one_of_two_nodes_with_witness_can_leave() -> None:
+    check_can_leave("n2", HEALTHY_MEMBERS, [group("n1", "n2")], "")
+
+
+@pytest.mark.parametrize(
+    ("member_views", "groups", "policy", "message"),
+    [
+        (members(n1="Leader", n2="Follower", w="Silent"), [], "", "there would be no majority: w must run first"),
+        (members(n2="Leader", w="Follower", x="Joining"), [], "", "there would be no majority: x must run first"),
+        (members(n2="Leader", w="Follower"), [], "", "n2 is the only server"),
+        (members(n2="Leader"), [], "", "n2 is the only server"),
+        (HEALTHY_MEMBERS, [group("n1", "n2"), group("n2")], "", "group web can run on n2 alone"),
+        (members(n1="Leader", n2="Follower"), [], "safe", "two nodes with policy safe stay two"),
+    ],
+)
+def test_leave_that_would_harm_cluster_is_refused(
+    member_views: list[api.MemberView], groups: list[pb.Group], policy: str, message: str
+) -> None:
+    with pytest.raises(Refused, match=message):
+        check_can_leave("n2", member_views, groups, policy)
+
+
+def test_leave_on_non_member_is_refused(hasys: Run) -> None:
+    result = hasys("leave", "--yes")
+    assert (result.exit_code, "name its node.yaml with --config" in result.stderr) == (1, True), result.output
+
+
+@pytest.fixture
+def cluster(hasys: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[RealCluster]:
+    """Start a cluster of real stores on a machine without systemd."""
+    monkeypatch.setattr("hasys.node.systemd.RUNTIME_DIR", tmp_path / "none")
+    monkeypatch.setattr("hasys.node.installer.UNIT_DIR", tmp_path / "none")
+    real_cluster = RealCluster(hasys, tmp_path / "c")
+    real_cluster.init()
+    yield real_cluster
+    real_cluster.close()
+
+
+GROUP = """\
+apiVersion: hasys/v1
+kind: Group
+metadata: {name: web}
+spec: {nodes: [{name: n1}, {name: n2}], failover: {mode: Manual}}
+---
+apiVersion: hasys/v1
+kind: VirtualIP
+metadata: {name: web-ip, group: web}
+spec: {address: 10.0.0.100/24, interface: {n1: eth0, n2: ens3}}
+"""
+
+
+@pytest.mark.slow
+def test_leave_removes_node_from_groups_and_cluster_and_is_resumable(cluster: RealCluster, tmp_path: Path) -> None:
+    cluster.run_ok("apply", "-f", "-", text=GROUP)
+    args = ("leave", "--yes", "--config", cluster.directory / "n2")
+    assert "no member any more, but still runs here: stop it" in cluster.run_refused(*args)
+    assert cluster.states().keys() == {"n1", "w"}
+    assert "n2" not in cluster.run_ok("get", "group/web", "-o", "yaml")
+    assert (cluster.directory / "n2").exists()
+    cluster.kill("n2")
+    drop_in_dir = tmp_path / "none" / "hasys-real-n2-agent.service.d"
+    drop_in_dir.mkdir(parents=True)  # As ``systemctl edit`` does.
+    assert "keeps the authority" in cluster.run_ok(*args)
+    assert not (cluster.directory / "n2").exists()
+    assert not drop_in_dir.exists()
+
+
+@pytest.mark.slow
+def specs(cluster: RealCluster) -> dict[tuple[str, str], object]:
+    """Return the specs of all objects. Statuses are omitted because they change on their own."""
+    objects = yaml.safe_load_all(cluster.run_ok("get", "all", "-o", "yaml"))
+    return {(obj["kind"], obj["metadata"]["name"]): obj["spec"] for obj in objects if "spec" in obj}
+
+
+def test_refused_leave_changes_nothing(cluster: RealCluster) -> None:
+    cluster.run_ok("apply", "-f", "-", text=GROUP.replace("{name: n1}, ", "").replace("n1: eth0, ", ""))
+    before = specs(cluster)
+    assert "group web can run on n2 alone" in cluster.run_refused(
+        "leave", "--yes", "--config", cluster.directory / "n2"
+    )
+    assert specs(cluster) == before
+    assert cluster.run("leave", "--config", cluster.directory / "n2").exit_code == 1, "nobody said yes"
+    assert cluster.states().keys() == {"n1", "n2", "w"}

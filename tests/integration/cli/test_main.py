@@ -1,0 +1,174 @@
+"""Tests for properties of all commands: exit statuses, one-line errors and fast startup."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import click
+import pytest
+
+from hasys.cli import exit_codes
+from hasys.cli.lazy_group import LazyCommand, LazyGroup
+from hasys.cli.main import COMMANDS, app
+from hasys.model.errors import Conflict, HasysError, NotFound, Refused, TimedOut, Unavailable, Unknown, Unreached
+from tests.support.cli.fixtures import Run
+
+
+class _FailingCommand(LazyCommand):
+    """A command that raises ``error``."""
+
+    error: BaseException
+
+    def load(self) -> click.Command:
+        @click.command()
+        def fail() -> None:
+            raise self.error
+
+        return fail
+
+
+def _failing_app(error: BaseException) -> LazyGroup:
+    lazy = _FailingCommand("", "", "", "")
+    object.__setattr__(lazy, "error", error)
+    return LazyGroup(table={"fail": lazy})
+
+
+@pytest.mark.parametrize(
+    ("error", "status"),
+    [
+        (Refused("no"), 1), (Conflict("no"), 1), (NotFound("no"), 1), (Unknown("no"), 4),
+        (Unavailable("no"), 1), (Unreached("no"), 3), (TimedOut("no"), 4), (ValueError("no"), 1),
+        (PermissionError(13, "Permission denied", "/x"), 1),
+    ],
+)  # fmt: skip
+def test_each_error_exits_with_documented_status(
+    error: BaseException, status: int, capsys: pytest.CaptureFixture[str]
+) -> None:
+    with pytest.raises(SystemExit) as exit_info:
+        _failing_app(error).main(["fail"], prog_name="hasys")
+    assert exit_info.value.code == status
+    captured = capsys.readouterr()
+    assert len(captured.err.strip().splitlines()) == 1
+    assert "Traceback" not in captured.err
+
+
+def test_ctrl_c_exits_quietly_with_130(capsys: pytest.CaptureFixture[str]) -> None:
+    with pytest.raises(SystemExit) as exit_info:
+        _failing_app(KeyboardInterrupt()).main(["fail"], prog_name="hasys")
+    assert exit_info.value.code == 130
+    assert capsys.readouterr().err.strip() == ""
+
+
+def test_usage_error_exits_with_2(hasys: Run) -> None:
+    for args in (["nonsense"], ["get"], ["get", "pods"], ["status", "--colour"], ["switchover"], ["init"]):
+        result = hasys(*args)
+        assert result.exit_code == exit_codes.USAGE, args
+
+
+def test_mistyped_command_suggests_closest_match(hasys: Run) -> None:
+    assert "did you mean 'switchover'?" in hasys("swichover").stderr
+
+
+def test_every_command_loads_and_has_help(hasys: Run) -> None:
+    for name in COMMANDS:
+        result = hasys(name, "--help")
+        assert result.exit_code == 0, (name, result.output)
+        assert "Usage: hasys " + name in result.output
+
+
+def test_commands_are_the_contract_plus_known_additions() -> None:
+    contract = (
+        "init node witness store agent guard install apply get describe delete status events history switchover "
+        "failover resolve fence-confirm pause resume retry drain undrain doctor demo cert completion version"
+    )
+    additions = (
+        "new volume join invite leave member backup restore run import command-files top telemetry renew docs what-if "
+        "stop start cancel logs support manager networks try directory module check health restart "
+        "site drill quarantine"
+    )
+    assert set(COMMANDS) == set(contract.split()) | set(additions.split())
+
+
+@pytest.mark.parametrize("args", [["version"], ["--help"], ["init", "--help"]])
+def test_offline_commands_do_not_import_grpc(args: list[str]) -> None:
+    code = (
+        "import sys; from hasys.cli.main import app\n"
+        "try: app(sys.argv[1:], prog_name='hasys')\n"
+        "except SystemExit: pass\n"
+        "assert not {'grpc', 'google.protobuf'} & set(sys.modules)"
+    )
+    process = subprocess.run([sys.executable, "-c", code, *args], capture_output=True, text=True, check=False)
+    assert process.returncode == 0, process.stderr
+
+
+def test_supervisor_imports_neither_grpc_nor_asyncio() -> None:
+    code = (
+        "import sys, hasys.cli.commands.processes, hasys.node.supervisor\n"
+        "assert not {'grpc', 'google.protobuf', 'asyncio', 'rich', 'cryptography'} & set(sys.modules)"
+    )
+    process = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=False)
+    assert process.returncode == 0, process.stderr
+
+
+def test_textual_is_imported_only_when_top_runs() -> None:
+    code = (
+        "import sys, hasys.cli.commands.status, hasys.cli.top.command\n"
+        "import hasys.cli.commands.operations, hasys.cli.commands.get\n"
+        "assert 'textual' not in sys.modules"
+    )
+    process = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=False)
+    assert process.returncode == 0, process.stderr
+
+
+@pytest.mark.parametrize("shell", ["bash", "zsh", "fish"])
+def test_completion_prints_a_script_for_each_shell(hasys: Run, shell: str) -> None:
+    result = hasys("completion", shell)
+    assert result.exit_code == 0
+    assert "_HASYS_COMPLETE" in result.output
+
+
+@pytest.mark.parametrize(("typed", "word"), [("hasys sw", "switchover"), ("hasys get virt", "virtualips")])
+def test_completion_knows_commands_and_kinds(typed: str, word: str) -> None:
+    position = str(typed.count(" "))
+    environment = {**os.environ, "_HASYS_COMPLETE": "bash_complete", "COMP_WORDS": typed, "COMP_CWORD": position}
+    command = [sys.executable, "-m", "hasys"]
+    process = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
+    assert word in process.stdout
+
+
+def test_context_option_is_accepted_before_or_after_command(hasys: Run, tmp_path: Path) -> None:
+    missing = tmp_path / "missing.yaml"
+    for args in (["--context", missing, "status"], ["status", "--context", missing]):
+        result = hasys(*args)
+        assert result.exit_code == 1
+        assert str(missing) in result.stderr
+
+
+def test_missing_settings_error_names_expected_file(
+    hasys: Run, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    (tmp_path / "shop" / "client").mkdir(parents=True)
+    (tmp_path / "shop" / "client" / "client.yaml").touch()
+    monkeypatch.chdir(tmp_path)
+    stderr = hasys("status").stderr
+    assert str(tmp_path / "config" / "hasys" / "client.yaml") in stderr
+    assert f"export HASYS_CONTEXT={tmp_path}/shop/client/client.yaml" in stderr
+    monkeypatch.setenv("HASYS_CONTEXT", "/nowhere/else.yaml")
+    assert "/nowhere/else.yaml" in hasys("status").stderr
+
+
+def test_every_error_class_has_a_status() -> None:
+    statuses = {kind: exit_codes.exit_code_for(kind("x")) for kind in HasysError.__subclasses__()}
+    unknown_outcome = {kind for kind, status in statuses.items() if status == exit_codes.TIMED_OUT}
+    assert unknown_outcome == {Unknown}
+    assert set(statuses.values()) == {
+        exit_codes.REFUSED,
+        exit_codes.TIMED_OUT,
+    }  # The third status belongs to a subclass.
+
+
+def test_root_command_is_lazy() -> None:
+    assert isinstance(app, LazyGroup)

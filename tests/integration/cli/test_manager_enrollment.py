@@ -1,0 +1,134 @@
+"""Tests for ``hasys manager``, which enrolls a web manager with a single-use token and revokes it."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import stat
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from hasys.api.client import join_manager, load_context
+from hasys.api.schema.kinds import KINDS, Ref
+from hasys.model import cluster_level
+from hasys.model.errors import Refused
+from hasys.node.pki import common_name, fingerprint, organizational_unit, read_certificate
+from hasys.v1 import objects_pb2 as pb
+from tests.support.cli.fake_cluster import FakeCluster
+from tests.support.cli.join_servers import JoinableCluster, join_server_pids, joinable
+
+__all__ = ["join_server_pids", "joinable"]
+
+
+@pytest.fixture
+def upgraded_cluster(cluster: FakeCluster) -> FakeCluster:
+    """Return a cluster with two nodes and a witness that all run the current version."""
+    cluster_object = pb.Cluster(metadata=pb.Metadata(name="demo"), status=pb.ClusterStatus(level=cluster_level.LEVEL))
+    cluster.put(cluster_object)  # type: ignore[arg-type]
+    for number, name in enumerate(("n1", "n2", "w"), 1):
+        role = pb.NodeSpec.Witness if name == "w" else pb.NodeSpec.Voter
+        addresses = [f"192.0.2.{number}", f"198.51.100.{number}"]
+        cluster.put(
+            pb.Node(metadata=pb.Metadata(name=name), spec=pb.NodeSpec(role=role, addresses=addresses, api_port=7411))
+        )
+    return cluster
+
+
+def invite_manager(joinable: JoinableCluster, *args: str) -> str:
+    """Invite a manager and return its token."""
+    result = joinable.run("manager", "invite", *args, "--door-port", joinable.port)
+    assert result.exit_code == 0, result.output
+    return result.stdout.splitlines()[-1]
+
+
+def test_token_enrolls_one_manager_with_registered_certificate(
+    upgraded_cluster: FakeCluster, joinable: JoinableCluster, tmp_path: Path
+) -> None:
+    token = invite_manager(joinable, "office", "--ceiling", "editor")
+    directory = asyncio.run(join_manager(token, lambda cluster: tmp_path / "clusters" / cluster))
+    context = load_context(directory)
+    assert directory == tmp_path / "clusters" / "demo"
+    assert context.servers == tuple(f"{net}.{i}:7411" for net in ("192.0.2", "198.51.100") for i in (1, 2, 3))
+    certificate = read_certificate(context.certificate)
+    assert (organizational_unit(certificate), common_name(certificate)) == ("manager", "office")
+    stored = upgraded_cluster.objects[Ref("Manager", "", "office")].manager.spec
+    assert (stored.certificate, stored.ceiling) == (fingerprint(certificate), pb.Access.Editor)
+    assert stat.S_IMODE(context.key.stat().st_mode) == 0o600
+    assert not (joinable.base_dir / "office.manager").exists()
+    with pytest.raises(Refused, match="the token was used already"):
+        asyncio.run(join_manager(token, tmp_path / "other"))
+    assert not (tmp_path / "other").exists()
+
+
+def test_member_and_manager_tokens_are_not_interchangeable(
+    upgraded_cluster: FakeCluster, joinable: JoinableCluster, tmp_path: Path
+) -> None:
+    [member_token] = joinable.invite("n2")
+    with pytest.raises(Refused, match="this token is for the server n2: type 'hasys join TOKEN' there"):
+        asyncio.run(join_manager(member_token, tmp_path / "x"))
+    result = joinable.run("join", invite_manager(joinable), "--home", tmp_path / "y")
+    assert (result.exit_code, "this token lets a web manager in" in result.stderr) == (1, True), result.output
+    assert not (tmp_path / "x").exists()
+    assert not (tmp_path / "y").exists()
+
+
+def test_existing_directory_is_not_overwritten_and_token_stays_valid(
+    upgraded_cluster: FakeCluster, joinable: JoinableCluster, tmp_path: Path
+) -> None:
+    token = invite_manager(joinable)
+    (tmp_path / "x").mkdir()
+    with pytest.raises(Refused, match="x exists: nothing is overwritten"):
+        asyncio.run(join_manager(token, tmp_path / "x"))
+    result = joinable.run("manager", "join", token, "--out", tmp_path / "z")
+    assert (result.exit_code, (tmp_path / "z" / "client.yaml").is_file()) == (0, True), result.output
+
+
+def test_unnamed_managers_get_unique_names_and_can_be_listed_and_revoked(
+    upgraded_cluster: FakeCluster, joinable: JoinableCluster
+) -> None:
+    invite_manager(joinable)
+    invite_manager(joinable)
+    assert [row.split() for row in joinable.run("manager", "list").stdout.splitlines()] == [
+        ["NAME", "CEILING", "LAST", "SEEN"], ["manager", "Operator", "never"], ["manager-2", "Operator", "never"],
+    ]  # fmt: skip
+    assert joinable.run("manager", "revoke", "manager").exit_code == 0
+    assert upgraded_cluster.deleted == [Ref("Manager", "", "manager")]
+    assert not (joinable.base_dir / "manager.manager").exists()
+    result = joinable.run("manager", "revoke", "nobody")
+    assert (result.exit_code, "no manager 'nobody' is let in" in result.stderr) == (1, True), result.output
+
+
+def test_manager_invited_during_upgrade_is_read_only_and_user_is_warned(
+    upgraded_cluster: FakeCluster, joinable: JoinableCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    upgraded_cluster.objects[Ref("Cluster", "", "demo")].cluster.status.level = KINDS["Manager"].level - 1
+    original_list = upgraded_cluster.list
+
+    async def list_on_old_leader(kind: str = "", *args: Any) -> Any:
+        if kind == "Manager":
+            raise Refused("kind 'Manager' is unknown")
+        return await original_list(kind, *args)
+
+    monkeypatch.setattr(upgraded_cluster, "list", list_on_old_leader)
+    result = joinable.run("manager", "invite", "--door-port", joinable.port)
+    assert (result.exit_code, "may look at everything, and change nothing" in result.stderr) == (0, True), result.output
+    assert not upgraded_cluster.applied
+
+
+def test_invite_requires_ca_key(upgraded_cluster: FakeCluster, joinable: JoinableCluster) -> None:
+    (joinable.base_dir / "ca").rename(joinable.base_dir / "safe")
+    result = joinable.run("manager", "invite")
+    assert (result.exit_code, "ca.key is not here: type it where" in result.stderr) == (1, True), result.output
+    assert not upgraded_cluster.applied
+    assert invite_manager(joinable, "--ca", str(joinable.base_dir / "safe"))
+
+
+def test_invite_changes_no_manager_when_join_server_cannot_listen(
+    upgraded_cluster: FakeCluster, joinable: JoinableCluster
+) -> None:
+    with socket.create_server(("127.0.0.1", joinable.port)):
+        result = joinable.run("manager", "invite", "office", "--door-port", joinable.port)
+    assert (result.exit_code, "Address already in use" in result.stderr) == (1, True), result.output
+    assert not upgraded_cluster.applied

@@ -1,0 +1,178 @@
+"""Tests for ``hasys member``, ``backup`` and ``restore`` with real stores that are killed, wiped, added and removed."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.proofs import proves
+from tests.support.cli.fixtures import Run
+from tests.support.cli.groups import GROUP, apply_group, group_names
+from tests.support.cli.real_cluster import RealCluster
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+def cluster(hasys: Run, tmp_path: Path) -> Iterator[RealCluster]:
+    real_cluster = RealCluster(hasys, tmp_path / "c")
+    real_cluster.init()
+    yield real_cluster
+    real_cluster.close()
+
+
+def test_replace_swaps_dead_voter_and_restores_fault_tolerance(cluster: RealCluster) -> None:
+    apply_group(cluster, "before")
+    cluster.kill("n2")
+    args = ["member", "replace", "n2", "n4", *cluster.member_options("n4"), "--timeout", "30s"]
+    argv = [sys.executable, "-P", "-m", "hasys", "--context", cluster.directory / "client" / "client.yaml", *args]
+    with subprocess.Popen(list(map(str, argv)), stdout=subprocess.PIPE, text=True) as replacing:
+        cluster.wait_until((cluster.directory / "n4" / "node.yaml").exists, "the newcomer's folder")
+        cluster.wait_until(lambda: cluster.states().get("n4") == "Joining", "n4 is expected")
+        cluster.start(["n4"])
+        output, _ = replacing.communicate(timeout=40)
+    assert replacing.returncode == 0
+    assert "n2 is replaced by n4" in output
+    assert cluster.states().keys() == {"n1", "n4", "w"}
+    cluster.kill("w")  # Two of the three current voters remain, but only one of the original three.
+    apply_group(cluster, "after")
+    assert group_names(cluster) == {"before", "after"}
+
+
+def test_replace_removes_no_member_until_replacement_votes_and_is_resumable(cluster: RealCluster) -> None:
+    args = ("member", "replace", "n2", "n4", *cluster.member_options("n4"), "--timeout", "100ms")
+    result = cluster.run(*args)
+    assert result.exit_code == 4
+    assert "n4 does not vote yet (Joining); nothing was removed" in result.stderr
+    assert cluster.states().keys() == {"n1", "n2", "n4", "w"}
+    cluster.start(["n4"])
+    cluster.wait_until_voter("n4")
+    assert "n2 is replaced by n4" in cluster.run_ok(*args)
+
+
+def test_voters_are_added_one_at_a_time_and_removed_voter_logs_its_removal(cluster: RealCluster) -> None:
+    output = cluster.run_ok(*cluster.add_args("n4"))
+    assert "hasys node run --config n4/node.yaml" in output
+    assert cluster.states()["n4"] == "Joining"
+    assert "n4 has not caught up yet: one change at a time" in cluster.run_refused(*cluster.add_args("n5"))
+    assert not (cluster.directory / "n5").exists(), "a refused change leaves no folder"
+    cluster.start(["n4"])
+    cluster.wait_until_voter("n4")
+    output = cluster.run_ok("member", "remove", "n4")
+    assert "n4 is no member any more: stop hasys there" in output
+    for name in ("n1", "n2", "w"):
+        cluster.wait_until(lambda name=name: f"{name} says that n4 is no member" in cluster.log("n4"), "n4 knows")  # type: ignore[misc]
+    assert cluster.states().keys() == {"n1", "n2", "w"}
+
+
+def test_removed_leader_transfers_leadership_first(cluster: RealCluster) -> None:
+    cluster.run_ok(*cluster.add_args("n4"))
+    cluster.start(["n4"])
+    cluster.wait_until_voter("n4")
+    leader = cluster.leader()
+    cluster.run_ok("member", "remove", leader)
+    assert leader not in cluster.states()
+    apply_group(cluster, "after", "n1" if leader != "n1" else "n2")
+
+
+def test_observers_are_added_and_removed_without_voting(cluster: RealCluster) -> None:
+    cluster.run_ok(*cluster.add_args("eye", "--role", "Observer"))
+    assert cluster.states()["eye"] == "Observer"
+    assert not (cluster.directory / "eye" / "lease.secret").exists(), "it grants nothing"
+    cluster.run_ok(*cluster.add_args("ear", "--role", "Observer"))
+    cluster.run_ok("member", "remove", "eye")
+    assert cluster.states().keys() == {"n1", "n2", "w", "ear"}
+
+
+@proves("S2")
+def test_unsafe_membership_changes_are_refused_with_reason(cluster: RealCluster, hasys: Run, tmp_path: Path) -> None:
+    apply_group(cluster, "web", "n2")
+    assert "group 'web' can run on n2" in cluster.run_refused("member", "remove", "n2")
+    assert "'n9' is no member of this cluster" in cluster.run_refused("member", "remove", "n9")
+    assert "no DNS label" in cluster.run_refused(*cluster.add_args("N4"))
+    assert "n2 is a Voter: remove it before it returns as a Witness" in cluster.run_refused(
+        *cluster.add_args("n2", "--role", "Witness")
+    )
+    taken = ("member", "add", "n4", "--address", cluster.address("n2"), *cluster.member_options("n4")[2:])
+    assert f"n2 uses {cluster.address('n2')} with one of these ports already" in cluster.run_refused(*taken)
+    assert hasys("init", "--cluster", "other", "--node", "n1=127.0.0.1", "--out", tmp_path / "o").exit_code == 0
+    foreign = ("member", "add", "n4", "--address", cluster.address("n4"), "--ca", tmp_path / "o" / "ca")
+    assert "the authority of another cluster" in cluster.run_refused(*foreign, "--out", cluster.directory)
+    cluster.kill("n2")
+    cluster.wait_until(lambda: cluster.states().get("n2") == "Silent", "n2 is missed")
+    for survivor in ("n1", "w"):  # One of them is the leader.
+        output = cluster.run_refused("member", "remove", survivor)
+        assert f"cannot remove {survivor}" in output
+        assert "a majority of 2 is needed" in output
+    assert cluster.states().keys() == {"n1", "n2", "w"}, "nothing of all that changed anything"
+
+
+def test_last_voter_cannot_be_removed(hasys: Run, tmp_path: Path) -> None:
+    cluster = RealCluster(hasys, tmp_path / "c")
+    try:
+        cluster.init(["n1"])
+        assert "cannot remove n1: it is the only voter" in cluster.run_refused("member", "remove", "n1")
+    finally:
+        cluster.close()
+
+
+def test_wiped_voter_rejoins_as_new_incarnation_with_all_acknowledged_writes(
+    cluster: RealCluster,
+) -> None:
+    apply_group(cluster, "before")
+    lost = next(name for name, state in cluster.states().items() if state == "Follower")
+    cluster.kill(lost)
+    cluster.wipe(lost)
+    apply_group(cluster, "meanwhile")
+    cluster.start([lost])
+    cluster.wait_until_voter(lost)
+    other = next(name for name in ("n1", "n2", "w") if name not in (lost, cluster.leader()))
+    cluster.kill(other)
+    apply_group(cluster, "with-its-vote")
+    assert group_names(cluster) == {"before", "meanwhile", "with-its-vote"}
+
+
+@proves("S2")
+def test_wiped_voter_does_not_count_for_quorum_while_another_is_down(cluster: RealCluster) -> None:
+    """Two running voters are no majority if one of them has lost all of its state."""
+    apply_group(cluster, "before")
+    states = cluster.states()
+    lost = next(name for name, state in states.items() if state == "Follower")
+    leader = next(name for name, state in states.items() if state == "Leader")
+    cluster.kill(lost, leader)
+    cluster.wipe(lost)
+    cluster.start([lost])
+    cluster.wait_until(lambda: "term" in cluster.log(lost), "it runs")
+    result = cluster.run("apply", "-f", "-", text=GROUP.format(name="lost", node="n1"))
+    assert result.exit_code != 0
+    cluster.start([leader])
+    cluster.wait_until_voter(lost)
+    assert group_names(cluster) == {"before"}
+
+
+def test_backup_is_restored_on_one_member_and_replicated_to_the_others(cluster: RealCluster) -> None:
+    apply_group(cluster, "kept")
+    file = cluster.directory / "backup"
+    assert "cluster real at version" in cluster.run_ok("backup", file)
+    assert file.stat().st_mode & 0o777 == 0o600
+    apply_group(cluster, "lost")
+    restore = ("restore", file, "--config", cluster.directory / "n1" / "node.yaml")
+    assert "still runs: stop hasys on every member first" in cluster.run_refused(*restore)
+    cluster.kill("n1", "n2", "w")
+    assert "is not empty" in cluster.run_refused(*restore)
+    for name in ("n1", "n2", "w"):
+        cluster.wipe(name)
+    assert "start n1 first: alone it leads" in cluster.run_ok(*restore)
+    cluster.start(["n1"])
+    cluster.wait_until(lambda: cluster.states().get("n1") == "Leader", "the restored one leads alone")
+    assert group_names(cluster) == {"kept"}
+    cluster.start(["n2", "w"])
+    cluster.wait_until_voter("n2")
+    cluster.wait_until_voter("w")
+    cluster.kill("n1")
+    cluster.wait_until(cluster.states, "a leader")
+    assert group_names(cluster) == {"kept"}

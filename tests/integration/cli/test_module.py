@@ -1,0 +1,269 @@
+"""Tests for ``hasys module``, which turns a few parameters into objects and changes nothing without confirmation."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Mapping, Sequence
+from pathlib import Path
+from typing import Any
+from unittest.mock import AsyncMock
+
+import pytest
+
+from hasys.api.schema.kinds import Ref
+from hasys.api.schema.manifest import Manifests, load
+from hasys.model.errors import Refused
+from hasys.modules.builtin import builtin_modules
+from hasys.modules.test_spec import parse_tests
+from hasys.v1 import objects_pb2 as pb
+from tests.support.cli.fake_cluster import FakeCluster
+from tests.support.cli.fake_volumes import FakeVolumeCluster, respond_ready, use_cluster
+from tests.support.cli.fixtures import Run
+
+INSTALL_MARIADB = ("module", "install", "mariadb", "--set", "address=192.0.2.9/24", "--set", "unit=mariadb.service")
+
+
+@pytest.fixture(autouse=True)
+def server_commands(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> list[tuple[str, str]]:
+    """Record the commands that are run on n1 and n2, as pairs of node and command. Every command succeeds."""
+    commands: list[tuple[str, str]] = []
+
+    async def check_servers(
+        cluster: FakeCluster, nodes: Sequence[str], lacks: Mapping[str, str], limit: int = 0
+    ) -> None:
+        commands.extend((node, command) for node in nodes for command in lacks)
+
+    monkeypatch.setattr("hasys.workflows.modules.check_servers", check_servers)
+    monkeypatch.setattr("hasys.cli.commands.module.commands.local_node_name", lambda: "n2")
+    for name, role in (("n1", pb.NodeSpec.Voter), ("n2", pb.NodeSpec.Voter), ("w", pb.NodeSpec.Witness)):
+        node = pb.Node()
+        node.metadata.name, node.spec.role = name, role
+        cluster.put(node)
+    return commands
+
+
+def test_install_shows_plan_and_changes_nothing_without_confirmation(hasys: Run, cluster: FakeCluster) -> None:
+    result = hasys(*INSTALL_MARIADB)
+    assert result.exit_code == 1
+    assert "systemctl disable --now mariadb.service" in result.stdout
+    assert "nothing was changed: type --yes to apply it" in result.stderr
+    assert all(dry for _, dry, _ in cluster.applied)
+
+
+def test_install_can_write_manifest_instead_of_applying(hasys: Run, cluster: FakeCluster, tmp_path: Path) -> None:
+    file = tmp_path / "db.yaml"
+    assert hasys(*INSTALL_MARIADB, "--group", "db", "--out", file).exit_code == 0
+    assert "metadata: {name: db-server, group: db}" in file.read_text()
+    assert cluster.applied == []
+    assert "firstCopy: n2 " in file.read_text()  # The node where the command ran.
+
+
+def test_missing_parameters_are_listed_with_descriptions(hasys: Run) -> None:
+    result = hasys("module", "install", "mirror", "--set", "folder=/srv/app")
+    assert result.exit_code == 1
+    assert "--set unit=...: The service, like myapp.service" in result.stderr
+    assert "--set address=...: " in result.stderr
+
+
+@pytest.mark.parametrize(
+    ("setting", "message"),
+    [
+        ("adress=1", "mariadb has no parameter 'adress'; did you mean 'address'?"),
+        ("address", "write it as name=answer"),
+        ("device=/dev/sdb", "counts only with data=volume,disk"),
+        ("address=192.0.2.9", "address: '192.0.2.9' has no prefix length: write 192.0.2.9/24"),
+    ],
+)
+def test_invalid_parameter_is_refused_with_correction(hasys: Run, setting: str, message: str) -> None:
+    result = hasys(*INSTALL_MARIADB, "--set", setting)
+    assert (result.exit_code, message in result.stderr) == (1, True), result.stderr
+
+
+def test_address_given_for_network_parameter_is_refused_with_its_network(hasys: Run) -> None:
+    parameters = ("address=192.0.2.9/24", "cluster=15/main", "clients=192.0.2.9/24")
+    result = hasys(
+        "module", "install", "postgresql", *(arg for parameter in parameters for arg in ("--set", parameter))
+    )
+    assert "clients: 192.0.2.9/24 is one address: write 192.0.2.0/24" in result.stderr
+
+
+def test_upgrade_keeps_parameters_and_prunes_obsolete_objects(
+    hasys: Run, cluster: FakeCluster, server_commands: list[tuple[str, str]]
+) -> None:
+    group = pb.Group()
+    group.metadata.name = "db"
+    group.spec.nodes.add(name="n2", priority=100)
+    group.spec.module.name, group.spec.module.version = "mariadb", "0"
+    group.spec.module.answers.update({"address": "192.0.2.9/24", "unit": "mysql.service", "folder": "/srv/db"})
+    cluster.put(group)
+    result = hasys("module", "upgrade", "db", "--set", "address=192.0.2.10/24")
+    assert "nothing was changed" in result.stderr
+    refs, dry, prune = cluster.applied[-1]
+    assert (dry, prune) == (True, True)
+    assert "SystemdUnit/db/db-server" in refs or any("db-server" in name for name in refs)
+    assert "disable" not in result.stdout
+    assert not any("192.0.2" in command for _, command in server_commands)  # The group itself holds the address.
+    assert Ref("Group", "", "db") in cluster.objects
+
+
+def test_custom_module_is_created_checked_signed_and_installed(
+    hasys: Run, tmp_path: Path, cluster_dir: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("HASYS_CONTEXT", str(cluster_dir / "client" / "client.yaml"))
+    module_dir, file = tmp_path / "scada", tmp_path / "scada.hasys"
+    assert hasys("module", "new", module_dir).exit_code == 0
+    parameters = ("--set", "unit=scada.service", "--set", "folder=/srv/scada", "--set", "address=192.0.2.9/24")
+    assert "nothing wrong" in hasys("module", "check", module_dir, "--times", "0").stdout
+    packed = hasys("module", "pack", module_dir, "--out", file)
+    signer = packed.stdout.partition("signed by ")[2].partition("\n")[0]
+    assert hasys("module", "show", file).exit_code == 0  # Viewing a module requires no trust.
+    refused = hasys("module", "install", file, *parameters, "--out", tmp_path / "a.yaml")
+    assert f"signed by {signer}: compare that with its maker" in refused.stderr
+    assert hasys("module", "install", file, *parameters, "--key", signer, "--out", tmp_path / "a.yaml").exit_code == 0
+    assert hasys("module", "install", file, *parameters, "--out", tmp_path / "b.yaml").exit_code == 0
+
+
+@pytest.mark.parametrize(
+    ("test", "message"),
+    [
+        ("write: x\n", "kill is missing"),
+        ("write: x\nkill: y\nreed: z\n", "'reed' is unknown; did you mean 'read'?"),
+        ("write: x\nkill: y\nset: {unitt: a}\n", "there is no parameter 'unitt'; did you mean 'unit'?"),
+        ("- write\n", "fields with values are expected"),
+        ("write: [\n", "test.yaml: while parsing"),
+    ],
+)
+def test_invalid_module_test_is_refused_before_it_runs(hasys: Run, tmp_path: Path, test: str, message: str) -> None:
+    module = tmp_path / "own"
+    hasys("module", "new", module)
+    (module / "test.yaml").write_text(test)
+    result = hasys("module", "check", module)
+    assert (result.exit_code, message in result.stderr) == (1, True), result.stderr
+
+
+def test_module_test_that_cannot_run_is_a_failure(hasys: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("hasys.cli.commands.module.module_test.missing", lambda: "needs root")
+    hasys("module", "new", tmp_path / "own")
+    result = hasys("module", "check", tmp_path / "own")
+    assert (result.exit_code, "its test was not played: the lab needs root" in result.stderr) == (1, True)
+
+
+def test_every_builtin_module_test_sets_required_parameters(hasys: Run) -> None:
+    for name, module in builtin_modules().items():
+        if parse_tests(module):
+            assert "nothing wrong" in hasys("module", "check", name, "--times", "0").stdout, name
+
+
+def test_install_without_confirmation_runs_only_preflight_checks_on_servers(
+    hasys: Run, server_commands: list[tuple[str, str]]
+) -> None:
+    hasys(*INSTALL_MARIADB)
+    assert {node for node, _ in server_commands} == {"n1", "n2"}
+    # The check whether the address is in use.
+    assert any(command.endswith(" 192.0.2.9") for _, command in server_commands)
+    assert not any("disable" in command for _, command in server_commands)
+
+
+def test_discovered_parameter_is_printed_and_can_use_earlier_parameters(hasys: Run, tmp_path: Path) -> None:
+    module = tmp_path / "own"
+    hasys("module", "new", module)
+    definition = (
+        (module / "module.yaml")
+        .read_text()
+        .replace(
+            "  - name: address\n", "  - {name: twice, title: Twice, find: [echo, <unit><unit>]}\n  - name: address\n"
+        )
+    )
+    (module / "module.yaml").write_text(definition)
+    parameters = ("--set", "unit=a.service", "--set", "folder=/srv/a", "--set", "address=192.0.2.9/24")
+    assert (
+        "found here: twice=a.servicea.service" in hasys("module", "check", module, *parameters, "--times", "0").stdout
+    )
+
+
+def test_service_is_not_stopped_when_cluster_would_refuse_objects(
+    hasys: Run, cluster: FakeCluster, server_commands: list[tuple[str, str]], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def refuse(*_: object, **__: object) -> None:
+        raise Refused("the address belongs to another group")
+
+    monkeypatch.setattr(cluster, "apply", refuse)
+    result = hasys(*INSTALL_MARIADB, "--yes")
+    assert (result.exit_code, "another group" in result.stderr) == (1, True)
+    assert not any("disable" in command for _, command in server_commands)
+
+
+INSTALL_ON_VOLUME = (*INSTALL_MARIADB, "--set", "folder=/srv/db", "--set", "data=volume", "--set", "device=/dev/sdb1")
+
+
+@pytest.fixture
+def servers(monkeypatch: pytest.MonkeyPatch) -> FakeVolumeCluster:
+    """Return two servers, each with an empty /dev/sdb1 of 8 GiB. n2 has 1 GiB of data."""
+
+    def respond(step: str, node: str, arguments: dict[str, Any]) -> dict[str, Any] | str:
+        return {"used": {"bytes": 1 << 30}, "fill": {"filled": True}}.get(step) or respond_ready(step, node, arguments)
+
+    async def fake_apply(
+        cluster: FakeVolumeCluster, manifests: Manifests, timeout: float, *, prune: bool, dry_run: bool = False
+    ) -> AsyncIterator[tuple[Ref, str]]:
+        cluster.steps.append("try the objects" if dry_run else "apply the objects")
+        await cluster.apply(manifests.objects, dry_run=dry_run)
+        yield Ref("Group", "", "mariadb"), "created"
+
+    nodes = FakeVolumeCluster(respond)
+    use_cluster(monkeypatch, nodes)
+    monkeypatch.setattr("hasys.cli.commands.apply.apply_manifests", fake_apply)
+    monkeypatch.setattr("hasys.workflows.modules.apply_manifests", fake_apply)
+    monkeypatch.setattr("hasys.workflows.modules.wait_until_running", AsyncMock(return_value=[]))
+    return nodes
+
+
+def test_empty_disk_becomes_volume_and_is_filled_after_service_stops(
+    hasys: Run, servers: FakeVolumeCluster, server_commands: list[tuple[str, str]]
+) -> None:
+    result = hasys(*INSTALL_ON_VOLUME, "--yes")
+    assert result.exit_code == 0, result.output
+    assert sorted(servers.steps[:2]) == ["check n1", "check n2"]
+    assert servers.steps[2:5] == ["used n2", "used n1", "try the objects"]
+    assert sorted(servers.steps[5:7]) == ["make n1", "make n2"]
+    assert servers.steps[7:] == ["first n2", "fill n2", "apply the objects"]
+    assert server_commands[-1] == ("n1", "systemctl disable --now mariadb.service")
+    volume = servers.objects[Ref("ReplicatedVolume", "mariadb", "mariadb-data")].replicated_volume
+    assert (volume.spec.drbd_resource, volume.spec.device) == ("mariadb-data", "/dev/drbd2")
+    parameters = servers.objects[Ref("Group", "", "mariadb")].group.spec.module.answers
+    assert parameters["device"] == "/dev/drbd2"  # An upgrade must not create a second volume.
+
+
+def test_disk_is_untouched_without_confirmation(hasys: Run, servers: FakeVolumeCluster) -> None:
+    result = hasys(*INSTALL_ON_VOLUME)
+    assert "before: /dev/drbd2 is made on both servers, and gets what /srv/db has on n2" in result.stdout
+    assert "nothing was changed" in result.stderr
+    assert servers.steps[-1] == "try the objects"
+
+
+def test_data_larger_than_disk_is_refused_before_anything_is_created(hasys: Run, servers: FakeVolumeCluster) -> None:
+    original = servers._respond
+    servers._respond = lambda step, *args: {"bytes": 1 << 33} if step == "used" else original(step, *args)
+    result = hasys(*INSTALL_ON_VOLUME, "--yes")
+    assert "/srv/db has 8GiB, /dev/sdb1 room for 7.2GiB: name a larger disk" in result.stderr
+    assert "make n1" not in servers.steps
+
+
+def test_service_gets_separate_address_at_remote_site_and_stores_it(
+    hasys: Run, cluster: FakeCluster, tmp_path: Path
+) -> None:
+    for name, site, address in (("n1", "", "192.0.2.1"), ("n2", "", "192.0.2.2"), ("dr1", "busan", "198.51.100.7")):
+        cluster.view.nodes.add(name=name, site=site, addresses=[address])
+    cluster.put(pb.Node(metadata=pb.Metadata(name="dr1"), spec=pb.NodeSpec(role=pb.NodeSpec.Observer)))
+    result = hasys(*INSTALL_MARIADB, "--group", "db", "--out", tmp_path / "without.yaml")
+    assert "dr1 at busan cannot have 192.0.2.9: add --site-address busan=..." in result.stdout
+    assert "spec: {address: 192.0.2.9/24, nodes: [n2, n1]}" in (tmp_path / "without.yaml").read_text()
+    file = tmp_path / "db.yaml"
+    result = hasys(*INSTALL_MARIADB, "--site-address", "busan=198.51.100.9/24", "--group", "db", "--out", file)
+    assert "at busan clients find it at 198.51.100.9" in result.stdout
+    objects = load([("db.yaml", file.read_text())]).objects
+    specs = {obj.virtual_ip.metadata.name: obj.virtual_ip.spec for obj in objects if obj.HasField("virtual_ip")}
+    assert {name: (spec.address, list(spec.nodes)) for name, spec in specs.items()} == {
+        "db-ip": ("192.0.2.9/24", ["n2", "n1"]),
+        "db-ip-busan": ("198.51.100.9/24", ["dr1"]),
+    }
+    assert objects[0].group.spec.module.answers["site-address"] == "busan=198.51.100.9/24"

@@ -1,0 +1,143 @@
+"""Tests for quorum overrides: which user may start one, on which machine, and after which warning."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import cast
+
+import pytest
+
+from hasys.cli.commands import quorum_override
+from hasys.config import NodeConfig
+from hasys.guard.client import GuardClient
+from hasys.guard.protocol import EndOverride
+from hasys.model.errors import HasysError, NoMajority, Unreached
+from hasys.v1 import objects_pb2 as pb
+from tests.support.cli.fake_cluster import FakeCluster
+from tests.support.cli.fixtures import Run
+
+NO_MAJORITY = NoMajority("no majority: 1 of 3 voters see each other (this one)")
+
+
+@pytest.fixture
+def no_quorum(monkeypatch: pytest.MonkeyPatch, tmp_path: Path, cluster_dir: Path, cluster: FakeCluster) -> Path:
+    """Simulate root on the node itself in a cluster without a majority. Return the run directory."""
+    cluster.connect_error = NO_MAJORITY
+    (tmp_path / "guard.sock").touch()
+    monkeypatch.setenv("HASYS_CONTEXT", str(cluster_dir / "client"))
+    monkeypatch.setenv("HASYS_RUN", str(tmp_path))
+    monkeypatch.setattr("hasys.cli.commands.quorum_override.os.geteuid", lambda: 0)
+    return tmp_path
+
+
+RESOLVE = ("resolve", "web", "--node", "n1", "--role", "active")
+
+
+def test_override_on_another_machine_names_the_node_to_run_it_on(hasys: Run, no_quorum: Path) -> None:
+    (no_quorum / "guard.sock").unlink()
+    result = hasys("failover", "web", "--force", "--to", "n1", "--yes")
+    assert result.exit_code == 1
+    assert "can only be moved on n1 itself" in result.stderr
+
+
+def test_unreachable_cluster_exits_with_3_on_another_machine(hasys: Run, no_quorum: Path, cluster: FakeCluster) -> None:
+    (no_quorum / "guard.sock").unlink()
+    cluster.connect_error = Unreached("no server reached")
+    assert hasys(*RESOLVE, "--yes").exit_code == 3
+
+
+def test_override_requires_root(hasys: Run, no_quorum: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("hasys.cli.commands.quorum_override.os.geteuid", lambda: 1000)
+    result = hasys(*RESOLVE, "--yes")
+    assert result.exit_code == 1
+    assert "works as root only" in result.stderr
+
+
+def test_override_without_terminal_requires_yes_and_warns_of_the_risk(hasys: Run, no_quorum: Path) -> None:
+    result = hasys(*RESOLVE)
+    assert result.exit_code == 1
+    assert "WARNING: there is no majority" in result.stderr
+    assert "both sides serve the same address" in result.stderr
+    assert "nothing was done" in result.stderr
+
+
+def test_override_reports_unresponsive_guard(hasys: Run, no_quorum: Path) -> None:
+    result = hasys(*RESOLVE, "--yes")
+    assert result.exit_code == 1
+    assert "is 'hasys guard run' running?" in result.stderr
+
+
+@pytest.mark.parametrize("command", ["pause web", "switchover web", "drain n1", "apply -f -"])
+def test_other_commands_are_refused_in_one_line_without_quorum(hasys: Run, no_quorum: Path, command: str) -> None:
+    group = "apiVersion: hasys/v1\nkind: Group\nmetadata: {name: web}\nspec: {nodes: [{name: n1}]}\n"
+    result = hasys(*command.split(), text=group)
+    assert result.exit_code == 1
+    assert result.stderr.startswith("hasys: no majority: ")
+    assert result.stderr.count("\n") == 1
+
+
+@pytest.mark.parametrize("error", [NO_MAJORITY, Unreached("no server reached")])
+@pytest.mark.parametrize("args", [RESOLVE, ("failover", "web", "--force", "--to", "n1")])
+def test_override_is_not_started_when_operation_was_stored(
+    hasys: Run,
+    no_quorum: Path,
+    cluster: FakeCluster,
+    monkeypatch: pytest.MonkeyPatch,
+    args: tuple[str, ...],
+    error: HasysError,
+) -> None:
+    overrides: list[object] = []
+    monkeypatch.setattr(
+        "hasys.cli.commands.quorum_override.override_quorum", lambda request, _: overrides.append(request)
+    )
+    cluster.connect_error, cluster.watch_error = None, error
+    result = hasys(*args, "--yes")
+    assert len(cluster.operations) == 1
+    assert result.exit_code == 4
+    assert not overrides
+    cluster.connect_error = error
+    hasys(*args, "--yes")
+    assert len(cluster.operations) == len(overrides) == 1, "one that could not be stored is"
+
+
+class FakeFarmGuard:
+    """The guard of a node that may hold its own instance of the farm ``web``, and the farm itself."""
+
+    def __init__(self, *held: str) -> None:
+        self.held, self.overridden = {*held}, list[str]()
+
+    async def status(self) -> dict[str, object]:
+        groups = [{"group": group, "permitted": True} for group in sorted({*self.held, *self.overridden})]
+        return {"groups": groups, "oaths": [{"group": group} for group in self.overridden], "reports": []}
+
+    async def start_override(self, group: str, epoch: int, cause: str) -> int:
+        if group not in self.held:
+            self.overridden.append(group)
+        return epoch
+
+    async def submit(self, request: EndOverride) -> None:
+        self.overridden.remove(request.group)
+
+
+@pytest.mark.anyio
+@pytest.mark.parametrize(
+    ("held", "overridden", "message"),
+    [
+        ((), ["web@n1", "web"], "n1 holds web on your word"),
+        (("web@n1",), ["web"], "n1 holds web on your word"),
+        (("web@n1", "web"), [], "n1 serves all clients of web on your word"),
+    ],
+)
+async def test_farm_override_includes_the_nodes_own_instance(
+    held: tuple[str, ...], overridden: list[str], message: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    farm = pb.Group(metadata=pb.Metadata(name="web"), spec=pb.GroupSpec(mode=pb.GroupSpec.Farm))
+    monkeypatch.setattr(quorum_override, "_load_cached_group", lambda request, config: farm)
+    guard, request = FakeFarmGuard(*held), quorum_override.OverrideRequest("web", "n1", True, "", True, 1.0)
+    assert (
+        await quorum_override._start_override(request, cast("GuardClient", guard), cast("NodeConfig", None))
+    ).startswith(message)
+    assert guard.overridden == overridden
+    if overridden:
+        assert await quorum_override._end_override(request, cast("GuardClient", guard)) == "n1 holds web no longer"
+    assert guard.overridden == []

@@ -1,0 +1,233 @@
+"""Tests for ``hasys top`` (A21) on an 80x24 terminal: the display, the keys, and the confirmation of every action."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable, Sequence
+
+import pytest
+from textual.pilot import Pilot
+
+from hasys.cli.top import status_feed
+from hasys.cli.top.app import TopApp
+from hasys.cli.top.cluster_state import Subject
+from hasys.model.errors import Refused, Unavailable
+from hasys.v1 import api_pb2 as api
+from hasys.v1 import objects_pb2 as pb
+from tests.proofs import proves
+from tests.support.cli import degraded_cluster
+from tests.support.cli.fake_cluster import FakeCluster, contract_view, operation_ends
+from tests.support.cli.fixtures import Run
+from tests.support.cli.top_support import TERMINAL_SIZE, example_cluster, example_view, screen_text
+
+pytestmark = [pytest.mark.anyio, pytest.mark.slow, proves("A21")]
+
+FULL_SCREEN = """\
+demo  leader n1 (term 4)  quorum  3 voters  profile default
+ GROUP  PHASE    ACTIVE  STANDBY  FAILOVER  REASON
+ web    Running  n1      n2       Auto      web-app Failed
+
+ NODE  ROLE     STATE  LEASE    CPU  MEMORY  MESSAGE
+ n1    Voter    Ready  epoch 3  -    -
+ n2    Voter    Ready  none     -    -
+ w     Witness  Ready  -        -    -
+ MONITOR   STATE  WATCHES  NODE  MESSAGE
+ web/page  Ok     http     n1    200
+ TIME      EVENT          MESSAGE
+ 08:00:02  GroupRunning   web runs on n1
+ 08:00:01  GroupAssigned  web goes to n1: preferred node
+
+
+
+
+
+
+
+
+
+Tab: next table   Enter: all about a line   Escape: back
+ ⏎ Details  s Switchover  f Force  p Pause/stop  r Retry  / Filter  q Quit"""
+
+
+async def wait_for_screen(pilot: Pilot[None], *texts: str) -> str:
+    """Wait until the screen shows all of ``texts`` and return it. Only the test's timeout bounds the wait.
+
+    After a key that moves the focus, call this function before pressing the next key, because each widget has its own
+    key queue.
+    """
+    app = pilot.app
+    assert isinstance(app, TopApp)
+    while True:
+        await pilot.pause()
+        screen = screen_text(app)
+        if all(text in screen for text in texts):
+            return screen
+
+
+async def test_overview_fits_80x24_screen() -> None:
+    async with TopApp(example_cluster()).run_test(size=TERMINAL_SIZE) as pilot:
+        assert await wait_for_screen(pilot, "GroupAssigned", "Ready", "Details") == FULL_SCREEN
+
+
+async def test_long_reason_of_selected_row_is_shown_in_footer() -> None:
+    async with TopApp(FakeCluster(view=degraded_cluster.view(), status_watch_hangs=True)).run_test(
+        size=TERMINAL_SIZE
+    ) as pilot:
+        assert "left to try" not in await wait_for_screen(pilot, "warehouse-management-database")
+        await pilot.press("down")
+        await wait_for_screen(pilot, "no other node is left to try")
+
+
+async def test_screen_uses_selected_language(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("HASYS_LANG", "ko")
+    async with TopApp(example_cluster()).run_test(size=TERMINAL_SIZE) as pilot:
+        await wait_for_screen(pilot, "그룹", "실행 중", "감시 노드", "과반수 확보")
+        await pilot.press("s")
+        await wait_for_screen(pilot, "web 그룹을 n1 노드에서 순서대로 옮깁니다", "아니요, 그대로 둡니다", "예: n2")
+
+
+async def test_switchover_is_confirmed_and_its_result_is_shown() -> None:
+    fake = example_cluster()
+    fake.changes = [operation_ends("Succeeded", milliseconds=140)]
+    async with TopApp(fake).run_test(size=TERMINAL_SIZE) as pilot:
+        await wait_for_screen(pilot, "Running")
+        await pilot.press("s")
+        await wait_for_screen(pilot, "Move web away from n1", "No, leave it", "Yes: the best other node", "Yes: n2")
+        assert fake.operations == []
+        await pilot.press("down", "down", "enter")
+        await wait_for_screen(pilot, "switchover of web to n2 done in 140ms")
+    assert fake.operations == [pb.OperationSpec(type=pb.OperationSpec.Switchover, group="web", node="n2")]
+
+
+@pytest.mark.parametrize("keys", [["escape"], ["enter"]])
+async def test_escape_and_default_choice_do_nothing(keys: Sequence[str]) -> None:
+    fake = example_cluster()
+    async with TopApp(fake).run_test(size=TERMINAL_SIZE) as pilot:
+        await wait_for_screen(pilot, "Running")
+        await pilot.press("p")
+        await wait_for_screen(pilot, "automatic failover of web off?")
+        await pilot.press(*keys)
+        await wait_for_screen(pilot, "not confirmed: nothing was done")
+    assert fake.operations == []
+
+
+@pytest.mark.parametrize(("typed", "confirmed"), [("web", True), ("wb", False), ("", False)])
+async def test_forced_failover_requires_typing_group_name(typed: str, confirmed: bool) -> None:
+    fake = example_cluster()
+    fake.changes = [operation_ends("Failed", "n2 is not ready")]
+    async with TopApp(fake).run_test(size=TERMINAL_SIZE) as pilot:
+        await wait_for_screen(pilot, "Running")
+        await pilot.press("f")
+        await wait_for_screen(pilot, "FORCED: conditions are skipped", "Yes: n2")
+        await pilot.press("down", "enter")
+        await wait_for_screen(pilot, "type web and Enter to confirm")
+        await pilot.press(*typed, "enter")
+        await wait_for_screen(
+            pilot, "failover of web to n2 failed: n2 is not ready" if confirmed else "nothing was done"
+        )
+    assert len(fake.operations) == int(confirmed)
+
+
+async def test_footer_shows_keys_of_focused_table() -> None:
+    fake = example_cluster()
+    fake.changes = [operation_ends("Succeeded")]
+    async with TopApp(fake).run_test(size=TERMINAL_SIZE) as pilot:
+        assert "Drain" not in await wait_for_screen(pilot, "s Switchover")
+        await pilot.press("tab")
+        assert "Switchover" not in await wait_for_screen(pilot, "d Drain/undrain", "c Confirm it is off")
+        await pilot.press("down", "d")
+        await wait_for_screen(pilot, "Move everything away from n2")
+        await pilot.press("down", "enter")
+        await wait_for_screen(pilot, "drain of n2 done")
+    assert fake.operations == [pb.OperationSpec(type=pb.OperationSpec.Drain, node="n2")]
+
+
+async def test_enter_opens_group_details_and_escape_closes_them() -> None:
+    async with TopApp(example_cluster()).run_test(size=TERMINAL_SIZE) as pilot:
+        await wait_for_screen(pilot, "GroupRunning")
+        await pilot.press("enter")
+        page = await wait_for_screen(pilot, "flow (in order of start)", "| no such page", "last move: preferred node")
+        assert "NODE  ROLE" not in page
+        await pilot.press("escape")
+        await wait_for_screen(pilot, "NODE  ROLE")
+
+
+async def test_filter_applies_to_every_table_until_escape() -> None:
+    async with TopApp(example_cluster()).run_test(size=TERMINAL_SIZE) as pilot:
+        await wait_for_screen(pilot, "GroupRunning")
+        await pilot.press("slash")
+        await wait_for_screen(pilot, "words to look for")
+        await pilot.press("n", "2", "enter")
+        screen = await wait_for_screen(pilot, "[only: n2]", "Switchover")
+        assert " n2    Voter" in screen
+        assert not any(word in screen for word in (" n1    Voter", "Witness", "MONITOR", "GroupRunning"))
+        await pilot.press("escape")
+        assert "[only" not in await wait_for_screen(pilot, "Witness", "MONITOR", "GroupRunning")
+
+
+async def test_selection_is_kept_when_rows_change() -> None:
+    fake = example_cluster()
+    app = TopApp(fake)
+    async with app.run_test(size=TERMINAL_SIZE) as pilot:
+        await wait_for_screen(pilot, "Witness")
+        await pilot.press("tab")
+        await wait_for_screen(pilot, "d Drain")
+        await pilot.press("down")
+        while app.subject != Subject("nodes", "n2"):
+            await pilot.pause()
+        updated = example_view()
+        updated.nodes.insert(0, api.NodeView(name="a", role="Observer", state="Ready"))
+        app.feed.snapshot = app.feed.snapshot.with_status(updated)
+        app.redraw()
+        await wait_for_screen(pilot, "Observer")
+        assert app.subject == Subject("nodes", "n2")
+
+
+async def test_lost_server_is_reported_and_last_state_stays_visible() -> None:
+    app = TopApp(example_cluster())
+    async with app.run_test(size=TERMINAL_SIZE) as pilot:
+        await wait_for_screen(pilot, "quorum")
+        app.feed.last_response_at -= 10
+        app.redraw()
+        # 10 s, 11 s or 12 s.
+        await wait_for_screen(pilot, "demo: no server has answered for 1", " s; trying on", "web    Running")
+        app.feed.last_response_at = asyncio.get_running_loop().time() + 600
+        app.redraw()
+        await wait_for_screen(pilot, "leader n1 (term 4)")
+
+
+class _FlakyCluster(FakeCluster):
+    """A cluster whose first status watches fail."""
+
+    make_error: Callable[[], Exception] = staticmethod(lambda: Unavailable("no leader"))
+    failures_left = 1
+
+    async def watch_status(self, group: str = "") -> AsyncIterator[api.StatusResponse]:
+        if self.failures_left:
+            self.failures_left -= 1
+            raise self.make_error()
+        async for status in super().watch_status(group):
+            yield status
+
+
+async def test_watch_that_fails_to_start_is_retried(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(status_feed, "_RETRY_SECONDS", 0.0)
+    async with TopApp(_FlakyCluster(view=contract_view(), status_watch_hangs=True)).run_test(
+        size=TERMINAL_SIZE
+    ) as pilot:
+        await wait_for_screen(pilot, "leader n1 (term 4)")
+
+
+async def test_permanent_error_exits_with_reason() -> None:
+    fake = _FlakyCluster(view=contract_view(), status_watch_hangs=True)
+    fake.make_error = lambda: Refused("the certificate is not accepted")
+    app = TopApp(fake)
+    async with asyncio.timeout(60):
+        await app.run_async(headless=True, size=TERMINAL_SIZE)
+    assert str(app.failure) == "the certificate is not accepted"
+
+
+def test_top_without_terminal_is_refused_in_one_line(hasys: Run, cluster: FakeCluster) -> None:
+    result = hasys("top")
+    assert result.exit_code == 1
+    assert result.stderr == "hasys: top needs a terminal; in a script or a pipe use 'hasys status -w'\n"

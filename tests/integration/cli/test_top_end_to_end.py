@@ -1,0 +1,71 @@
+"""Tests that a real store executes the actions of ``hasys top`` and a real terminal shows the results (A21, A11)."""
+
+from __future__ import annotations
+
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from hasys.lab.cluster import hasys_command
+from hasys.lab.shell import until
+from tests.proofs import proves
+from tests.support.cli.fixtures import Run
+from tests.support.cli.samples import WEB_MANIFEST
+from tests.support.cli.terminal import Terminal
+from tests.support.ports import free_port
+
+pytestmark = [pytest.mark.slow, proves("A11", "A21")]
+
+DOWN, ENTER = "\x1b[B", "\r"
+"""The keys as a terminal sends them."""
+
+
+@pytest.fixture
+def store(hasys: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    """Run the store of n1, the only voter, with the group web. Neither n1's guard nor the observer n2 is running."""
+    out = tmp_path / "c"
+    members = ("--node", f"n1=127.0.0.1:{free_port()}", "--observer", "n2=127.0.0.2")
+    assert hasys("init", "--cluster", "demo", *members, "--out", out).exit_code == 0
+    monkeypatch.setenv("HASYS_CONTEXT", str(out / "client" / "client.yaml"))
+    with (tmp_path / "log").open("wb") as log:
+        command = [*hasys_command(), "store", "run", "--config", str(out / "n1" / "node.yaml")]
+        with subprocess.Popen(command, stdout=log, stderr=log) as process:
+            try:
+                until(
+                    lambda: hasys("apply", "-f", "-", text=WEB_MANIFEST).exit_code == 0,
+                    20,
+                    "the store to take the group",
+                )
+                yield
+            finally:
+                process.kill()
+
+
+def test_forced_failover_needs_typed_confirmation_and_results_are_shown(
+    hasys: Run, store: None, tmp_path: Path
+) -> None:
+    """A warning precedes the confirmation. The results of both the failover and a drain appear on the screen."""
+    with Terminal(["top"], {"NO_COLOR": "1"}, tmp_path) as terminal:
+        terminal.expect("Force")
+        for typed in ("wbe", "web"):
+            terminal.press("f")
+            terminal.expect("FORCED: conditions are skipped")
+            terminal.expect("Yes: n2")
+            terminal.press(DOWN + DOWN + ENTER)
+            terminal.expect("type web and Enter to confirm")
+            assert "failover" not in hasys("history", "web").stdout, "nothing is done before the word"
+            terminal.press(typed + ENTER)
+            terminal.expect("not confirmed: nothing was done" if typed != "web" else "failover of web to n2 failed")
+        terminal.expect("n2 cannot take web")
+        assert "n2 cannot take web" in hasys("history", "web").stdout
+        terminal.press("\t")
+        terminal.expect("Drain/undrain")
+        terminal.press("d")
+        terminal.expect("Move everything away from n1")
+        terminal.press(DOWN + ENTER)
+        terminal.expect("drain of n1 done")
+        terminal.press("q")
+        terminal.read_to_end()
+    assert terminal.process.returncode == 0

@@ -1,0 +1,15 @@
+"""Fail any test in which product code makes a blocking call on an event loop, as tests/unit does.
+
+The check is process-wide. The ``kernel`` directories do not enable it, because they share a process with the lab.
+"""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.support import blocking
+
+
+def pytest_collectstart(collector: pytest.Collector) -> None:
+    if isinstance(collector, pytest.Module) and "/kernel/" not in collector.nodeid:
+        blocking.forbid()

@@ -1,0 +1,177 @@
+"""Test how each node exposes its replicated directories, and the read-only view that protects a replica."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+import threading
+import time
+from contextlib import suppress
+from pathlib import Path
+
+import pytest
+
+from hasys.directories import control_protocol
+from hasys.directories.storage import standby_view
+from hasys.model.errors import Refused
+from tests.support.directories.environment import create_environment, snapshot_tree, wait_until
+
+pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
+
+
+def test_directories_form_one_replica_and_a_standby_shows_or_hides_each(tmp_path: Path) -> None:
+    with create_environment(tmp_path, directories={"data": {}, "logs": {"exclude": ("local",), "hidden": True}}) as env:
+        n1, n2 = env.nodes
+        env.start()
+        env.wait_in_sync(n1, n2)
+        logs = n1.path.with_name("logs")
+        (n1.path / "a").write_bytes(b"a")
+        (logs / "b").write_bytes(b"b")
+        (logs / "local").mkdir(exist_ok=True)
+        (logs / "local" / "c").write_bytes(b"c")
+        assert set(snapshot_tree(n2.path)) == {"a"}
+        with pytest.raises(OSError, match="Read-only"):
+            (n2.path / "a").unlink()
+        assert not snapshot_tree(n2.path.with_name("logs"))  # This directory is hidden on a standby.
+        n1.stop()
+        n2.promote()
+        assert set(snapshot_tree(n2.path.with_name("logs"))) == {"b", "local"}
+        (n2.path / "a").unlink()
+
+
+@pytest.mark.parametrize("is_primary", [True, False])
+def test_directory_rejects_writes_after_its_worker_is_killed(tmp_path: Path, is_primary: bool) -> None:
+    with create_environment(tmp_path) as env:
+        n1, n2 = env.nodes
+        env.start()
+        env.wait_in_sync(n1, n2)
+        node, attempts = n1 if is_primary else n2, 0
+        assert node.worker is not None
+        node.worker.kill()
+        node.worker.wait()
+        relaunch = threading.Thread(target=node.launch)
+        relaunch.start()
+        while relaunch.is_alive() or node.state.role != control_protocol.Role.RECEIVING:
+            with pytest.raises(OSError, match=r"Read-only|not connected|aborted"):
+                (node.path / "stray").write_bytes(b"x")
+            attempts += 1
+        assert attempts > 100
+        assert (node.path / "stray").exists() is False
+
+
+def test_directory_name_can_contain_spaces_and_korean_characters(tmp_path: Path) -> None:
+    with create_environment(tmp_path, directories={"영상 저장": {"exclude": ("임시 파일",)}}) as env:
+        n1, n2 = env.nodes
+        env.start()
+        env.wait_in_sync(n1, n2)
+        directory = n1.path.with_name("영상 저장")
+        (directory / "1번 카메라.txt").write_text("안녕")
+        assert (n2.path.with_name("영상 저장") / "1번 카메라.txt").read_text() == "안녕"
+        with pytest.raises(OSError, match="Read-only"):
+            (n2.path.with_name("영상 저장") / "new").write_bytes(b"x")
+        n1.stop()
+        n2.promote()
+        assert (n2.path.with_name("영상 저장") / "1번 카메라.txt").read_text() == "안녕"
+
+
+def test_periodic_verification_stays_due_across_a_restart_of_the_group(tmp_path: Path) -> None:
+    with create_environment(tmp_path, compare_every=3600.0) as env:
+        n1, n2 = env.nodes
+        env.start()
+        env.wait_in_sync(n1, n2)
+        assert "was compared" not in n1.event_log()
+        n1.stop()
+        directory, _ = standby_view.open_past_view(str(n1.path))
+        os.utime(".hasys/compared", (0, time.time() - 4000), dir_fd=directory)
+        os.close(directory)
+        n1.start()
+        n1.promote()
+        wait_until(lambda: "was compared: it is the same" in n1.event_log(), "it is compared", n1)
+
+
+def test_replica_is_fully_compared_after_its_view_was_made_writable(tmp_path: Path) -> None:
+    with create_environment(tmp_path) as env:
+        n1, n2 = env.nodes
+        env.start()
+        (n1.path / "a").write_bytes(b"a" * 5000)
+        env.wait_in_sync(n1, n2)
+        incarnation, start = n2.state.life, time.monotonic()
+        subprocess.run(["mount", "-o", "remount,rw", n2.path], check=True)
+        with suppress(OSError):
+            (n2.path / "a").write_bytes(b"b")
+        wait_until(lambda: "made writable" in n2.event_log(), "it is noticed", n2)
+        assert time.monotonic() - start < 1
+        with pytest.raises(OSError, match="Read-only"):
+            (n2.path / "a").write_bytes(b"c")
+        wait_until(lambda: n2.state.life not in ("", incarnation), "another life begins", n2)
+        env.wait_in_sync(n1, n2)
+        assert (n2.path / "a").read_bytes() == b"a" * 5000
+
+
+def test_symlink_missing_directory_and_nested_mount_are_refused_with_a_reason(tmp_path: Path) -> None:
+    (tmp_path / "link").symlink_to(tmp_path)
+    with pytest.raises(Refused, match="name the directory itself"):
+        standby_view.check_replicable(str(tmp_path / "link"))
+    with pytest.raises(Refused, match="make the directory"):
+        standby_view.check_replicable(str(tmp_path / "none"))
+    (tmp_path / "inside").mkdir()
+    standby_view.mount_view(str(tmp_path / "inside"), hidden=True)
+    with pytest.raises(Refused, match="is mounted inside"):
+        standby_view.check_replicable(str(tmp_path))
+    standby_view.unmount(str(tmp_path / "inside"))
+    standby_view.check_replicable(str(tmp_path))
+
+
+def test_operator_mount_on_top_of_the_view_is_preserved(tmp_path: Path) -> None:
+    standby_view.mount_view(str(tmp_path), hidden=False)
+    subprocess.run(["mount", "-t", "tmpfs", "own", tmp_path], check=True)
+    assert not standby_view.is_view_intact(str(tmp_path), hidden=False)
+    standby_view.restore_view(str(tmp_path), hidden=False)
+    with pytest.raises(OSError, match="Read-only"):
+        (tmp_path / "new").write_bytes(b"x")
+    standby_view.unmount(str(tmp_path))
+    (tmp_path / "new").write_bytes(b"x")
+    subprocess.run(["umount", tmp_path], check=True)
+    standby_view.unmount(str(tmp_path))
+
+
+def test_directory_on_tmpfs_is_refused(tmp_path: Path) -> None:
+    subprocess.run(["mount", "-t", "tmpfs", "own", tmp_path], check=True)
+    with pytest.raises(Refused, match="empty after a reboot"):
+        standby_view.check_replicable(str(tmp_path))
+    subprocess.run(["umount", tmp_path], check=True)
+
+
+@pytest.mark.parametrize("hidden", [True, False])
+def test_unmount_removes_only_the_mounts_of_hasys(tmp_path: Path, hidden: bool) -> None:
+    path = str(tmp_path)
+    subprocess.run(["mount", "-t", "tmpfs", "own", path], check=True)
+    (tmp_path / "file").write_bytes(b"x")
+    standby_view.mount_view(path, hidden)
+    assert (tmp_path / "file").exists() != hidden
+    with pytest.raises(OSError, match="Read-only"):
+        (tmp_path / "new").write_bytes(b"x")
+    standby_view.unmount(path)
+    standby_view.unmount(path)
+    (tmp_path / "new").write_bytes(b"x")
+    subprocess.run(["umount", path], check=True)
+    assert not os.path.ismount(path)
+
+
+_PRIVATE_MOUNTS_SCRIPT = """
+import subprocess, sys
+from hasys.directories.storage import standby_view
+write = ["unshare", "--mount", "--propagation", "slave", "sh", "-c", "echo; read _; echo x >$0/file", sys.argv[1]]
+with subprocess.Popen(write, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as service:
+    service.stdout.readline()
+    standby_view.mount_view(sys.argv[1], hidden=False)
+"""
+
+
+def test_view_is_read_only_in_an_existing_private_mount_namespace(tmp_path: Path) -> None:
+    """A systemd unit with ``PrivateTmp`` that starts before hasys has such a namespace."""
+    shared = 'mount --make-rshared / && exec "$@"'
+    command = ["unshare", "--mount", "sh", "-c", shared, "sh", sys.executable, "-c", _PRIVATE_MOUNTS_SCRIPT, tmp_path]
+    assert "Read-only file system" in subprocess.run(command, capture_output=True, text=True, check=True).stderr
+    assert list(tmp_path.iterdir()) == []

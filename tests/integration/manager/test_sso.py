@@ -1,0 +1,249 @@
+"""Tests for single sign-on: an authenticated user logs in with their groups, and every other attempt fails."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import socket
+import ssl
+import time
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+from urllib.parse import parse_qs, urlsplit
+
+import joserfc.jwt
+import pytest
+import requests
+
+from hasys.api.schema.errors import Denied
+from hasys.manager.auth.accounts import AccountStore, User
+from hasys.manager.auth.sessions import SSO_MAX_AGE_SECONDS, NotAuthenticated, SessionStore
+from hasys.manager.auth.sso import ExternalIdentity, SingleSignOn
+from hasys.manager.auth.sso.oidc import LOGIN_TIMEOUT_SECONDS
+from hasys.manager.cluster_registry import ClusterRegistry
+from hasys.manager.data_directory import DataDirectory
+from hasys.manager.database import Database
+from hasys.manager.rpc_dispatch import Requester
+from hasys.manager.services.login import Door
+from hasys.manager.services.users import People
+from hasys.manager.v1 import manager_pb2 as pb
+from hasys.model.errors import ConfigRefused, Refused, Unavailable
+from tests.support.oidc import provider
+
+pytestmark = [
+    pytest.mark.anyio,
+    pytest.mark.filterwarnings("ignore:.*deprecated"),  # raised by the provider and by ldap3
+    pytest.mark.filterwarnings("ignore:'OpenIDCode.generate_user_info' does not accept"),  # raised by the provider
+]
+REDIRECT_URL = "https://manager:7443/signed-on"
+
+
+class FakeClock:
+    """The manager's clock, which a test can move."""
+
+    def __init__(self) -> None:
+        self.now = time.time()
+
+    def __call__(self) -> float:
+        return self.now
+
+
+@pytest.fixture
+def clock() -> FakeClock:
+    return FakeClock()
+
+
+@pytest.fixture(scope="module")
+def issuer() -> Iterator[str]:
+    """Run an OpenID Connect provider on loopback with the user ``kim``, and yield its URL."""
+    with provider("kim", ["operators", "plant 1"]) as url:
+        yield url
+
+
+@pytest.fixture
+def sso_file(tmp_path: Path, issuer: str) -> Path:
+    path = tmp_path / "sign-on.yaml"
+    path.write_text(f"openid: {{issuer: '{issuer}', client: hasys, secret: s3, title: Plant login}}")
+    return path
+
+
+@pytest.fixture
+def accounts(database: Database, clock: FakeClock) -> AccountStore:
+    return AccountStore(database, clock, clock)
+
+
+@pytest.fixture
+def login_service(database: Database, accounts: AccountStore, sso_file: Path, clock: FakeClock) -> Door:
+    return Door(accounts, SessionStore(database, clock, clock), SingleSignOn(sso_file, clock))
+
+
+def _write(path: Path, text: str) -> None:
+    path.write_text(text)
+
+
+async def log_in_at_provider(service: Door) -> pb.SignedRequest:
+    """Log in as ``kim`` at the provider and return the request that the browser sends after the redirect."""
+    started = await service.sign_on(pb.SignOnRequest(back=REDIRECT_URL), Requester("here"))
+    response = requests.post(started.url, data={"sub": "1"}, allow_redirects=False, timeout=10)  # noqa: ASYNC210
+    query = parse_qs(urlsplit(response.headers["Location"]).query)
+    return pb.SignedRequest(state=query["state"][0], kept=started.state, code=query["code"][0])
+
+
+async def test_oidc_user_logs_in_with_groups(login_service: Door, accounts: AccountStore) -> None:
+    assert (await login_service.look(pb.LookRequest(), Requester("here"))).sign_on == "Plant login"
+    assert (await login_service.signed(await log_in_at_provider(login_service), Requester("here"))).name == "kim"
+    assert (await accounts.find("kim")).groups == ("operators", "plant 1")
+
+
+async def test_oidc_callback_is_bound_to_browser_and_works_once(login_service: Door) -> None:
+    callback = await log_in_at_provider(login_service)
+    forged = pb.SignedRequest(state=callback.state, kept="another", code=callback.code)
+    with pytest.raises(Denied, match="not begun in this browser"):
+        await login_service.signed(forged, Requester("there"))
+    await login_service.signed(callback, Requester("here"))
+    with pytest.raises(Denied, match="not begun in this browser"):
+        await login_service.signed(callback, Requester("here"))
+
+
+async def test_oidc_login_expires(login_service: Door, clock: FakeClock) -> None:
+    callback = await log_in_at_provider(login_service)
+    clock.now += LOGIN_TIMEOUT_SECONDS + 1
+    with pytest.raises(Denied, match="too long ago"):
+        await login_service.signed(callback, Requester("here"))
+
+
+@pytest.mark.parametrize(
+    ("claim", "value", "expected_error"),
+    [("aud", "another", "aud"), ("exp", 1000, "expired"), ("nonce", "old", "nonce")],
+)
+async def test_id_token_with_wrong_audience_expiry_or_nonce_is_refused(
+    login_service: Door, monkeypatch: pytest.MonkeyPatch, claim: str, value: object, expected_error: str
+) -> None:
+    callback = await log_in_at_provider(login_service)
+    encode = joserfc.jwt.encode
+    monkeypatch.setattr(
+        joserfc.jwt, "encode", lambda header, claims, *args: encode(header, {**claims, claim: value}, *args)
+    )
+    with pytest.raises(Denied, match=f"does not prove who you are.*{expected_error}"):
+        await login_service.signed(callback, Requester("here"))
+
+
+@pytest.mark.parametrize(
+    ("claims", "warning"),
+    [
+        ({"groups": None, "_claim_names": {"groups": "src1"}}, "sent no groups for kim"),
+        ({"groups": ["0760b6cf-170e-4a14-91b3-4b78e0739963"]}, "sent IDs instead of group names for kim"),
+    ],
+)
+async def test_administrators_are_warned_when_group_claim_is_unusable(
+    database: Database, accounts: AccountStore, sso_file: Path, clock: FakeClock, monkeypatch: pytest.MonkeyPatch,
+    claims: dict[str, object], warning: str,
+) -> None:  # fmt: skip
+    sessions, sign_on, requester = (
+        SessionStore(database, clock, clock),
+        SingleSignOn(sso_file, clock),
+        Requester("here"),
+    )
+    service = Door(accounts, sessions, sign_on)
+    callback = await log_in_at_provider(service)
+    encode = joserfc.jwt.encode
+    monkeypatch.setattr(joserfc.jwt, "encode", lambda header, sent, *args: encode(header, {**sent, **claims}, *args))
+    assert (await service.signed(callback, requester)).name == "kim"
+    users = People(accounts, sessions, ClusterRegistry(sso_file.parent, clock), sign_on)
+    assert warning in (await users.list(pb.ListPeopleRequest(), requester)).trouble
+    assert warning in (await users.log(pb.LogRequest(), requester)).deeds[0].what
+
+
+async def test_provider_with_private_ca_is_reached_when_host_trusts_it(
+    login_service: Door, sso_file: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    certificate, key = DataDirectory(tmp_path).default_certificate()
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(certificate, key)
+
+    async def serve_discovery(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        await reader.readuntil(b"\r\n\r\n")
+        body = json.dumps({"issuer": issuer, "authorization_endpoint": f"{issuer}/login"})
+        writer.write(f"HTTP/1.1 200 OK\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode())
+        writer.close()
+        with suppress(ConnectionResetError):
+            await writer.wait_closed()
+
+    for name in ("REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE"):
+        monkeypatch.delenv(name, raising=False)
+    monkeypatch.setenv("SSL_CERT_FILE", str(certificate))
+    async with await asyncio.start_server(serve_discovery, "127.0.0.1", 0, ssl=context) as server:
+        issuer = f"https://127.0.0.1:{server.sockets[0].getsockname()[1]}"
+        _write(sso_file, f"openid: {{issuer: '{issuer}', client: hasys}}")
+        assert (await login_service.sign_on(pb.SignOnRequest(back=REDIRECT_URL), Requester("here"))).url.startswith(
+            f"{issuer}/login"
+        )
+
+
+async def test_password_login_works_when_provider_is_down(
+    login_service: Door, accounts: AccountStore, sso_file: Path
+) -> None:
+    await accounts.redeem_link(await accounts.create_bootstrap_link(), "lee", "horse battery")
+    with socket.create_server(("127.0.0.1", 0)) as sock:
+        port = sock.getsockname()[1]  # a free port that is closed again
+    _write(sso_file, f"openid: {{issuer: 'http://127.0.0.1:{port}', client: hasys}}")
+    with pytest.raises(Unavailable, match=r"gives no answer .* log in with a password"):
+        await login_service.sign_on(pb.SignOnRequest(back=REDIRECT_URL), Requester("here"))
+    assert (
+        await login_service.login(pb.LoginRequest(name="lee", password="horse battery"), Requester("here"))
+    ).name == "lee"
+
+
+async def test_sso_identity_cannot_take_over_local_account(accounts: AccountStore) -> None:
+    await accounts.redeem_link(await accounts.create_bootstrap_link(), "kim", "horse battery")
+    with pytest.raises(Denied, match="kim has a password here"):
+        await accounts.admit_external(ExternalIdentity("kim", ("operators",)))
+    assert (await accounts.find("kim")).groups == ()
+
+
+async def test_sso_account_stays_locked_and_has_no_local_password(accounts: AccountStore) -> None:
+    await accounts.redeem_link(await accounts.create_bootstrap_link(), "boss", "horse battery")
+    await accounts.admit_external(ExternalIdentity("kim"))
+    with pytest.raises(Refused, match="is not kept here"):
+        await accounts.change_password("kim", "", "horse battery", "here")
+    await accounts.put(User("kim", locked=True))
+    with pytest.raises(Denied, match="locked"):
+        await accounts.admit_external(ExternalIdentity("kim"))
+
+
+async def test_sso_session_expires_after_max_age(login_service: Door, database: Database, clock: FakeClock) -> None:
+    requester = Requester("here")
+    await login_service.signed(await log_in_at_provider(login_service), requester)
+    sessions = SessionStore(database, clock, clock)
+    await sessions.load()
+    for _ in range(3):
+        await sessions.authenticate(requester.cookie_secret or "")
+        clock.now += SSO_MAX_AGE_SECONDS / 3
+    with pytest.raises(NotAuthenticated):
+        await sessions.authenticate(requester.cookie_secret or "")
+
+
+@pytest.mark.parametrize(
+    ("text", "expected_error"),
+    [
+        ("openid: {issuer: 'http://login.example.com', client: hasys}", "openid.issuer.*https://"),
+        ("openid: {issuer: 'https://login.example.com'}", "openid.client: missing"),
+        ("ldap: {server: ldaps://ldap.example.com, user: uid=kim, base: dc=x}", "ldap.user.*{name}"),
+        ("ldap: {serv: ldaps://ldap.example.com}", "ldap.serv: unknown field"),
+        ("openid: {", "cannot be read"),
+    ],
+)
+async def test_invalid_sso_file_gives_one_line_error_and_passwords_still_work(
+    login_service: Door, accounts: AccountStore, sso_file: Path, text: str, expected_error: str
+) -> None:
+    await accounts.redeem_link(await accounts.create_bootstrap_link(), "lee", "horse battery")
+    _write(sso_file, text)
+    with pytest.raises(ConfigRefused, match=expected_error) as refused:
+        await login_service.sign_on(pb.SignOnRequest(back=REDIRECT_URL), Requester("here"))
+    assert "\n" not in str(refused.value)
+    with pytest.raises(Denied, match="is wrong"):  # as for any unknown user
+        await login_service.login(pb.LoginRequest(name="park", password="horse battery"), Requester("here"))
+    assert (
+        await login_service.login(pb.LoginRequest(name="lee", password="horse battery"), Requester("here"))
+    ).name == "lee"

@@ -1,0 +1,42 @@
+"""Tests that the manager keeps its stored notification state about its clusters when it starts."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from hasys.manager.data_directory import DataDirectory
+from hasys.manager.database import Database
+from hasys.manager.notifications.contacts import Vault
+from hasys.manager.notifications.state import NotificationState
+from hasys.manager.server import Manager, ManagerSettings
+from hasys.node.member_directories import write_client_dir
+from hasys.node.pki import CertificateAuthority
+from tests.support.manager.notifications.event_builders import MONDAY, event
+from tests.support.ports import free_port
+
+pytestmark = pytest.mark.anyio
+
+
+async def test_open_alerts_and_event_cursor_survive_startup(database: Database, tmp_path: Path) -> None:
+    data_dir, vault, ca = (
+        DataDirectory(tmp_path / "home"),
+        Vault(tmp_path / "key"),
+        CertificateAuthority.create("shop", "1"),
+    )
+    data_dir.create()
+    servers = [f"127.0.0.1:{free_port()}"]
+    write_client_dir(data_dir.clusters / "shop", ca, ca.issue_manager("office"), "shop", servers)
+    before = NotificationState(database, vault)
+    before.add_events("shop", "shop", [event("GroupFailed")], MONDAY, 0.0)
+    await before.flush()
+
+    async with Manager(ManagerSettings(data_dir), database, vault, {}).running():
+        await asyncio.sleep(0)  # Let the notification loop run its first pass.
+
+    after = NotificationState(database, vault)
+    await after.load()
+    assert after.cursors == before.cursors
+    assert list(after.open_problems("shop", "web")) == ["GroupFailed Group/web"]

@@ -1,0 +1,159 @@
+"""Tests for the handover at shutdown. A node moves its groups away first, and stops even if that fails."""
+
+from __future__ import annotations
+
+import re
+import sys
+from pathlib import Path
+
+import pytest
+
+from hasys.config import CommonStart, NodeConfig
+from hasys.config.node_yaml_parser import load
+from hasys.model.errors import ConfigRefused, Unreached
+from hasys.node import shutdown_handover
+from hasys.v1 import objects_pb2 as pb
+from tests.proofs import proves
+from tests.support.cli.fake_cluster import FakeCluster, operation_ends, web_group
+from tests.support.cli.fake_systemctl import FakeSystemctl
+
+
+def hand_over(config: NodeConfig) -> None:
+    shutdown_handover.hand_over(config, lambda line: print(line, file=sys.stderr))
+
+
+@pytest.fixture
+def local_cluster(monkeypatch: pytest.MonkeyPatch) -> FakeCluster:
+    fake = FakeCluster()
+    monkeypatch.setattr("hasys.node.shutdown_handover._create_client", lambda _config: fake)
+    return fake
+
+
+def test_handover_drains_node_and_waits_for_completion(
+    local_cluster: FakeCluster, cluster_dir: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    local_cluster.put(web_group())
+    local_cluster.changes = [operation_ends("Running"), operation_ends("Succeeded", "n1 has no groups")]
+    hand_over(load(cluster_dir / "n1"))
+    assert local_cluster.operations == [pb.OperationSpec(type=pb.OperationSpec.Drain, node="n1", reason="shutdown")]
+    assert capsys.readouterr().err == "hand-over: web: n1 has no groups\n"
+
+
+def test_shutdown_job_timeout_is_extended_for_long_stop(
+    local_cluster: FakeCluster, cluster_dir: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    systemctl = FakeSystemctl(tmp_path, monkeypatch)
+    group = web_group()
+    group.spec.failover.stop_timeout.FromSeconds(3000)
+    local_cluster.put(group)
+    local_cluster.changes = [operation_ends("Succeeded")]
+    hand_over(load(cluster_dir / "n1"))
+    assert "JobTimeoutSec=3310s" in (tmp_path / "reboot.target.d/zzz-hasys.conf").read_text()
+    assert systemctl.calls == ["daemon-reload"]
+
+
+def test_group_that_is_moving_away_counts_as_local(
+    local_cluster: FakeCluster, cluster_dir: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    group = web_group()
+    group.status.assignment.node, group.status.assignment.previous_node = "n2", "n1"
+    local_cluster.put(group)
+    local_cluster.changes = [operation_ends("Succeeded")]
+    hand_over(load(cluster_dir / "n1"))
+    assert "web: Succeeded" in capsys.readouterr().err
+
+
+def test_node_without_groups_reports_that_and_is_still_drained(
+    local_cluster: FakeCluster, cluster_dir: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    local_cluster.put(web_group())
+    local_cluster.changes = [operation_ends("Succeeded")]
+    hand_over(load(cluster_dir / "n2"))
+    assert len(local_cluster.operations) == 1
+    assert "no group runs here" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("reason", ["no server reached", "there is no majority"])
+def test_handover_gives_up_and_lets_node_stop_when_cluster_is_unavailable(
+    local_cluster: FakeCluster, cluster_dir: Path, capsys: pytest.CaptureFixture[str], reason: str
+) -> None:
+    local_cluster.connect_error = Unreached(reason)
+    hand_over(load(cluster_dir / "n1"))
+    assert f"given up, stopping all the same: {reason}" in capsys.readouterr().err
+
+
+def test_failed_drain_is_reported_with_its_reason(
+    local_cluster: FakeCluster, cluster_dir: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    local_cluster.put(web_group())
+    local_cluster.changes = [operation_ends("Failed", "no other node can take web")]
+    hand_over(load(cluster_dir / "n1"))
+    assert "web: no other node can take web" in capsys.readouterr().err
+
+
+def test_wait_is_bounded_by_stop_timeout_of_groups(
+    local_cluster: FakeCluster, cluster_dir: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("hasys.node.shutdown_handover._TIMEOUT_MARGIN_SECONDS", 0.0)
+    group = web_group()
+    group.spec.failover.stop_timeout.FromMilliseconds(20)
+    local_cluster.put(group)
+    hand_over(load(cluster_dir / "n1"))
+    assert "timed out after 0.02s: drain of n1 is still Pending" in capsys.readouterr().err
+
+
+def append_settings(directory: Path, text: str) -> Path:
+    (directory / "node.yaml").write_text((directory / "node.yaml").read_text() + text)
+    return directory
+
+
+@proves("A22")
+def test_a22_common_stop_runs_after_handover_and_reports_exit_status(
+    local_cluster: FakeCluster, cluster_dir: Path, tmp_path: Path, capfd: pytest.CaptureFixture[str]
+) -> None:
+    local_cluster.changes = [operation_ends("Succeeded", "n1 has no groups")]
+    marker = tmp_path / "stopped"
+    hand_over(
+        load(append_settings(cluster_dir / "n1", f"commonStop: {{command: [sh, -c, 'echo x >{marker}; exit 3']}}\n"))
+    )
+    assert marker.read_text() == "x\n"
+    lines = capfd.readouterr().err.splitlines()
+    assert [line.split(":")[0] for line in lines] == ["hand-over", "common stop"]
+    assert lines[1] == "common stop: exit status 3"
+
+
+def test_slow_or_missing_common_stop_does_not_block_shutdown(
+    local_cluster: FakeCluster, cluster_dir: Path, capfd: pytest.CaptureFixture[str]
+) -> None:
+    local_cluster.connect_error = Unreached("no server reached")
+    hand_over(load(append_settings(cluster_dir / "n1", "commonStop: {command: [sleep, '600'], timeout: 100ms}\n")))
+    assert "common stop: did not end within 0.1 s" in capfd.readouterr().err
+    hand_over(load(append_settings(cluster_dir / "n2", "commonStop: {command: [/no/such]}\n")))
+    assert "common stop: /no/such: No such file or directory" in capfd.readouterr().err
+
+
+def test_common_start_is_read_from_node_yaml_with_defaults(cluster_dir: Path) -> None:
+    text = "commonStart: {command: [/opt/prepare, now], timeout: 2m, wait: 1.5s, onFailure: Continue}\n"
+    assert load(append_settings(cluster_dir / "n1", text)).common_start == CommonStart(
+        ("/opt/prepare", "now"), 120.0, 1.5, continue_on_failure=True
+    )
+    assert load(append_settings(cluster_dir / "n2", "commonStart: {command: [x]}\n")).common_start == CommonStart(
+        ("x",)
+    )
+    assert load(cluster_dir / "w").common_start is None
+
+
+@pytest.mark.parametrize(
+    ("text", "fault"),
+    [
+        ("commonStart: x", "commonStart: expected a mapping with command, timeout, wait, onFailure"),
+        ("commonStart: {}", "commonStart.command: expected a list of words: the program and its arguments"),
+        ("commonStart: {command: [x], timeout: soon}", "commonStart.timeout: 'soon' is no duration: write it like"),
+        ("commonStart: {command: [x], wait: 25h}", "commonStart.wait: 25h is too long: at most 24h"),
+        ("commonStart: {command: [x], onFailure: Retry}", "commonStart.onFailure: 'Retry': use Stop or Continue"),
+        ("commonStop: {command: [x], wait: 1s}", "commonStop.wait: unknown field; known are command, timeout"),
+    ],
+)
+def test_invalid_common_start_or_stop_is_refused_with_field_name(cluster_dir: Path, text: str, fault: str) -> None:
+    with pytest.raises(ConfigRefused, match=re.escape(fault)):
+        load(append_settings(cluster_dir / "n1", f"{text}\n"))

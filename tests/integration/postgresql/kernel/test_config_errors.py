@@ -1,0 +1,80 @@
+"""Test invalid lines in postgresql.conf: the group continues as if the file were unchanged."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Iterator
+from contextlib import contextmanager
+
+import pytest
+
+from hasys.resources.postgresql import config_maintenance, synchronous_replication
+from hasys.resources.postgresql.interfaces import ReplicaState
+from tests.integration.postgresql.kernel.environment import (
+    SKIP_REASON,
+    BackgroundWrite,
+    Environment,
+    Node,
+    create_environment,
+)
+
+pytestmark = [pytest.mark.lab, pytest.mark.anyio, pytest.mark.skipif(bool(SKIP_REASON), reason=SKIP_REASON)]
+INVALID_LINES = ("work_mem 4 MB", "work_memo = 4MB")
+"""The first line has a syntax error, and the second sets a parameter that no PostgreSQL version knows."""
+
+
+@pytest.fixture
+async def pair() -> AsyncIterator[Environment]:
+    """Yield a primary and its synchronous standby."""
+    async with create_environment(2) as env:
+        await env.settle()
+        yield env
+
+
+@contextmanager
+def broken_config(*nodes: Node, line: str = INVALID_LINES[0]) -> Iterator[None]:
+    """Add an invalid line and a valid change to each node's configuration, and remove the invalid line on exit."""
+    before = [node.cluster.config.read_text() for node in nodes]
+    for node, text in zip(nodes, before, strict=True):
+        node.cluster.config.write_text(f"work_mem = '5MB'\n{text}{line}\n")
+    yield
+    for node, text in zip(nodes, before, strict=True):
+        node.cluster.config.write_text(f"work_mem = '5MB'\n{text}")
+
+
+@pytest.mark.parametrize("line", [INVALID_LINES[0], pytest.param(INVALID_LINES[1], marks=pytest.mark.deep)])
+async def test_commits_do_not_wait_for_a_sync_standby_lost_after_a_config_error(pair: Environment, line: str) -> None:
+    first, second = pair.nodes
+    settings_query = (
+        "select name, setting from pg_settings where source = 'configuration file' and name <> $1 order by name"
+    )
+    before = await first.query(settings_query, "synchronous_standby_names")
+    with broken_config(first, line=line):
+        await second.power_off()
+        write = BackgroundWrite(first, 1)
+        await pair.wait_until(lambda: write.confirmed is True)
+        assert await first.query(settings_query, "synchronous_standby_names") == before
+        await second.start_standby()
+        await pair.wait_for_sync_standby(first, second)
+
+
+async def test_standby_takes_over_when_every_node_has_the_same_config_error(pair: Environment) -> None:
+    first, second = pair.nodes
+    with broken_config(first, second):
+        await first.power_off()
+        await pair.promote(second)
+        await second.query("insert into r values (1)")
+
+
+@pytest.mark.deep
+async def test_corrected_config_file_applies_at_once(pair: Environment, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(synchronous_replication, "ACCESS_CHECK_SECONDS", 0.2)
+    monkeypatch.setattr(config_maintenance, "CHECK_SECONDS", 0.2)
+    first, second = pair.nodes
+    with broken_config(first, second):
+        for node in pair.nodes:
+            await pair.wait_until(lambda node=node: "syntax error" in node.replica.status.message)
+            assert await node.query_value("show work_mem") == "4MB"
+    for node in pair.nodes:
+        await pair.wait_until(lambda node=node: not node.replica.status.message)
+        assert await node.query_value("show work_mem") == "5MB"
+    assert [node.state for node in pair.nodes] == [ReplicaState.PRIMARY, ReplicaState.IN_SYNC]

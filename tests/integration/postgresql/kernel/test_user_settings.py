@@ -1,0 +1,188 @@
+"""Test that a database is as available and as protected under hasys as it is with the user's own settings alone."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+import anyio
+import asyncpg
+import pytest
+
+from hasys.resources.postgresql import config_maintenance, shutdown_tracker, synchronous_replication
+from hasys.resources.postgresql.interfaces import ReplicaState
+from hasys.resources.postgresql.settings import scram_verifier
+from tests.integration.postgresql.kernel.environment import (
+    BIN_DIR,
+    PORT,
+    SKIP_REASON,
+    Environment,
+    Node,
+    create_environment,
+)
+
+pytestmark = [pytest.mark.lab, pytest.mark.anyio, pytest.mark.skipif(bool(SKIP_REASON), reason=SKIP_REASON)]
+
+
+def configure(node: Node, settings: str) -> None:
+    (node.cluster.config.parent / "conf.d/10-own.conf").write_text(settings)
+
+
+@asynccontextmanager
+async def start_pair(settings: str) -> AsyncIterator[Environment]:
+    """Start a primary and its synchronous standby, both with these settings."""
+    async with create_environment(2) as env:
+        for node in env.nodes:
+            configure(node, settings)
+        await env.settle()
+        yield env
+
+
+async def switch_over(env: Environment) -> None:
+    old, new = env.primary, env.sync_standby
+    await old.stop()
+    await env.promote(new)
+    await old.start_standby()
+    await env.wait_for_sync_standby(new, old)
+
+
+async def test_application_defaults_and_old_standby_settings_do_not_prevent_a_switchover() -> None:
+    settings = """
+        default_transaction_isolation = serializable
+        default_transaction_read_only = on
+        primary_slot_name = 'old_standby'
+        archive_cleanup_command = 'pg_archivecleanup /nonexistent %r'
+    """
+    async with start_pair(settings) as env:
+        first, second = env.nodes
+        await first.query("insert into r values (1)")
+        assert await second.query_value("show archive_cleanup_command") == ""
+        with second.cluster.config.open("a") as file:
+            file.write("work_mem 4 MB\n")
+        await switch_over(env)
+        assert await second.rows() == [1]
+        async with second.connect() as client:
+            assert await client.fetchval("show default_transaction_isolation") == "serializable"
+
+
+async def test_the_retention_and_timeouts_of_the_user_apply() -> None:
+    async with start_pair("max_slot_wal_keep_size = -1\nwal_sender_timeout = 5min\nwal_receiver_timeout = 4min") as env:
+        first, second = env.nodes
+        names = "max_slot_wal_keep_size", "wal_sender_timeout", "wal_receiver_timeout"
+        assert [await first.query_value(f"show {name}") for name in names] == ["-1", "5min", "4min"]
+        assert await second.query_value("show wal_receiver_timeout") == "5s"
+        assert await first.query_value("show wal_keep_size") != "0"
+
+
+async def test_a_removed_setting_that_needs_a_restart_is_no_syntax_error() -> None:
+    async with start_pair("max_files_per_process = 900") as env:
+        first = env.primary
+        configure(first, "")
+        assert await first.query_value("select count(*) from pg_file_settings where sourcefile is null") > 0
+        await first.detach()
+        assert (
+            await config_maintenance.bypass_config_errors(
+                first.replica._context.server, first.replica._context.settings
+            )
+            == ""
+        )
+
+
+async def test_a_rejected_user_stays_rejected_and_other_clients_are_admitted(monkeypatch: pytest.MonkeyPatch) -> None:
+    async with create_environment(1) as env:
+        (node,) = env.nodes
+        # With clients, hasys would listen on all addresses, which collides with the servers of parallel tests.
+        monkeypatch.setattr("hasys.resources.postgresql.settings._WILDCARD_ADDRESSES", {node.host})
+        context = node.replica._context
+        context.settings = dataclasses.replace(context.settings, clients=lambda: ["127.0.0.0/8"])
+        node.cluster.hba.write_text("host all blocked all reject\n")
+        await env.promote(node)
+        for user in ("blocked", "allowed"):
+            await node.query(f"create role {user} login password '{scram_verifier('secret')}'")
+        target = {"host": node.host, "port": PORT, "database": "postgres", "password": "secret", "ssl": "require"}
+        await (await asyncpg.connect(user="allowed", **target)).close()
+        with pytest.raises(asyncpg.InvalidAuthorizationSpecificationError, match="rejects connection"):
+            await asyncpg.connect(user="blocked", **target)
+
+
+async def test_a_hanging_archive_command_does_not_hold_a_switchover(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The stop may take longer than the test, so only the handling of the archiver can end it."""
+    monkeypatch.setattr("hasys.resources.postgresql.replica.STOP_TIMEOUT_SECONDS", 3600)
+    monkeypatch.setattr(shutdown_tracker, "ARCHIVER_TIMEOUT_SECONDS", 1)
+    async with start_pair("archive_command = 'sleep 3600'") as env:
+        first, second = env.nodes
+        await first.query("insert into r values (1)")
+        await first.query("select pg_switch_wal()")
+        await env.wait_until(lambda: bool(first.send_signal(0, "sleep")))
+        await switch_over(env)
+        assert await second.rows() == [1]
+        assert ReplicaState.REWINDING not in first.states
+
+
+async def test_a_logical_consumer_that_reads_nothing_does_not_hold_a_switchover(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Its sender blocks on a full socket, and PostgreSQL writes no shutdown checkpoint before that sender has ended."""
+    monkeypatch.setattr("hasys.resources.postgresql.replica.STOP_TIMEOUT_SECONDS", 3600)
+    async with start_pair("wal_level = logical\nwal_sender_timeout = 0") as env:
+        first = env.primary
+        await first.query("create table wide (t text)")
+        await first.query("alter table wide alter t set storage external")
+        await first.query("create publication everything for all tables")
+        await first.query("select from pg_create_logical_replication_slot('changes', 'pgoutput')")
+        await first.query("insert into wide select repeat('x', 100000) from generate_series(1, 30)")
+        command = [BIN_DIR / "pg_recvlogical", "-h", first.cluster.socket_dir, "-p", str(PORT), "-U", "postgres"]
+        command += ["-d", "postgres", "-S", "changes", "--start", "--no-loop", "-f", "-"]
+        command += ["-o", "proto_version=1", "-o", "publication_names=everything"]
+        async with await anyio.open_process(command) as consumer:
+            try:
+                assert consumer.stdout is not None
+                await consumer.stdout.receive(1)  # Read nothing else, so that the consumer blocks on its output.
+                await switch_over(env)
+            finally:
+                consumer.kill()
+        assert ReplicaState.REWINDING not in first.states
+
+
+async def test_slots_are_reported_before_a_switchover_and_recreated_or_lost_after_it(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(synchronous_replication, "SLOT_CHECK_SECONDS", 0)
+    async with start_pair("wal_level = logical") as env:
+        first, second = env.nodes
+        for name in ("backup", "retired"):
+            await first.query("select from pg_create_physical_replication_slot($1, true)", name)
+        await first.query("select from pg_create_logical_replication_slot('earlier', 'pgoutput')")
+        await env.wait_until(lambda: "slots earlier" in first.replica.status.message)
+        await first.query("select from unnest(array['retired', 'earlier']) as name, pg_drop_replication_slot(name)")
+        await first.query("select from pg_create_logical_replication_slot('changes', 'pgoutput')")
+        await env.wait_until(lambda: first.replica.status.message.endswith("logical replication slots changes"))
+        assert not [reason for reason, _ in first.events if reason.startswith("Slots")]
+        await switch_over(env)
+        assert [event for event in second.events if event[0].startswith("Slots")] == [
+            ("SlotsRecreated", "backup"),
+            ("SlotsLost", "changes existed only on the former primary"),
+        ]
+        assert [row[0] for row in await second.query("select slot_name::text from pg_replication_slots")] == ["backup"]
+
+
+async def test_a_slot_that_loses_its_wal_is_reported() -> None:
+    async with create_environment(1) as env:
+        (node,) = env.nodes
+        configure(node, "wal_keep_size = 0\nmax_slot_wal_keep_size = 1MB")
+        await env.promote(node)
+        await node.query("select from pg_create_physical_replication_slot('slow', true)")
+        await node.query("select pg_logical_emit_message(true, '', repeat('x', 5000000))")
+        await node.query("checkpoint")
+        await env.wait_until(lambda: "slow fell too far behind" in dict(node.events).get("SlotsLost", ""))
+
+
+async def test_the_cause_of_a_failed_start_is_read_from_the_logging_collector() -> None:
+    async with create_environment(1) as env:
+        (node,) = env.nodes
+        configure(node, "logging_collector = on")
+        node.cluster.hba.write_text("nonsense\n")
+        await node.start_primary()
+        await env.wait_until(lambda: bool(node.exits))
+        assert "could not load" in str(node.exits[0])

@@ -1,0 +1,70 @@
+"""Test that a name can be written in a zone with wildcards, and that records of other owners stay protected."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from hasys.resources.dns_name import nameserver
+from hasys.resources.dns_name.nameserver import DnsCredentials, DnsError, OwnerStamp
+from tests.support import bind
+from tests.support.bind import ZONE, NameServer
+from tests.support.lab.network import private_network
+
+pytestmark = [pytest.mark.lab, pytest.mark.anyio]
+
+SERVER_IP, NODE_IP = "10.9.0.1", "192.0.2.1"
+STAMP = OwnerStamp(0, 3, "n1")
+RECORDS = """
+*.address.www IN A 192.0.2.9
+*.text.www IN A 192.0.2.9
+*.text.www IN TXT "v=spf1 -all"
+*.inside.www IN CNAME ns
+*.outside.www IN CNAME elsewhere.test.
+app.below.www IN A 192.0.2.9
+*.app.below.www IN CNAME ns
+app.alias.www IN CNAME ns
+*.app.alias.www IN CNAME ns
+_hasys.app.foreign.www IN TXT "reserved"
+"""
+
+
+@pytest.fixture
+def anyio_backend() -> str:
+    return "asyncio"
+
+
+@pytest.fixture
+def server(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[NameServer]:
+    monkeypatch.setattr(bind, "ZONE_RECORDS", bind.ZONE_RECORDS + RECORDS)
+    with private_network(), NameServer(tmp_path / "named", SERVER_IP) as name_server:
+        yield name_server
+
+
+async def write_name(server: NameServer, name: str) -> None:
+    credentials = DnsCredentials(str(server.key))
+    records = await nameserver.query(SERVER_IP, name, credentials)
+    assert records.owner() is None
+    await nameserver.replace_records(SERVER_IP, name, records, [NODE_IP], STAMP, 30, credentials)
+
+
+async def test_name_covered_by_wildcard_is_written(server: NameServer) -> None:
+    for kind in ("address", "text", "inside", "outside", "below"):
+        name = f"app.{kind}.www.{ZONE}"
+        await write_name(server, name)
+        assert server.query(name) == [NODE_IP], kind
+        assert (await nameserver.query(SERVER_IP, name, DnsCredentials(str(server.key)))).owner() == STAMP
+
+
+async def test_foreign_records_and_newer_owner_are_not_overwritten(server: NameServer) -> None:
+    for kind, reason in (("alias", "is an alias"), ("foreign", "which hasys never wrote")):
+        with pytest.raises(DnsError, match=reason):
+            await write_name(server, f"app.{kind}.www.{ZONE}")
+    name, credentials = f"app.address.www.{ZONE}", DnsCredentials(str(server.key))
+    stale = await nameserver.query(SERVER_IP, name, credentials)
+    await write_name(server, name)
+    with pytest.raises(DnsError, match="has just changed it"):
+        await nameserver.replace_records(SERVER_IP, name, stale, ["192.0.2.2"], OwnerStamp(0, 2, "n2"), 30, credentials)
+    assert server.query(name) == [NODE_IP]

@@ -1,0 +1,72 @@
+"""Test that a process stuck in the kernel on an unresponsive disk does not block its group."""
+
+from __future__ import annotations
+
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import anyio
+import pytest
+
+from hasys.lab.lab import missing
+from hasys.linux import cgroup
+from hasys.linux.procfs import stat
+from hasys.resources.application import process, service_interface
+from hasys.resources.application.cgroup import Cgroup
+from hasys.resources.driver import TemporaryError
+from tests.support.lab.application_harness import ApplicationHarness, create_harness, until
+
+pytestmark = [pytest.mark.lab, pytest.mark.anyio, pytest.mark.skipif(bool(missing()), reason="needs root")]
+
+
+@pytest.fixture
+def harness(tmp_path: Path) -> Iterator[ApplicationHarness]:
+    yield from create_harness(tmp_path)
+
+
+@pytest.fixture
+def frozen_disk(tmp_path: Path) -> Iterator[Path]:
+    """Yield the mount point of a frozen file system, on which every write blocks."""
+    image, mount_point = tmp_path / "disk.img", tmp_path / "disk"
+    mount_point.mkdir()
+    for argv in (
+        ("truncate", "-s", "16M", image),
+        ("mkfs.ext4", "-q", image),
+        ("mount", "-o", "loop", image, mount_point),
+        ("fsfreeze", "-f", mount_point),
+    ):
+        subprocess.run(argv, check=True)
+    try:
+        yield mount_point
+    finally:
+        thaw(mount_point)
+        subprocess.run(["umount", mount_point], check=True)
+
+
+def thaw(mount_point: Path) -> None:
+    subprocess.run(["fsfreeze", "-u", mount_point], check=False, stderr=subprocess.DEVNULL)
+
+
+async def test_program_stuck_on_disk_is_abandoned_and_blocks_second_instance(
+    harness: ApplicationHarness, frozen_disk: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(service_interface, "KILL_TIMEOUT_SECONDS", 0.2)
+    spec = harness.shell_spec(f"exec touch {frozen_disk}/file")
+    app = harness.new_agent(spec)
+    async with app.running():
+        await until(lambda: bool(app.cgroup.pids()))
+        [pid] = app.cgroup.pids()
+        await until(lambda: (process_stat := stat(pid)) is not None and process_stat.state == "D")
+    with anyio.fail_after(5):
+        await app.driver.stop(force=True)
+    assert app.cgroup.is_populated()
+    assert not cgroup.has_live_processes(app.cgroup.path)  # So the guard can release the group.
+    with pytest.raises(TemporaryError, match=rf"still there: process {pid} \(touch, state D\)"):
+        await app.cgroup.destroy(0.1)
+    thaw(frozen_disk)
+    await until(lambda: not app.cgroup.is_populated())
+    await process.reap_killed(
+        await process.start(process.CommandSpec(("true",)), Cgroup(app.cgroup.path), Path("/dev/null"))
+    )
+    assert stat(pid) is None

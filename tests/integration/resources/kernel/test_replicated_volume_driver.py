@@ -1,0 +1,174 @@
+"""Test ReplicatedVolume on a real kernel and file system, with a fake DRBD whose device is a loop device (B2)."""
+
+from __future__ import annotations
+
+import os
+import signal
+import subprocess
+from collections.abc import Iterator
+from datetime import timedelta
+from pathlib import Path
+
+import anyio
+import pytest
+
+from hasys.resources.driver import MountTarget, State, TemporaryError
+from hasys.resources.volume.drbd import DrbdAdmin
+from hasys.resources.volume.mounts import MountManager
+from hasys.resources.volume.replicated_volume import DrbdReplica
+from hasys.resources.volume.shared_disk import SharedDiskDriver
+from hasys.v1 import objects_pb2 as pb
+from tests.proofs import proves
+from tests.support.lab.disk_harness import DiskHarness, sh, until
+from tests.support.lab.fake_drbd import FakeDrbd
+
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.anyio,
+    pytest.mark.skipif(os.geteuid() != 0, reason="needs root"),
+    proves("B2"),
+]
+
+
+class VolumeHarness(DiskHarness):
+    """The shared disk harness, with the disk replicated by a fake DRBD."""
+
+    def __init__(self, directory: Path, version: int) -> None:
+        super().__init__(directory)
+        self.drbd = FakeDrbd(directory / "drbd", version, self.device)
+
+    def driver(self, **changes: object) -> SharedDiskDriver:
+        disk_driver = super().driver()
+        spec = pb.ReplicatedVolumeSpec(
+            drbd_resource="r0", device=self.device, mount_point=self.mount_point, **changes  # type: ignore[arg-type]
+        )  # fmt: skip
+        if not spec.HasField("promote_timeout"):
+            spec.promote_timeout.FromSeconds(10)
+        replica = DrbdReplica(disk_driver.context, spec, DrbdAdmin(self.drbd.kernel))
+        return SharedDiskDriver(disk_driver.context, spec, disk_driver._paths, MountManager(), replica)
+
+    def start_device_reader(self, *devices: str) -> int:
+        """Start a process that has these devices open but no file on the file system, and return its PID.
+
+        The first device is enough for DRBD to count as held.
+        """
+        handles = [os.open(device, os.O_RDONLY) for device in devices]
+        self.users.append(subprocess.Popen(["sleep", "600"], pass_fds=handles))
+        for handle in handles:
+            os.close(handle)
+        self.drbd.set(held=self.users[-1].pid)
+        return self.users[-1].pid
+
+
+@pytest.fixture(params=[8, 9])
+def harness(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[VolumeHarness]:
+    volume_harness = VolumeHarness(tmp_path, request.param)
+    yield volume_harness
+    volume_harness.close()
+
+
+async def test_b2_volume_is_promoted_before_mount_and_demoted_after_unmount(harness: VolumeHarness) -> None:
+    harness.permit = anyio.Event()
+    driver = harness.driver()
+    assert driver.fence_targets() == (MountTarget(harness.device, harness.mount_point),)
+    async with anyio.create_task_group() as tasks:
+        tasks.start_soon(driver.run)
+        await until(lambda: driver.condition.state is State.STARTING)
+        assert harness.drbd.calls == []
+        harness.permit.set()
+        await until(lambda: driver.condition.state is State.RUNNING)
+        tasks.cancel_scope.cancel()
+    assert (harness.is_mounted, harness.drbd.role) == (True, "Primary")
+    assert await harness.driver().adopt()
+    await driver.stop(force=False)  # The fake refuses to demote a mounted device.
+    assert (harness.is_mounted, harness.drbd.role) == (False, "Secondary")
+    assert harness.drbd.calls == ["primary r0", "secondary r0"]
+
+
+async def test_b2_start_waits_for_peer_demotion_and_up_to_date_data(harness: VolumeHarness) -> None:
+    harness.drbd.set(peer_role="Primary")
+    driver = harness.driver()
+    async with anyio.create_task_group() as tasks:
+        tasks.start_soon(driver.run)
+        await until(lambda: "is Primary" in driver.condition.message)
+        harness.drbd.set(peer_role="Secondary", disk="Inconsistent", state="SyncTarget")
+        await until(lambda: "the local disk is Inconsistent, not UpToDate" in driver.condition.message)
+        assert (harness.drbd.calls, driver.condition.state) == ([], State.STARTING)
+        harness.drbd.set(disk="UpToDate", state="Connected")
+        await until(lambda: driver.condition.state is State.RUNNING)
+        tasks.cancel_scope.cancel()
+    await driver.stop(force=True)
+    assert harness.drbd.role == "Secondary"
+
+
+@proves("S1b")
+@pytest.mark.parametrize(
+    ("changes", "reason"),
+    [
+        ({"disk": "Outdated"}, "r0 is not promoted: the local disk is Outdated, not UpToDate (for 0.1 s)"),
+        ({"disk": "Diskless"}, "r0 is not promoted: the local disk is Diskless, not UpToDate"),
+        ({"state": "StandAlone", "peer_disk": "DUnknown"}, "r0 is not promoted: StandAlone: DRBD gave the connection"),
+        ({"up": False}, "r0 is not up on this node: drbdadm up r0"),
+    ],
+)
+async def test_b2_volume_without_latest_data_is_not_promoted_and_reports_why(
+    harness: VolumeHarness, changes: dict[str, object], reason: str
+) -> None:
+    harness.drbd.set(**changes)
+    driver = harness.driver(promote_timeout=timedelta(seconds=0.1))
+    async with harness.running(driver):
+        assert driver.condition.state is State.FAILED
+        assert driver.condition.message.startswith(reason)
+    assert (harness.is_mounted, harness.drbd.calls) == (False, [])
+    await driver.stop(force=False)
+    assert harness.drbd.calls == []
+
+
+async def test_b2_failed_demotion_blocks_stop_and_is_reported(harness: VolumeHarness) -> None:
+    async with harness.running(harness.driver()) as driver:
+        assert driver.condition.state is State.RUNNING
+    harness.drbd.set(held=True)
+    with pytest.raises(TemporaryError, match="Device is held open by someone"):
+        await driver.stop(force=False)
+    assert not harness.is_mounted
+    harness.drbd.set(held=False)
+    await driver.stop(force=False)
+    assert harness.drbd.role == "Secondary"
+
+
+async def test_b2_process_holding_raw_device_is_named_and_killed_on_forced_stop(harness: VolumeHarness) -> None:
+    """A backup of the raw device is a typical example."""
+    async with harness.running(harness.driver(kill_after=timedelta(hours=1))) as driver:
+        assert driver.condition.state is State.RUNNING
+    pid = harness.start_device_reader(harness.device)
+    with pytest.raises(TemporaryError, match=f"n1 still uses {harness.device}: process {pid} .sleep."):
+        await driver.stop(force=False)
+    assert harness.users[0].poll() is None
+    await driver.stop(force=True)
+    assert (harness.drbd.role, harness.users[0].wait()) == ("Secondary", -signal.SIGKILL)
+    assert harness.events == [f"MountUsersKilled: {harness.mount_point} is used by process {pid} (sleep)"]
+
+
+async def test_b2_process_holding_other_disks_too_is_named_but_not_killed(harness: VolumeHarness) -> None:
+    async with harness.running(harness.driver(kill_after=timedelta(0))) as driver:
+        assert driver.condition.state is State.RUNNING
+    pid = harness.start_device_reader(harness.device, sh("losetup", "--find"))
+    with pytest.raises(TemporaryError, match=f"process {pid} .sleep.: tell sleep to leave {harness.device} alone"):
+        await driver.stop(force=True)
+    assert harness.users[0].poll() is None
+    harness.drbd.set(held=False)
+    await driver.stop(force=False)
+
+
+async def test_b2_split_brain_is_reported_while_running_and_not_resolved(
+    harness: VolumeHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("hasys.resources.volume.shared_disk.POLL_SECONDS", 0.01)
+    async with harness.running(harness.driver()) as driver:
+        assert driver.condition.message == ""
+        harness.drbd.set(state="StandAlone", peer_disk="DUnknown", peer_role="Unknown")
+        await until(lambda: driver.condition.message.startswith("StandAlone: DRBD gave the connection to"))
+        assert driver.condition.state is State.RUNNING
+        sh("umount", harness.mount_point)
+        await until(lambda: driver.condition.state is not State.RUNNING)
+    assert harness.drbd.calls == ["primary r0"]

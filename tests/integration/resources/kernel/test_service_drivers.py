@@ -1,0 +1,449 @@
+"""Test the Database, Command and SystemdUnit resources on a real kernel (B10).
+
+SystemdUnit is tested against both a fake ``systemctl`` and a real systemd.
+"""
+
+from __future__ import annotations
+
+import os
+import shlex
+import subprocess
+import time
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from pathlib import Path
+
+import anyio
+import pytest
+
+from hasys.resources.adoption_records import RuntimeRecords
+from hasys.resources.application import driver as application
+from hasys.resources.application.cgroup import Cgroup, node_cgroup_path
+from hasys.resources.application.output_files import OutputFiles
+from hasys.resources.application.service_interface import ServicePaths
+from hasys.resources.application.supervision import SupervisedDriver
+from hasys.resources.command import CommandDriver
+from hasys.resources.driver import CgroupTarget, Driver, DriverContext, ResourceInstance, State, TemporaryError
+from hasys.resources.systemd_unit.driver import START_LINK, clean_up_after_fence, create_systemd_unit_driver
+from hasys.resources.systemd_unit.systemctl import Systemctl
+from hasys.v1 import objects_pb2 as pb
+from tests.proofs import proves
+from tests.support.lab import fake_systemctl
+from tests.support.lab.booted import boot, wait_booted
+from tests.support.lab.environment import lab_or_skip
+
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.anyio,
+    pytest.mark.skipif(os.geteuid() != 0, reason="needs root"),
+]
+
+FAST_RESTART = pb.Restart(retries=1)
+FAST_RESTART.start_time.FromMilliseconds(20)
+FAST_RESTART.backoff.FromMilliseconds(10)
+
+
+class DriverHarness:
+    """The cgroup, files and recorded events of the resources of one test."""
+
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        self.base = Cgroup(node_cgroup_path(f"test-{os.getpid()}"))
+        self.base.create()
+        self.outputs, self.records = OutputFiles(directory / "output"), RuntimeRecords(directory / "resources")
+        self.events: list[str] = []
+
+    def driver_context(self, epoch: int = 1) -> tuple[DriverContext, ServicePaths]:
+        instance = ResourceInstance("n1", "web", "step", epoch)
+        context = DriverContext(
+            instance, anyio.lowlevel.checkpoint, lambda: None, lambda r, c: self.events.append(f"{r}: {c}")
+        )
+        helpers = Cgroup(self.base.path / "agent" / "web.step")
+        return context, ServicePaths(
+            instance, Cgroup(self.base.path / "groups/web/step"), helpers, self.records, self.outputs
+        )
+
+    def read_log(self, name: str = "said") -> str:
+        file = self.directory / name
+        return file.read_text() if file.exists() else ""
+
+    def close(self) -> None:
+        self.base.kill()
+        deadline = time.monotonic() + 5
+        while self.base.is_populated() and time.monotonic() < deadline:
+            os.sched_yield()
+        self.base.remove()
+
+
+@pytest.fixture
+def harness(tmp_path: Path) -> Iterator[DriverHarness]:
+    driver_harness = DriverHarness(tmp_path)
+    yield driver_harness
+    driver_harness.close()
+
+
+async def until(condition: Callable[[], bool]) -> None:
+    with anyio.fail_after(10):
+        while not condition():  # noqa: ASYNC110  # Other processes send no notification.
+            await anyio.sleep(0.005)
+
+
+@asynccontextmanager
+async def running(driver: Driver, *states: State) -> AsyncIterator[None]:
+    """Run the driver until it reaches one of ``states``, and keep it running until the context exits."""
+    async with anyio.create_task_group() as tasks:
+        tasks.start_soon(driver.run)
+        await until(lambda: driver.condition.state in (states or (State.RUNNING, State.FAILED)))
+        yield
+        tasks.cancel_scope.cancel()
+
+
+# ---------------------------------------------------------------- Command
+
+
+def command_driver(
+    harness: DriverHarness, run: str, undo: str = "", epoch: int = 1, *, tolerant: bool = False
+) -> CommandDriver:
+    spec = pb.CommandSpec(run=pb.Script(command=["sh", "-c", run], working_directory=str(harness.directory)))
+    if undo:
+        spec.undo.CopyFrom(pb.Script(command=["sh", "-c", undo], working_directory=str(harness.directory)))
+    spec.on_start_failure = pb.Continue if tolerant else pb.Stop
+    context, paths = harness.driver_context(epoch)
+    return CommandDriver(context, spec, paths)
+
+
+async def test_command_runs_once_per_epoch_despite_agent_restart(harness: DriverHarness) -> None:
+    for _ in range(2):
+        driver = command_driver(harness, "echo ran >>said; echo done")
+        async with running(driver):
+            assert driver.condition.state is State.RUNNING
+    assert harness.read_log() == "ran\n"
+    async with running(command_driver(harness, "echo ran >>said", epoch=2)):
+        assert harness.read_log() == "ran\nran\n"
+
+
+@proves("B10")
+async def test_command_exit_code_and_output_are_kept_on_success_and_failure(harness: DriverHarness) -> None:
+    driver = command_driver(harness, "echo all well")
+    async with running(driver):
+        assert (driver.condition.exit_code, driver.condition.output) == (0, "all well\n")
+    await driver.stop(force=False)
+    driver = command_driver(harness, "echo no such volume; exit 7")
+    async with running(driver):
+        assert driver.condition.state is State.FAILED
+        assert driver.condition.message == "command exit status 7: no such volume"
+        assert (driver.condition.exit_code, driver.condition.output.splitlines()[-1]) == (7, "no such volume")
+
+
+async def test_command_and_its_children_are_killed_on_timeout(harness: DriverHarness) -> None:
+    driver = command_driver(harness, "sleep 600 & sleep 600")
+    driver._spec.run.timeout.FromMilliseconds(200)
+    async with running(driver):
+        assert driver.condition.message == "command did not end within 0.2 s"
+        assert not driver._paths.cgroup.is_populated()
+
+
+async def test_undo_runs_once_on_stop_even_after_failed_command(harness: DriverHarness) -> None:
+    driver = command_driver(harness, "false", undo="echo undone >>said")
+    async with running(driver):
+        pass
+    await driver.stop(force=False)
+    assert harness.read_log() == "undone\n"
+    await driver.stop(force=False)
+    assert harness.read_log() == "undone\n"
+
+
+async def test_undo_runs_before_remaining_processes_are_stopped_gracefully(harness: DriverHarness) -> None:
+    program = "trap 'sleep 0.1; echo saved >>said; exit 0' TERM; echo >>begun; while :; do sleep 0.01; done"
+    start = f'for n in 1 2; do setsid sh -c "{program}" & echo $! >pid; done'
+    driver = command_driver(harness, start, undo="kill $(cat pid) && echo undone >>said")
+    driver._spec.run.working_directory = str(harness.directory)
+    async with running(driver):
+        assert driver.condition.state is State.RUNNING, driver.condition
+        started_file = harness.directory / "begun"
+        await until(lambda: started_file.exists() and started_file.read_text() == "\n\n")
+    await driver.stop(force=False)
+    assert sorted(harness.read_log().split()) == ["saved", "saved", "undone"]
+
+
+async def test_failed_undo_blocks_stop_unless_failures_are_tolerated(harness: DriverHarness) -> None:
+    driver = command_driver(harness, "true", undo="echo busy; exit 1")
+    async with running(driver):
+        pass
+    with pytest.raises(TemporaryError, match="undo exit status 1: busy"):
+        await driver.stop(force=False)
+    assert harness.events == ["UndoFailed: undo exit status 1: busy"]
+    await command_driver(harness, "true", undo="echo busy; exit 1", tolerant=True).stop(force=False)
+    assert not await driver.adopt()
+
+
+async def test_command_that_never_succeeded_does_not_block_stop(harness: DriverHarness) -> None:
+    driver = command_driver(harness, "false", undo="echo nothing to undo; exit 1")
+    async with running(driver):
+        pass
+    await driver.stop(force=False)
+    assert harness.events == ["UndoFailed: undo exit status 1: nothing to undo"]
+    driver = command_driver(harness, "true", undo="echo asked >>said")
+    driver._spec.run.command[:] = ["/opt/no-such/program"]
+    async with running(driver):
+        assert driver.condition.message == "command: command /opt/no-such/program does not exist on this node"
+    await driver.stop(force=False)
+    assert harness.read_log() == ""
+
+
+async def test_forced_stop_skips_undo(harness: DriverHarness) -> None:
+    driver = command_driver(harness, "sleep 600 &", undo="echo undone >>said")
+    async with running(driver):
+        assert driver._paths.cgroup.is_populated()
+    driver.kill()
+    await driver.stop(force=True)
+    assert harness.read_log() == ""
+    assert not driver._paths.cgroup.is_populated()
+
+
+# ---------------------------------------------------------------- Database
+
+
+def database_driver(harness: DriverHarness, status: str = "") -> SupervisedDriver:
+    """Return the driver of a fake database that daemonizes, logs its user name and stops on request."""
+    directory = harness.directory
+    directory.chmod(0o777)
+    serve = "trap 'echo clean >>said; exit' TERM; touch serving; while :; do sleep 0.01; done"
+    (directory / "serve").write_text(serve)
+    spec = pb.DatabaseSpec(
+        start=["sh", "-c", "id -un >>said; sh ./serve & echo $! >pid"],
+        stop=["sh", "-c", "kill $(cat pid); while [ -e /proc/$(cat pid) ]; do sleep 0.01; done"],
+        status=["sh", "-c", status] if status else [],
+        user="nobody", working_directory=str(directory), restart=FAST_RESTART,
+    )  # fmt: skip
+    spec.check_interval.FromMilliseconds(100)
+    context, paths = harness.driver_context()
+    return application.create_database_driver(context, spec, paths)
+
+
+async def test_database_runs_as_its_user_and_stops_gracefully(harness: DriverHarness) -> None:
+    driver = database_driver(harness)
+    assert driver.fence_targets() == (CgroupTarget(str(harness.base.path / "groups/web/step")),)
+    async with running(driver):
+        assert driver.condition.state is State.RUNNING
+        await until(lambda: harness.read_log() == "nobody\n")
+        await until((harness.directory / "serving").exists)  # The signal handler is now installed.
+    await driver.stop(force=False)
+    await until(lambda: harness.read_log() == "nobody\nclean\n")
+    assert not Cgroup(harness.base.path / "groups/web/step").is_populated()
+
+
+async def test_unresponsive_database_is_restarted_in_place_and_then_fails(harness: DriverHarness) -> None:
+    driver = database_driver(harness, status="test ! -e broken || { echo no connection; exit 2; }")
+    async with running(driver):
+        (harness.directory / "broken").touch()
+        await until(lambda: driver.condition.state is State.FAILED)
+    assert driver.condition.exit_code == 2
+    assert "status script: exit status 2: no connection" in driver.condition.message
+    assert harness.events == ["ResourceRestarted: status script: exit status 2: no connection: restart 1 of 1"]
+
+
+# ---------------------------------------------------------------- SystemdUnit
+
+
+class SystemdHarness:
+    """A real or fake systemd in which tests create their units."""
+
+    def __init__(
+        self, harness: DriverHarness, systemctl: Systemctl, units: Path, cgroups: Path, *, is_real: bool = False
+    ) -> None:
+        self.harness, self.systemctl, self.units, self.cgroups, self.is_real = (
+            harness,
+            systemctl,
+            units,
+            cgroups,
+            is_real,
+        )
+
+    def create_unit(
+        self, name: str = "demo-test.service", command: str = "exec sleep 600", extra_lines: str = ""
+    ) -> SupervisedDriver:
+        """Write a unit that runs ``command``, and return a driver for it."""
+        text = f"[Service]\nExecStart=/bin/sh -c '{command}'\n{extra_lines}" if self.is_real else f"{command}\n"
+        (self.units / name).write_text(text)
+        if self.is_real:
+            self.run_systemctl("daemon-reload")
+        spec = pb.SystemdUnitSpec(unit=name, restart=FAST_RESTART)
+        spec.check_interval.FromMilliseconds(50)
+        spec.stop_timeout.FromMilliseconds(500)
+        context, paths = self.harness.driver_context()
+        return create_systemd_unit_driver(context, spec, paths, self.cgroups, self.systemctl)
+
+    def run_systemctl(self, *args: str) -> str:
+        """Run the real ``systemctl`` and return its output, even if it fails."""
+        command = [self.systemctl.program, *args]
+        return subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False).stdout
+
+    def edit(self, name: str, text: str) -> None:
+        """Write an override for the unit, as ``systemctl edit`` does."""
+        drop_in_dir = self.units / f"{name}.d"
+        drop_in_dir.mkdir(exist_ok=True)
+        (drop_in_dir / "override.conf").write_text(text)
+        self.run_systemctl("daemon-reload")
+
+    def is_alive(self, name: str = "demo-test.service") -> bool:
+        return Cgroup(self.cgroups / "system.slice" / name).is_populated()
+
+
+@pytest.fixture(params=["stand-in", "real"])
+def systemd(request: pytest.FixtureRequest, harness: DriverHarness) -> Iterator[SystemdHarness]:
+    if request.param == "stand-in":
+        program = fake_systemctl.install(harness.directory / "units", harness.base.path)
+        (harness.directory / "runtime").mkdir()
+        fake = Systemctl(str(program), harness.directory / "runtime")
+        yield SystemdHarness(harness, fake, harness.directory / "units", harness.base.path)
+        return
+    with lab_or_skip() as lab:
+        machine = lab.machine("n1", 1, boot(str(lab.record.data)), pid1=True)
+        wait_booted(machine)
+        program = harness.directory / "systemctl"
+        program.write_text(f'#!/bin/sh\nexec {shlex.join(machine.command("systemctl"))} "$@"\n')
+        program.chmod(0o755)
+        runtime = machine.root / "run/systemd/system"
+        yield SystemdHarness(
+            harness,
+            Systemctl(str(program), runtime, agent_sentinel=Path("/proc/1/exe")),
+            runtime,
+            machine.cgroup,
+            is_real=True,
+        )
+
+
+async def test_unit_is_started_adopted_and_stopped(systemd: SystemdHarness) -> None:
+    driver = systemd.create_unit()
+    async with running(driver):
+        assert driver.condition.state is State.RUNNING
+        assert systemd.is_alive()
+    assert await systemd.create_unit().adopt()
+    await driver.stop(force=False)
+    assert not systemd.is_alive()
+    assert not await systemd.create_unit().adopt()
+
+
+async def test_fence_target_is_unit_cgroup_and_systemd_does_not_restart_unit(
+    systemd: SystemdHarness,
+) -> None:
+    driver = systemd.create_unit()
+    (target,) = driver.fence_targets()
+    assert isinstance(target, CgroupTarget)
+    async with running(driver):
+        Cgroup(Path(target.path)).kill()
+        await until(lambda: bool(systemd.harness.events))
+        assert "restart 1 of 1" in systemd.harness.events[0]  # Restarted by hasys, not by systemd.
+        await until(lambda: driver.condition.state is State.RUNNING)
+    assert "Restart=no" in (systemd.systemctl.runtime_dir / "demo-test.service.d/zzz-hasys.conf").read_text()
+
+
+@pytest.mark.parametrize("systemd", ["real"], indirect=True)
+async def test_unit_is_failed_when_main_process_dies_while_systemd_still_cleans_up(systemd: SystemdHarness) -> None:
+    clean_up = "ExecStopPost=/bin/sh -c 'test -e /run/once || { touch /run/once; sleep 600; }; sleep 0.3'"
+    driver = systemd.create_unit(extra_lines=f"{clean_up}\n")
+    async with running(driver):
+        systemd.run_systemctl("kill", "--signal=SIGKILL", "--kill-who=main", "demo-test.service")
+        await until(lambda: bool(systemd.harness.events))
+        assert "demo-test.service is deactivating (signal): restart 1 of 1" in systemd.harness.events[0]
+        await until(lambda: driver.condition.state is State.RUNNING)
+        assert systemd.run_systemctl("is-active", "demo-test.service") == "active\n"
+        # A requested restart is not a failure.
+        await anyio.to_thread.run_sync(systemd.run_systemctl, "restart", "demo-test.service")
+        assert (len(systemd.harness.events), driver.condition.state) == (1, State.RUNNING)
+    await driver.stop(force=True)
+
+
+@pytest.mark.parametrize("systemd", ["real"], indirect=True)
+async def test_fence_target_follows_unit_alias_and_slice_override(systemd: SystemdHarness) -> None:
+    (systemd.units / "alias.service").symlink_to("memory.service")
+    systemd.create_unit("memory.service")
+    systemd.edit("memory.service", "[Service]\nRestart=always\nSlice=a-b.slice\n")
+    context, paths = systemd.harness.driver_context()
+    spec = pb.SystemdUnitSpec(unit="alias.service", restart=FAST_RESTART)
+    driver = create_systemd_unit_driver(context, spec, paths, systemd.cgroups, systemd.systemctl)
+    async with running(driver):
+        assert driver.fence_targets() == (CgroupTarget(str(systemd.cgroups / "a.slice/a-b.slice/_memory.service")),)
+        assert driver._service.paths.cgroup.is_populated()
+        assert systemd.run_systemctl("show", "--property=Restart", "--value", "memory.service") == "no\n"
+    assert (
+        create_systemd_unit_driver(context, spec, paths, systemd.cgroups, systemd.systemctl).fence_targets()
+        == driver.fence_targets()
+    )
+    await driver.stop(force=False)
+    assert not driver._service.paths.cgroup.is_populated()
+
+
+@pytest.mark.parametrize("systemd", ["real"], indirect=True)
+async def test_fenced_unit_cannot_start_until_next_agent_cleans_up(systemd: SystemdHarness) -> None:
+    (systemd.units / "demo-test.socket").write_text("[Socket]\nListenStream=/run/demo.sock\n")
+    driver = systemd.create_unit(extra_lines="Restart=always\n[Unit]\nRequires=demo-test.socket\n")
+    async with running(driver):
+        assert systemd.run_systemctl("is-active", "demo-test.socket") == "active\n"
+    start_link = systemd.systemctl.runtime_dir / "demo-test.service.d" / START_LINK
+    start_link.unlink()
+    start_link.symlink_to("/proc/1/fd/gone")  # A killed agent leaves a dangling link.
+    driver.kill()
+    await until(lambda: systemd.run_systemctl("is-active", "demo-test.service") == "failed\n")
+    assert "Assertion failed" in systemd.run_systemctl("start", "demo-test.service")
+    await clean_up_after_fence(systemd.systemctl, systemd.harness.records.read_group("web"))
+    assert systemd.run_systemctl("is-active", "demo-test.socket") == "inactive\n"
+    assert systemd.run_systemctl("start", "demo-test.service") == ""
+    await driver.stop(force=False)
+
+
+async def test_missing_unit_fails_with_explanation(systemd: SystemdHarness) -> None:
+    driver = systemd.create_unit()
+    (systemd.units / "demo-test.service").unlink()
+    if systemd.is_real:
+        await anyio.run_process([systemd.systemctl.program, "daemon-reload"])
+    async with running(driver):
+        assert driver.condition.message == "demo-test.service is not-found on this node: install it there"
+
+
+async def test_unit_enabled_at_boot_is_refused(harness: DriverHarness) -> None:
+    program = fake_systemctl.install(harness.directory / "units", harness.base.path)
+    systemd = SystemdHarness(
+        harness, Systemctl(str(program), harness.directory), harness.directory / "units", harness.base.path
+    )
+    driver = systemd.create_unit()
+    (systemd.units / "demo-test.service.state").write_text("enabled")
+    async with running(driver):
+        assert driver.condition.message.endswith("systemctl disable demo-test.service")
+        assert not systemd.is_alive()
+
+
+async def test_stuck_unit_is_killed_and_failed_start_reports_reason(harness: DriverHarness) -> None:
+    program = fake_systemctl.install(harness.directory / "units", harness.base.path)
+    systemd = SystemdHarness(
+        harness, Systemctl(str(program), harness.directory), harness.directory / "units", harness.base.path
+    )
+    driver = systemd.create_unit(command="sleep 600 # stubborn")
+    async with running(driver):
+        assert systemd.is_alive()
+    await driver.stop(force=False)
+    assert not systemd.is_alive()
+    assert harness.events == ["StopFailed: demo-test.service did not stop within 0.5 s: killed"]
+    journal = harness.directory / "journalctl"
+    journal.write_text("#!/bin/sh\necho no such database\n")
+    journal.chmod(0o755)
+    systemd.systemctl = replace(systemd.systemctl, journalctl=str(journal))
+    driver = systemd.create_unit(command="fails")
+    async with running(driver, State.FAILED):
+        assert (
+            driver.condition.message == "demo-test.service: Job for demo-test.service failed.: gave up after 1 restart"
+        )
+        assert driver.condition.output == "no such database\n"
+
+
+async def test_missing_systemd_is_reported(harness: DriverHarness) -> None:
+    context, paths = harness.driver_context()
+    absent_systemctl = Systemctl(runtime_dir=harness.directory / "none")
+    driver = create_systemd_unit_driver(
+        context, pb.SystemdUnitSpec(unit="nginx.service"), paths, harness.base.path, absent_systemctl
+    )
+    async with running(driver):
+        assert driver.condition.message.startswith("systemd is not process 1 on this node")
+    await driver.stop(force=False)

@@ -1,5 +1,0 @@
-"""The randomized life-cycle test: faults and operator commands in random order, checked from a client's view.
-
-``topologies`` and ``workloads`` describe the system under test, ``steps`` the faults and commands, and ``checks`` the
-invariants that must hold after each step. ``python -m tests.lab.lifecycle`` runs the test.
-"""

@@ -1,0 +1,1 @@
+"""Checks of the project's documentation, sources, packages and test suites."""

@@ -1,0 +1,37 @@
+"""Check the rules for the layout of the tests."""
+
+from __future__ import annotations
+
+import ast
+import re
+from collections.abc import Iterator
+from pathlib import Path
+
+from tests import ROOT
+
+REUSED_SUITES = {
+    ("tests/e2e/databases/test_manager_events.py", "tests.integration.manager.test_event_store"),
+    ("tests/e2e/databases/test_notifications.py", "tests.integration.manager.notifications.test_dispatcher"),
+}
+"""The imports that share no helper. Each runs all tests of the imported module again, on PostgreSQL."""
+
+
+def _imported_modules(path: Path) -> Iterator[str]:
+    """Yield every dotted name that a file imports and that may be a module."""
+    for node in ast.walk(ast.parse(path.read_text("utf-8"))):
+        if isinstance(node, ast.Import):
+            yield from (alias.name for alias in node.names)
+        elif isinstance(node, ast.ImportFrom):
+            yield from (f"{node.module}.{alias.name}" for alias in node.names)
+
+
+def test_no_module_imports_test_module() -> None:
+    """Shared code belongs in tests/support, or in a helper module beside the tests that use it."""
+    imports = {
+        (path.relative_to(ROOT).as_posix(), match[0])
+        for directory in ("tests", "bench", "tools")
+        for path in (ROOT / directory).rglob("*.py")
+        for name in _imported_modules(path)
+        if (match := re.match(r"tests(\.\w+)*?\.test_\w+", name))
+    }
+    assert imports == REUSED_SUITES

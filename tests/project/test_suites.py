@@ -1,0 +1,138 @@
+"""Check that ``make test`` and ``make test-all`` together run every test, and that ``make test`` covers every
+feature.
+"""
+
+from __future__ import annotations
+
+import itertools
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests import ROOT, smoke
+from tests.proofs import proofs
+from tests.support.makefile import dry_run, pytest_runs
+
+VM_ONLY_CLAIMS = {"row-32"}
+"""The claims that can be tested only in a VM, so ``make test`` has no test for them. row-32 pauses an entire
+machine.
+"""
+NON_SUITE_TARGETS = {
+    "help", "setup", "demo", "page", "proto", "korean", "lock", "packages", "pictures", "clean", "test", "test-all",
+    "bench", "bench-store", "bench-databases",
+}  # fmt: skip
+SUBSET_TARGETS = {"etcd", "many-groups", "matrix", "modules-drbd", "observers", "postgresql", "two-nodes", "upgrade"}
+"""The targets that only select a subset of the tests that other targets run."""
+
+
+def possible_marks(directory: Path) -> set[str]:
+    """Return every mark that a test in the directory may have, according to its source and to tests/smoke.py."""
+    marks = {mark for file in directory.glob("*.py") for mark in re.findall(r"mark\.(\w+)", file.read_text("utf-8"))}
+    for mark, ids in (("smoke", smoke.NODE_IDS), ("exclusive", smoke.EXCLUSIVE)):
+        if any((ROOT / id.partition("::")[0]).parent == directory for id in ids):
+            marks.add(mark)
+    return marks
+
+
+def test_every_test_is_run_for_any_combination_of_marks() -> None:
+    runs = [*pytest_runs("test"), *pytest_runs("test-all")]
+    selecting_marks = {word for run in runs for word in re.findall(r"\w+", run.expression)}
+    assert {"deep", "long", "smoke"} <= selecting_marks
+    directories = {file.parent for pattern in ("test_*.py", "*_test.py") for file in (ROOT / "tests").rglob(pattern)}
+    assert len(directories) > 20
+    not_run = []
+    for directory in sorted(directories):
+        marks, name = sorted(possible_marks(directory) & selecting_marks), directory.relative_to(ROOT).as_posix()
+        combinations = [subset for size in range(len(marks) + 1) for subset in itertools.combinations(marks, size)]
+        file = f"{name}/test_any.py"
+        not_run += [(name, subset) for subset in combinations if not any(run.selects(file, subset) for run in runs)]
+    assert not_run == []
+
+
+def test_every_test_target_is_part_of_make_test_or_make_test_all() -> None:
+    documented = set(re.findall(r"^([a-z-]+):.*## ", (ROOT / "Makefile").read_text("utf-8"), re.M))
+    traced = subprocess.run(
+        ["make", "--dry-run", "--always-make", "--trace", "test", "test-all"],
+        cwd=ROOT, env={"PATH": os.environ["PATH"], "LC_ALL": "C"}, capture_output=True, text=True, check=True,
+    ).stdout  # fmt: skip
+    run = set(re.findall(r"target '([a-z-]+)'", traced)) | {"check"}  # The check target has only prerequisites.
+    assert {"lint", "types", "layers", "proto-check"} <= run
+    assert documented - run - NON_SUITE_TARGETS - SUBSET_TARGETS == set()
+
+
+def test_every_randomized_test_program_is_started_by_make_test_all() -> None:
+    started = set(re.findall(r"-m (tests\.[\w.]+)", dry_run("test-all")))
+    packages = {".".join(path.parent.relative_to(ROOT).parts) for path in (ROOT / "tests").rglob("__main__.py")}
+    assert packages - started == {"tests.e2e.matrix"}, "tests.e2e.matrix only selects tests for pytest"
+
+
+@pytest.mark.timeout(600)
+def test_make_test_covers_every_proven_claim() -> None:
+    """Collect the tests that ``make test`` selects.
+
+    They cannot be skipped, so a passing run demonstrates each claim.
+    """
+    tests_by_claim = {id: [proof.node_id() for proof in claim_proofs] for id, claim_proofs in proofs().items()}
+    files = {name.partition("::")[0] for name in itertools.chain(smoke.NODE_IDS, *tests_by_claim.values())}
+    collected = {id for run in pytest_runs("test") for id in run.collect(files)}
+    selected = collected | {id.partition("[")[0] for id in collected} | {id.partition("::")[0] for id in collected}
+
+    assert smoke.NODE_IDS - collected == set(), "tests/smoke.py names tests that 'make test' does not run"
+    assert {id for id, names in tests_by_claim.items() if selected.isdisjoint(names)} == VM_ONLY_CLAIMS
+    assert all(name.startswith("tests/e2e/vm/") for id in VM_ONLY_CLAIMS for name in tests_by_claim[id])
+
+
+SKIPPING_FILES = {
+    "test_call.py": "import pytest\ndef test_it(): pytest.skip('no tool')",
+    "test_mark.py": "import pytest\n@pytest.mark.skipif(True, reason='no tool')\ndef test_it(): pass",
+    "test_module.py": "import pytest\npytest.skip('no tool', allow_module_level=True)",
+    "tests/e2e/browser/test_manual.py": "import pytest\ndef test_it(): pytest.skip('allowed')",
+}
+
+
+@pytest.mark.parametrize(
+    ("strict", "status", "summary"), [("1", 1, "1 failed, 1 skipped, 2 errors"), ("", 0, "4 skipped")]
+)
+def test_unexpected_skip_fails_strict_run(tmp_path: Path, strict: str, status: int, summary: str) -> None:
+    for name, text in SKIPPING_FILES.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(text)
+    result = subprocess.run(
+        [sys.executable, "-P", "-m", "pytest", "-q", "-p", "tests.skips", "--continue-on-collection-errors"],
+        cwd=tmp_path, capture_output=True, text=True, check=False,
+        env={"PYTHONPATH": str(ROOT), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "HASYS_STRICT_SKIPS": strict},
+    )  # fmt: skip
+    assert (result.returncode, summary in result.stdout) == (status, True), result.stdout + result.stderr
+
+
+@pytest.mark.parametrize("target", ["test", "test-all"])
+def test_both_targets_enable_strict_skips(target: str, tmp_path: Path) -> None:
+    """Replace the recursive make with a stub that prints the setting.
+
+    A dry run executes only the lines that call make.
+    """
+    stub = tmp_path / "make"
+    stub.write_text('#!/bin/sh\necho "strict=$HASYS_STRICT_SKIPS"\n')
+    stub.chmod(0o755)
+    command = ["make", "--dry-run", target, f"MAKE={stub}"]
+    output = subprocess.check_output(command, cwd=ROOT, env={"PATH": os.environ["PATH"]}, text=True)
+    assert set(re.findall(r"^strict=.*", output, re.M)) == {"strict=1"}
+
+
+@pytest.mark.parametrize(("suites", "status"), [(["one", "broken", "two"], 1), (["one", "two"], 0)])
+def test_make_test_all_continues_after_failure_and_reports_it(tmp_path: Path, suites: list[str], status: int) -> None:
+    (tmp_path / "Makefile").write_text(
+        "ARGS_two = --short\none two:\n\t@echo ran $@ $(ARGS)\nbroken:\n\t@false\n",
+    )
+    result = subprocess.run(
+        ["sh", ROOT / "tools/suites.sh", "make", *suites],
+        cwd=tmp_path, env={"PATH": os.environ["PATH"]}, capture_output=True, text=True, check=False,
+    )  # fmt: skip
+    assert result.returncode == status
+    assert re.findall(r"^ran .*", result.stdout, re.M) == ["ran one", "ran two --short"]
+    results = re.findall(r"^(passed|FAILED) +\d+ s +(\w+)$", result.stdout, re.M)
+    assert results == [("FAILED" if suite == "broken" else "passed", suite) for suite in suites]

@@ -1,0 +1,522 @@
+"""Tests for ``hasys import keepalived``. Each line is translated as keepalived.conf(5) defines it, or is reported."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+from click.testing import CliRunner
+from hypothesis import example, given, settings
+from hypothesis import strategies as st
+
+from hasys.api.schema.manifest import load
+from hasys.cli.main import app
+from hasys.importing import keepalived
+from hasys.importing.keepalived import preprocessor
+from hasys.importing.keepalived.parser import parse
+from hasys.importing.result import ImportResult
+from tests.support.cli.import_results import specs, validation_errors
+
+NODES = ["n1", "n2"]
+FULL_CONFIG = """
+! a comment
+global_defs { router_id LVS_1 }
+vrrp_sync_group BOTH { group { VI_1
+    VI_2 } }
+vrrp_instance VI_1
+{
+    state MASTER
+    interface ens3
+    virtual_router_id 51
+    priority 150
+    authentication { auth_type PASS
+       auth_pass 1111 }
+    virtual_ipaddress {
+        192.0.2.10/24 dev ens4   # two words
+        192.0.2.11
+    }
+    notify_master "/etc/keepalived/up.sh now"
+    notify_backup /etc/keepalived/down.sh
+}
+vrrp_instance VI_2 { interface ens5
+ priority 150
+ virtual_ipaddress { 2001:db8::5/64 } }
+vrrp_instance alone { state BACKUP
+ priority 100
+ virtual_ipaddress { 198.51.100.1/24 } }
+"""
+
+
+def import_instance(body: str, before: str = "", nodes: list[str] = NODES) -> ImportResult:
+    """Import a configuration with one VRRP instance that has an address and the lines in ``body``."""
+    text = f"{before}\nvrrp_instance VI_1 {{\ninterface eth0\nvirtual_ipaddress {{ 192.0.2.10/24 }}\n{body}\n}}\n"
+    return keepalived.translate(text, nodes)
+
+
+def test_instances_become_groups_and_notify_scripts_become_command_with_undo() -> None:
+    result = keepalived.translate(FULL_CONFIG, NODES)
+    imported = specs(result)
+    assert imported["Group/both"] == {"nodes": [{"name": "n1", "priority": 150}, {"name": "n2", "priority": 100}]}
+    assert imported["Group/alone"] == {"nodes": [{"name": "n1", "priority": 100}, {"name": "n2", "priority": 150}]}
+    assert imported["Command/notify"] == {
+        "run": {"command": ["/etc/keepalived/up.sh", "now"]},
+        "undo": {"command": ["/etc/keepalived/down.sh"]},
+        "onStartFailure": "Continue",
+        "after": ["ip-192-0-2-10", "ip-192-0-2-11", "ip-2001-db8-5"],  # The addresses are up when it runs.
+    }
+    assert imported["VirtualIP/ip-192-0-2-10"] == {"address": "192.0.2.10/24", "interface": "ens4"}
+    assert imported["VirtualIP/ip-192-0-2-11"]["address"] == "192.0.2.11/32"
+    assert imported["VirtualIP/ip-2001-db8-5"] == {"address": "2001:db8::5/64", "interface": "ens5"}
+    assert validation_errors(result) == []
+    assert result.skipped == [
+        "line 3: global_defs: router_id LVS_1: settings of keepalived itself",
+        "line 10: virtual_router_id 51: VRRP is not spoken: nothing to set",
+        "line 12: authentication: auth_type PASS: members know each other by certificates",
+        "line 13: authentication: auth_pass ...: members know each other by certificates",
+    ]
+
+
+# ---------------------------------------------------------------- Parsing.
+def preprocess(text: str, host: str = "n1") -> list[str]:
+    return [line.text for line in preprocessor.preprocess(text, host).effective]
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        ("a b#c", ["a b"]),
+        ("a!b", ["a"]),
+        ('a "b # c ! d" e # f', ['a "b # c ! d" e']),
+        (r"a \# b", ["a # b"]),
+        ("$X=1#one\na $X", ["a 1"]),
+        ("$A=10.0.${B}\n$B=1\n${A}.2\n$B=3\n${A}.2", ["10.0.1.2", "10.0.3.2"]),
+        ("$A=1\na $AB ${B} $A/24", ["a $AB ${B} $A/24"]),
+        (
+            "$I= \\\n  a ${N} { \\\n  @n1 b \\\n  @n2 c \\\n }\n$N=1\n$I\n$N=2\n${I}",
+            ["a 1 {", "b", "}", "a 2 {", "b", "}"],
+        ),
+        ("@n1 a\n@n2 b\n@^n1 c\n@^n2 d", ["a", "d"]),
+        ("a ${_HASH} ${_INSTANCE}", ["a # n1"]),
+    ],
+)
+def test_comments_definitions_and_conditionals_follow_keepalived(text: str, expected: list[str]) -> None:
+    assert preprocess(text) == expected
+
+
+@pytest.mark.parametrize("text", ["$A=$A\n$A", "$A=${A}${A}\n$A", "$A= \\\n$B \\\n$B\n$B= \\\n$A \\\n$A\n$A"])
+def test_recursive_definitions_terminate(text: str) -> None:
+    preprocessed = preprocessor.preprocess(text, "n1")
+    assert any("goes on without end" in reason for _, reason in preprocessed.skipped)
+    assert len(preprocessed.skipped) < 50_000
+
+
+def test_both_quote_styles_and_braces_without_spaces_are_parsed() -> None:
+    entries, faults = parse(preprocessor.preprocess("""a "b c" 'd e'{f{g}h}i "j {""", "n1").effective)
+    assert [(e.words, [i.words for i in e.children]) for e in entries] == [
+        (("a", "b c", "d e"), [("f",), ("h",)]), (("i", '"j {'), []),
+    ]  # fmt: skip
+    assert faults == []
+
+
+@pytest.mark.parametrize(
+    ("text", "fault"),
+    [
+        ("vrrp_instance A {\n priority 1\n", "line 2: a '}' is missing at the end"),
+        ("}\n", "line 1: a '}' too many"),
+        ("a {" * 40, "line 1: blocks are nested too deep"),
+        ("vrrp_instance A { virtual_ipaddress {\n nonsense } }", "line 2: virtual_ipaddress: nonsense: is no address"),
+        ("nonsense here", "line 1: nonsense here: is not known here"),
+        ("include conf.d/*", "line 1: include conf.d/*: no other file is read: put its text here, or import it too"),
+        ("~SEQ(N, 1, 3) a $N", "line 1: ~SEQ(N, 1, 3) a $N: write out the lines that it stands for"),
+        ("$A=1", "line 1: $A=1: nothing uses $A"),
+        ("vrrp_instance A { }\nvrrp_instance A {\n vrf b }", "line 3: vrf b: A stands on line 1 already"),
+        ("vrrp_instance A { }\nvrrp_sync_group G { group { A\nB } }", "line 3: group: B: no vrrp_instance is called B"),
+        (
+            "vrrp_instance A { }\nvrrp_script s { script /a }\nvrrp_script s {\n script /b }",
+            "line 4: script /b: s stands on line 2 already",
+        ),
+        ("vrrp_sync_group G { group { A }\nnotify_master /x }", "line 2: notify_master /x: there is no instance left"),
+    ],
+)
+def test_unparsable_input_is_reported_with_line_number(text: str, fault: str) -> None:
+    skipped = keepalived.translate(text, ["n1"]).skipped
+    assert [line for line in skipped if line.startswith(fault)], skipped
+
+
+# ---------------------------------------------------------------- Scripts.
+@pytest.mark.parametrize(
+    ("setting", "run"),
+    [
+        ("/x.sh ops dba", {"command": ["/x.sh"], "user": "ops"}),
+        ("\"/x.sh a 'b c'\" ops", {"command": ["/x.sh", "a", "b c"], "user": "ops"}),
+        ("'/x.sh a'", {"command": ["/x.sh", "a"]}),
+        (r'"/x.sh \"a b\""', {"command": ["/x.sh", '"a', 'b"']}),  # As in the keepalived manual.
+        ('"/one.sh && /two.sh"', {"command": ["/bin/sh", "-c", "/one.sh && /two.sh"]}),
+        ('"/x.sh > /dev/null 2>&1"', {"command": ["/bin/sh", "-c", "/x.sh > /dev/null 2>&1"]}),
+        ('"</dev/tcp/127.0.0.1/80"', {"command": ["/bin/bash", "-c", "</dev/tcp/127.0.0.1/80"]}),
+        ("\"/x.sh 'a;b'\"", {"command": ["/x.sh", "a;b"]}),
+    ],
+)
+def test_script_is_followed_by_user_and_group_and_quotes_enclose_arguments(setting: str, run: Any) -> None:
+    assert specs(import_instance(f"notify_master {setting}"))["Command/notify"]["run"] == run
+
+
+def test_lone_notify_backup_and_sync_group_scripts_are_translated() -> None:
+    assert specs(import_instance("notify_backup /down.sh"))["Command/notify"]["undo"] == {"command": ["/down.sh"]}
+    sync = "vrrp_sync_group G { group { VI_1 }\nnotify_master /up.sh\nnotify_backup /down.sh\nnotify /any.sh }"
+    result = import_instance("notify_master /first.sh", sync)
+    imported = specs(result)
+    assert [imported[f"Command/notify{n}"]["run"]["command"] for n in ("", "-2", "-3")] == [
+        ["/first.sh"], ["/up.sh"], ["/any.sh", "GROUP", "G", "MASTER", "100"],
+    ]  # fmt: skip
+    assert imported["Command/notify-3"]["undo"] == {"command": ["/any.sh", "GROUP", "G", "BACKUP", "100"]}
+    assert validation_errors(result) == []
+
+
+def test_generic_notify_script_gets_state_and_runs_as_script_user() -> None:
+    result = import_instance("priority 120\nnotify '/any.sh x'", "global_defs { script_user ops }")
+    assert specs(result)["Command/notify"] == {
+        "run": {"command": ["/any.sh", "x", "INSTANCE", "VI_1", "MASTER", "120"], "user": "ops"},
+        "undo": {"command": ["/any.sh", "x", "INSTANCE", "VI_1", "BACKUP", "120"], "user": "ops"},
+        "onStartFailure": "Continue",
+        "after": ["ip-192-0-2-10"],
+    }
+
+
+def test_first_duplicate_notify_script_wins_as_in_keepalived() -> None:
+    result = import_instance("notify_master /a\nnotify_master /b")
+    assert specs(result)["Command/notify"]["run"] == {"command": ["/a"]}
+    assert result.skipped == ["line 6: notify_master /b: keepalived takes the one on line 5 alone"]
+
+
+# ---------------------------------------------------------------- Node preference.
+@pytest.mark.parametrize(
+    ("body", "priorities", "failback"),
+    [
+        ("state MASTER\npriority 101", [101, 51], None),
+        ("state BACKUP\npriority 100", [100, 150], None),
+        ("state BACKUP\nnopreempt\npriority 101", [101, 51], None),
+        ("state BACKUP\npreempt_delay 300\npriority 101", [101, 51], "300s"),
+        ("@n1 priority 90\n@n2 priority 120\nstate BACKUP\npreempt", [90, 120], "1s"),
+    ],
+)
+def test_priority_state_and_preemption_determine_preferred_node_and_failback(
+    body: str, priorities: list[int], failback: str | None
+) -> None:
+    result = import_instance(body)
+    group = specs(result)["Group/vi-1"]
+    assert [node["priority"] for node in group["nodes"]] == priorities
+    assert group.get("failover") == (None if failback is None else {"failback": {"quiet": failback}})
+    notes = [note for note in result.notes if "goes back to the preferred node" in note]
+    assert bool(notes) == (failback is None and "nopreempt" not in body)
+    assert result.skipped == []
+    assert validation_errors(result) == []
+
+
+# ---------------------------------------------------------------- Addresses, routes and rules.
+def test_address_options_other_than_interface_and_prefix_are_reported() -> None:
+    result = import_instance("""virtual_ipaddress {
+        192.0.2.11/24 dev eth1 label eth1:1 scope global
+        192.0.2.12/24 noprefixroute home -nodad use_vmac dev eth2
+        192.0.2.10
+        192.0.2.255/24
+        ${VIP}/24
+    }""")
+    imported = specs(result)
+    assert imported["VirtualIP/ip-192-0-2-11"]["interface"] == "eth1"
+    assert imported["VirtualIP/ip-192-0-2-12"]["interface"] == "eth2"
+    assert [line.partition(": virtual_ipaddress: ")[2] for line in result.skipped] == [
+        "192.0.2.11/24 dev eth1 label eth1:1 scope global: carried over without label eth1:1",
+        "192.0.2.12/24 noprefixroute home -nodad use_vmac dev eth2: carried over without noprefixroute, home, -nodad,"
+        " use_vmac",
+        "192.0.2.10: the address stands on line 4 already",
+        "192.0.2.255/24: 192.0.2.255 is the broadcast address of 192.0.2.0/24: use an address inside it",
+        "${VIP}/24: a placeholder stands there: fill it in first",
+    ]
+
+
+def test_interface_name_can_differ_per_node() -> None:
+    result = import_instance("@n1 interface ens3\n@n2 interface ens5\n@n2 notify_master /x\n@main advert_int 1")
+    assert specs(result)["VirtualIP/ip-192-0-2-10"]["interface"] == {"n1": "ens3", "n2": "ens5"}
+    assert [line for line in result.skipped if "@" in line] == [
+        "line 7: @n2 notify_master /x: it is for n2 alone, and a group is the same on every node",
+        "line 8: @main advert_int 1: it is for a machine that keepalived calls main: write @n1 there if n1 is meant",
+    ]
+
+
+def test_routes_and_rules_become_ip_commands_with_undo() -> None:
+    result = import_instance("""virtual_routes {
+        src 192.0.2.10 to 198.51.100.0/24 gw 192.0.2.1 dev eth0 no_track
+        2001:db8:1::/48 via 2001:db8::1
+        198.51.101.0/24 via 192.0.2.1 or 192.0.2.2
+    }
+    virtual_rules { to 192.0.2.0/24 table 1 }""")
+    imported = specs(result)
+    route = ["src", "192.0.2.10", "198.51.100.0/24", "via", "192.0.2.1", "dev", "eth0"]
+    assert imported["Command/route"]["run"]["command"] == ["ip", "route", "replace", *route]
+    assert imported["Command/route"]["undo"]["command"] == ["ip", "route", "del", *route]
+    assert imported["Command/route-2"]["run"]["command"][:4] == ["ip", "-6", "route", "replace"]
+    assert imported["Command/rule"]["run"]["command"] == ["ip", "rule", "add", "to", "192.0.2.0/24", "table", "1"]
+    assert len(result.skipped) == 1
+    assert validation_errors(result) == []
+
+
+# ---------------------------------------------------------------- Tracking.
+def test_tracked_scripts_processes_and_interfaces_become_monitors() -> None:
+    before = """
+vrrp_script chk { script "killall -0 nginx"
+ interval 2
+ weight -20
+ fall 3
+ timeout 1
+ user nobody }
+vrrp_track_process proxy { process /usr/sbin/haproxy
+ quorum 2 }
+vrrp_script idle { script /bin/true }"""
+    result = import_instance(
+        "track_script { chk\n lost }\ntrack_process { proxy }\ntrack_interface { eth0\n eth2 }", before
+    )
+    imported = specs(result)
+    failover_action = {"on": "All", "action": "Failover"}
+    assert imported["Monitor/chk"] == {
+        "script": {"command": ["killall", "-0", "nginx"], "user": "nobody"},
+        "interval": "2s", "timeout": "1s", "failures": 3, **failover_action,
+    }  # fmt: skip
+    assert imported["Monitor/proxy"]["processCount"] == {"name": "haproxy", "minimum": 2}
+    assert imported["Monitor/eth2"]["network"] == {"interfaces": ["eth2"]}
+    assert "Monitor/eth0" not in imported, "the interface of an address is watched anyway"
+    assert [line.partition(": ")[2] for line in result.skipped] == [
+        "vrrp_script idle: no instance tracks it: keepalived does not look either",
+        "script /bin/true: no instance tracks it: keepalived does not look either",
+        "track_script: lost: nothing in this file has that name: keepalived ignores it",
+    ]
+    line = next(note for note in result.notes if "weights are not added up" in note).partition(":")[0]
+    assert line == "line 14"  # The line that tracks the script.
+    assert validation_errors(result) == []
+
+
+# ---------------------------------------------------------------- Virtual servers.
+VIRTUAL_SERVER = """virtual_server 192.0.2.10 443 {
+    delay_loop 6
+    lb_algo rr
+    lb_kind DR
+    persistence_timeout 50
+    protocol TCP
+    sorry_server 127.0.0.1 443
+    real_server 192.0.2.60 443 {
+        weight 3
+        SSL_GET {
+            url { path /healthz
+                  status_code 200 }
+            connect_timeout 3
+            nb_get_retry 2
+            delay_before_retry 3
+        }
+    }
+    real_server 192.0.2.61 443 {
+        weight 0
+        SSL_GET {
+            url { path /healthz
+                  status_code 200 }
+            connect_timeout 3
+            nb_get_retry 2
+        }
+    }
+}"""
+
+
+def test_virtual_server_becomes_load_balancer_that_starts_before_its_address() -> None:
+    result = import_instance("}\nvrrp_instance other {", VIRTUAL_SERVER)
+    imported = specs(result)
+    assert imported["LoadBalancer/balancer-443"] == {
+        "address": "192.0.2.10",
+        "port": 443,
+        "scheduler": "rr",
+        "forwarding": "Direct",
+        "persistence": "50s",
+        "servers": [
+            {"address": "192.0.2.60", "port": 443, "weight": 3},
+            {"address": "192.0.2.61", "port": 443, "drain": True},
+        ],
+        "check": {
+            "interval": "6s",
+            "failures": 3,
+            "timeout": "3s",
+            "http": {"path": "/healthz", "statuses": [200], "tls": True},
+        },
+    }
+    assert imported["VirtualIP/ip-192-0-2-10"]["after"] == ["balancer-443"]
+    assert [line.partition(": ")[2] for line in result.skipped] == [
+        "sorry_server 127.0.0.1 443: when no server is well, clients get no answer",
+        "SSL_GET: delay_before_retry 3: each server is looked at where the group runs, always after the same time",
+    ]
+    assert validation_errors(result) == []
+
+
+@pytest.mark.parametrize(
+    ("checker", "check"),
+    [
+        ("TCP_CHECK { connect_timeout 3\n connect_port 8080 }", {"timeout": "3s", "port": 8080, "tcp": {}}),
+        ("SMTP_CHECK { }", {"tcp": {"expect": "220"}}),
+        ("HTTP_GET { url { path / } }", {"http": {"path": "/", "statuses": [*range(200, 209), 226]}}),
+        (
+            'MISC_CHECK { misc_path "/opt/check.sh 10.0.0.1"\n misc_timeout 15\n user ops }',
+            {"timeout": "15s", "script": {"command": ["/opt/check.sh", "10.0.0.1"], "user": "ops"}},
+        ),
+    ],
+)
+def test_each_keepalived_checker_becomes_a_check(checker: str, check: dict[str, object]) -> None:
+    server = f"virtual_server 192.0.2.10 80 {{\n real_server 192.0.2.60 80 {{\n {checker}\n }}\n }}"
+    result = import_instance("}\nvrrp_instance other {", server)
+    assert specs(result)["LoadBalancer/balancer-80"]["check"] == check
+    assert (result.skipped, validation_errors(result)) == ([], [])
+
+
+def test_virtual_server_group_becomes_one_load_balancer_per_port() -> None:
+    server_group = "virtual_server_group web { 192.0.2.10 80\n 192.0.2.10 443\n }"
+    server = "virtual_server group web {\n real_server 192.0.2.60 0 {\n }\n }"
+    result = import_instance("}\nvrrp_instance other {", f"{server_group}\n{server}")
+    assert specs(result)["VirtualIP/ip-192-0-2-10"]["after"] == ["balancer-80", "balancer-443"]
+    assert (result.skipped, validation_errors(result)) == ([], [])
+
+
+@pytest.mark.parametrize(
+    ("server", "reason"),
+    [
+        ("fwmark 3 {\n real_server 192.0.2.60 80 { }\n }", "its address and port"),
+        ("192.0.2.10 80 {\n protocol SCTP\n real_server 192.0.2.60 80 { }\n }", "neither TCP nor UDP"),
+        ("192.0.2.10 80 {\n lb_algo loadbalance\n real_server 192.0.2.60 80 { }\n }", "its lb_algo"),
+        ("192.0.2.10 80 {\n lb_kind DR\n real_server 192.0.2.60 81 { }\n }", "another port"),
+        ("192.0.2.10 80 {\n }", "its real servers"),
+    ],
+)
+def test_untranslatable_virtual_server_keeps_running_under_keepalived(server: str, reason: str) -> None:
+    result = import_instance("", f"virtual_server {server}")
+    (balancer,) = [obj for obj in result.objects if obj["kind"] == "Application"]
+    assert balancer["metadata"]["group"] == "vi-1"
+    assert balancer["spec"]["run"]["command"][0] == "keepalived"
+    assert any(reason in note for note in result.notes)
+    assert validation_errors(result) == []
+
+
+def test_director_without_vrrp_gets_a_group_with_its_addresses() -> None:
+    result = keepalived.translate(VIRTUAL_SERVER + "\n" + VIRTUAL_SERVER.replace(" 443", " 80"), NODES)
+    imported = specs(result)
+    assert imported["Group/load-balancer"] == {
+        "nodes": [{"name": "n1", "priority": 100}, {"name": "n2", "priority": 50}]
+    }
+    assert imported["VirtualIP/ip-192-0-2-10"] == {
+        "address": "192.0.2.10/32",
+        "interface": "eth0",
+        "after": ["balancer-443", "balancer-80"],
+    }
+    assert len([note for note in result.notes if "Take it out of the machines' own network settings" in note]) == 1
+    assert validation_errors(result) == []
+
+
+def test_static_address_moves_with_the_group() -> None:
+    static = "static_ipaddress {\n 192.0.2.10/24 dev ens3 scope global\n }"
+    server_group = "virtual_server_group web {\n 192.0.2.10 80\n }"
+    server = "virtual_server group web {\n real_server 192.0.2.60 80 {\n }\n }"
+    result = keepalived.translate("\n".join((static, server_group, server)), NODES)
+    ip = specs(result)["VirtualIP/ip-192-0-2-10"]
+    assert (ip["address"], ip["interface"]) == ("192.0.2.10/24", "ens3")
+    assert (result.skipped, validation_errors(result)) == ([], [])
+
+
+def test_virtual_server_without_address_is_reported_with_advice() -> None:
+    result = keepalived.translate("virtual_server fwmark 3 {\n real_server 192.0.2.60 80 {\n weight 1 } }", NODES)
+    (line,) = result.skipped
+    assert line.endswith("add a vrrp_instance with the one that clients use, and import again")
+    assert result.objects == []
+
+
+# ---------------------------------------------------------------- Other settings.
+@pytest.mark.parametrize(
+    ("body", "reason"),
+    [
+        ("advert_int 1", "the cluster's profile"),
+        ("smtp_alert", "events tell of it"),
+        ("garp_master_delay 5", "addresses are announced"),
+        ("use_vmac vrrp.51", "addresses stand on the interface itself"),
+        ("unicast_src_ip 192.0.2.1", "the members' addresses are in node.yaml"),
+        ("unicast_peer { 192.0.2.2 }", "unicast_peer: 192.0.2.2: the members' addresses are in node.yaml"),
+        ("track_file { f weight 1 }", "track_file: f weight 1: a Monitor 'script' can read the file"),
+        ("track_bfd { b }", "track_bfd: b: BFD is not spoken"),
+        ("notify_fault /fault.sh", "notify_fault /fault.sh: when a fault ends the group"),
+        ("notify_stop /stop.sh", "notify_stop /stop.sh: when the group stops in order"),
+        ("prioritiy 100", "keepalived has no such setting: did you mean priority?"),
+        ("priority ${PRIORITY}", "priority ${PRIORITY}: a placeholder stands there"),
+        ("priority 300", "expected a number from 1 to 255"),
+        ("state MASTER priority 100", "keepalived reads one setting a line: write 'priority' on a line of its own"),
+        ("track_interface { eth2 weight 5 reverse }", "eth2 weight 5 reverse: 'reverse' cannot be said"),
+    ],
+)
+def test_unsupported_setting_is_reported_with_line_and_reason(body: str, reason: str) -> None:
+    (line,) = import_instance(body).skipped
+    assert line.startswith("line 5: ")
+    assert reason in line
+
+
+def test_interface_tracking_and_arp_refresh_are_translated() -> None:
+    imported = specs(import_instance("dont_track_primary\ngarp_master_refresh 60"))
+    assert imported["Group/vi-1"]["network"] == {"lost": "Never"}
+    assert imported["VirtualIP/ip-192-0-2-10"]["announceInterval"] == "60s"
+
+
+# ---------------------------------------------------------------- Arbitrary input.
+names = st.sampled_from([
+    "vrrp_instance A", "vrrp_instance B", "vrrp_sync_group G", "group", "virtual_ipaddress", "virtual_routes",
+    "track_script", "track_process", "track_interface", "vrrp_script chk", "vrrp_track_process p", "global_defs",
+    "virtual_server 192.0.2.1 80", "authentication", "other",
+])  # fmt: skip
+settings_ = st.sampled_from([
+    "A", "B", "chk", "p", "priority 100", "state BACKUP", "interface eth0", "192.0.2.1/24 dev eth1", "::1/128", "@n2 x",
+    "2001:db8::1/64 label x", "script '/x a'", "process x y", "notify_master \"/x && y\" ops", "notify /x", "nopreempt",
+    "notify_backup", "preempt_delay 5", "weight 5 reverse", "quorum_max 0", "default via 192.0.2.1", "$V=7", "a $V",
+    "interval 0.01", "script_user ops", "fall 0", "user a b", "timeout 99999", '"', "'", "#", "{", "}",
+])  # fmt: skip
+
+
+def render_block(name_and_lines: tuple[str, list[str]]) -> str:
+    return "\n".join((f"{name_and_lines[0]} {{", *name_and_lines[1], "}"))
+
+
+blocks = st.recursive(settings_, lambda inner: st.tuples(names, st.lists(inner, max_size=6)).map(render_block))
+
+
+@settings(max_examples=60, deadline=None)
+@given(st.one_of(st.text(max_size=200), st.lists(blocks, max_size=8).map("\n".join)))
+@example("vrrp_instance web { track_interface { { } } }")
+def test_any_input_becomes_a_loadable_manifest(text: str) -> None:
+    result = keepalived.translate(text, NODES)
+    if result.objects:
+        assert len(load([("made", result.render_manifest(text))]).objects) == len(result.objects)
+
+
+@settings(max_examples=50, deadline=None)
+@given(st.lists(blocks, max_size=8))
+def test_no_line_is_silently_dropped(parts: list[str]) -> None:
+    """An unknown setting is inserted after each line. It must be reported, whichever block it lands in."""
+    text = "\n".join(parts).replace("virtual_server", "other")  # These blocks are copied verbatim.
+    for char in "#\"'":  # These would swallow the rest of a line.
+        text = text.replace(char, "")
+    marked = "".join(f"{line}\nzz{number}.\n" for number, line in enumerate(text.split("\n")))
+    manifest = keepalived.translate(marked, NODES).render_manifest("x")
+    assert [number for number in range(text.count("\n") + 1) if f"zz{number}." not in manifest] == []
+
+
+def test_command_prints_manifest_and_reports_skipped_lines_on_stderr(tmp_path: Path) -> None:
+    file = tmp_path / "keepalived.conf"
+    file.write_text(FULL_CONFIG, "utf-16")
+    result = CliRunner().invoke(app, ["import", "keepalived", str(file), "--node", "n1", "--node", "n2=30"])
+    assert result.exit_code == 0
+    assert "not translated: line 3: global_defs: router_id LVS_1: settings of keepalived itself" in result.stderr
+    assert "kind: VirtualIP" in result.stdout
+    result = CliRunner().invoke(app, ["import", "keepalived", str(file), "--node", "N_1"])
+    assert result.exit_code == 2
+    file.write_text("#" * (256 * 1024 + 1))
+    result = CliRunner().invoke(app, ["import", "keepalived", str(file), "--node", "n1"])
+    assert result.exit_code == 1
+    assert "expected one settings file of at most 256 KiB" in result.stderr

@@ -1,0 +1,73 @@
+"""Test the table of metrics: its names, the values read from a status, and the dashboard and alerts that use it."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import pytest
+import yaml
+
+from hasys.node.telemetry.metrics import ALL_METRICS, MetricType
+from hasys.v1 import api_pb2 as api
+from tests.support.telemetry.dashboards import ALERTS, DASHBOARDS, expressions
+from tests.support.telemetry.sample_status import sample_status
+
+BY_NAME = {metric.name: metric for metric in ALL_METRICS}
+
+
+def read_metric(name: str, response: api.StatusResponse) -> dict[tuple[str, ...], float]:
+    metric = BY_NAME[name]
+    assert metric.read is not None
+    return dict(metric.read(response))
+
+
+def test_metric_names_are_unique_and_follow_prometheus_conventions() -> None:
+    assert len(BY_NAME) == len(ALL_METRICS)
+    assert [m.name for m in ALL_METRICS if not re.fullmatch(r"hasys_[a-z_]+", m.name)] == []
+    assert [m.name for m in ALL_METRICS if (m.kind is MetricType.COUNTER) is not m.name.endswith("_total")] == []
+
+
+@pytest.mark.parametrize("metric", [m for m in ALL_METRICS if m.read is not None], ids=lambda m: m.name)
+def test_every_metric_is_read_with_its_labels_and_invents_no_samples(metric: object) -> None:
+    assert isinstance(metric, type(ALL_METRICS[0]))
+    assert metric.read is not None
+    samples = list(metric.read(sample_status()))
+    assert samples, "the sample has it"
+    assert {len(labels) for labels, _ in samples} == {len(metric.labels)}
+    assert len({labels for labels, _ in samples}) == len(samples), "no series twice"
+    empty = list(metric.read(api.StatusResponse()))
+    assert empty in ([], [((), 0.0)])
+
+
+def test_metric_values_match_status() -> None:
+    assert read_metric("hasys_group_active", sample_status()) == {("web", "n1"): 1.0, ("web", "n2"): 0.0}
+    assert read_metric("hasys_node_lease_remaining_seconds", sample_status()) == {("n1",): 0.85}
+    assert read_metric("hasys_raft_commit_latency_seconds", sample_status())["n2", "0.99"] == 0.01
+    assert read_metric("hasys_cluster_leader", sample_status()) == {("n1",): 0.0, ("n2",): 1.0, ("w",): 0.0}
+    assert read_metric("hasys_monitor_value", sample_status()) == {("web", "load", "n1", "%"): 12.5}
+    assert read_metric("hasys_node_cpu_ratio", sample_status()) == {("n1",): 0.125}
+
+
+def is_known_series(name: str) -> bool:
+    metric = BY_NAME.get(name)
+    if metric is not None:
+        return metric.kind is not MetricType.HISTOGRAM
+    base = BY_NAME.get(re.sub(r"_(bucket|sum|count)$", "", name))
+    return base is not None and base.kind is MetricType.HISTOGRAM
+
+
+@pytest.mark.parametrize("path", [*DASHBOARDS, ALERTS], ids=lambda p: p.name)
+def test_dashboard_and_alert_queries_use_only_existing_metrics_and_labels(path: Path) -> None:
+    queries = [e for e in expressions(yaml.safe_load(path.read_text())) if "hasys" in e]
+    assert len(queries) > 8
+    names = {name for e in queries for name in re.findall(r"\bhasys_[a-z_]+", e)}
+    assert [name for name in names if not is_known_series(name)] == []
+    labels = {label for metric in ALL_METRICS for label in metric.labels} | {"le", "instance", "job"}
+    used = {label for e in queries for label in re.findall(r"(\w+)\s*(?:=|!=|=~|!~)\s*\"", e)}
+    used |= {label.strip() for e in queries for by in re.findall(r"\bby\s*\(([^)]*)\)", e) for label in by.split(",")}
+    assert sorted(used - labels) == []
+
+
+def test_dashboard_exists() -> None:
+    assert [path.name for path in DASHBOARDS] == ["hasys.json"]
