@@ -1,4 +1,4 @@
-# One word per task; `make help` lists them.
+# `make help` lists the main targets. `make suites` lists those whose description begins with "suite:" or "tool:".
 VENV   := .venv
 BIN    := $(VENV)/bin
 # Every Debian package that `make test` needs. The suites of `make test-all` install their own.
@@ -8,33 +8,44 @@ APT    := python3-venv gcc python3-dev git ca-certificates netbase curl mount ut
 STAMP  := $(VENV)/.installed
 NODE   := $(VENV)/.node
 
-# Where the environment forbids to keep bytecode, every process of every test would compile hasys anew.
+# Without cached bytecode, every process of every test would compile hasys again.
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: fast sources $(shell sed -n 's/^\([a-z-]*\):.*\#\# .*/\1/p' $(MAKEFILE_LIST))
+.PHONY: fast fast-tests sources $(shell sed -n 's/^\([a-z0-9-]*\):.*\#\# .*/\1/p' $(MAKEFILE_LIST))
 
-help:  ## this list
-	@awk -F':.*## ' '/^[a-z-]+:.*## / {printf "  make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+# Prints the targets whose description matches $(1), without the prefix of the description.
+list = awk -F':.*\#\# ' '/^[a-z0-9-]+:.*\#\# / && $(1) {sub(/^(suite|tool): /, "", $$2); printf "  %-18s %s\n", $$1, $$2}' \
+	$(MAKEFILE_LIST)
+
+help:  ## list the main targets
+	@echo 'Usage: make TARGET'
+	@$(call list,$$2 !~ /^(suite|tool): / && $$1 != "help")
+
+suites:  ## list the suites of `make e2e`, and the development tools
+	@echo 'Suites: make e2e SUITE=NAME, or make NAME'
+	@$(call list,$$2 ~ /^suite: /)
+	@echo 'Tools: make NAME'
+	@$(call list,$$2 ~ /^tool: /)
 
 $(STAMP): requirements.lock pyproject.toml setup.py $(wildcard hasys/directories/native/*.[ch]) tools/setup.sh $(BIN)/python
 	@PYTHON="$(PYTHON)" VENV=$(VENV) APT="$(APT)" sh tools/setup.sh
 	@touch $@
 
-$(BIN)/python:  # it is missing at first, and when the system's Python was replaced by another version
+$(BIN)/python:  # The file is missing before the first setup, and after the system's Python has changed version.
 
-setup: $(STAMP)  ## install everything below .venv, and the Debian packages that the tests use
+setup: $(STAMP)  ## install the Python environment in .venv, and the Debian packages that the tests need
 
-demo: $(STAMP)  ## a whole cluster on this machine, with a failover to watch (root)
+demo: $(STAMP)  ## run a cluster on this machine and show a failover (root)
 	@$(BIN)/hasys demo $(ARGS)
 
-page: $(STAMP) web  ## the same in the browser: pull the plugs there (root)
+page: $(STAMP) web  ## run the demo in the web manager, where you inject the faults (root)
 	@$(BIN)/hasys demo --manager
 
 # Under these two targets an unexpected skip is a failure: see tests/skips.py.
 test test-all: export HASYS_STRICT_SKIPS := 1
 
-test: $(STAMP)  ## everything that CI runs, with a short test of every feature (root)
+test: $(STAMP)  ## run everything that CI runs, including a short test of every feature (root)
 	@sh tools/debian.sh $(APT) chromium-headless-shell
 	@$(MAKE) --no-print-directory --jobs=2 --output-sync=target SIDES=1 fast sources
 	@$(MAKE) --no-print-directory --keep-going lab browser overload
@@ -57,221 +68,243 @@ ARGS_powercuts         := --times 10
 ARGS_fuzz              := --seconds 10
 
 test-all: export TIMES ?= 2
-test-all: $(STAMP)  ## every suite that `make test` leaves out, then a summary (root, hours); SUITES="deep long"
+test-all: $(STAMP)  ## run every suite that `make test` omits, and print a summary (root, hours); SUITES="deep long"
 	@sh tools/debian.sh $(APT)
 	@sh tools/suites.sh "$(MAKE)" $(SUITES)
 
-# The clusters of `make lab` hold leases of one second, and three of them fill two cores, so nothing runs beside them.
-fast:  # after the page: npm writes so much that a store which syncs beside it can lose its lease
-	@$(MAKE) SIDES= web web-check unit
+# The clusters of `make lab` have one-second leases, and three of them saturate two cores. These two targets therefore
+# run before the lab, in parallel with each other.
+fast:  # The tests follow the web build, because npm writes so much that a store waiting for fsync can lose its lease.
+	@$(MAKE) SIDES= web web-check fast-tests
 sources:
 	@nice -n 10 $(MAKE) SIDES= check
 ifneq ($(SIDES),1)
 .NOTPARALLEL:
 endif
 
-check: lint types layers proto-check  ## style, types, layers, generated code
+check: lint types layers proto-check  ## check style, types, import layers and generated code
 
-lint: $(STAMP)  ## ruff, and the compiler's warnings
+lint: $(STAMP)  ## tool: run ruff, and check the C extension for compiler warnings
 	@$(BIN)/ruff check hasys witness tests bench tools web examples ansible
 	@$(BIN)/ruff format --check hasys witness tests bench tools web examples ansible
 	@$(CC) -fsyntax-only -Wall -Wextra -Werror \
 		-I$$($(BIN)/python -c 'import sysconfig; print(sysconfig.get_path("include"))') hasys/directories/native/*.c
 
-types: $(STAMP)  ## mypy, strict
+types: $(STAMP)  ## tool: run mypy in strict mode
 	@$(BIN)/mypy
 
-layers: $(STAMP)  ## import-linter: who may import whom
+layers: $(STAMP)  ## tool: check the import contracts
 	@$(BIN)/lint-imports
 
-# What only computes comes last: at the end nothing else is left to use the time in which a test waits.
-FAST := tests/unit tests/integration '--ignore-glob=*/kernel' tests/project tests/compatibility tests/conformance tests/chaos tests/security tests/fuzz tests/scenarios tests/sim
+# The CPU-bound tests come last. Earlier tests often wait, and the other worker can use that time.
+INTEGRATION := tests/integration '--ignore-glob=*/kernel' tests/project tests/compatibility tests/conformance \
+	tests/chaos tests/security tests/fuzz tests/scenarios tests/sim
+FAST := $(BIN)/pytest -q --durations=25 -n 2 --dist worksteal -m "not deep"
 
-unit: $(STAMP)  ## pure logic and adapters, no root needed
-	@$(BIN)/pytest -q --durations=25 -n 2 --dist worksteal -m "not deep" $(FAST)
+unit: $(STAMP)  ## run the pure tests, which use no real processes, sockets or TLS
+	@$(FAST) tests/unit $(ARGS)
 
-sim: $(STAMP)  ## the whole store in virtual time under every fault (long); ARGS="--minutes 10 --seed 1"
+integration: $(STAMP)  ## run the other tests that need no cluster: processes, TLS, simulations, project checks
+	@$(FAST) $(INTEGRATION) $(ARGS)
+
+fast-tests: $(STAMP)  # One pytest run for both targets keeps the two workers busy until the end.
+	@$(FAST) tests/unit $(INTEGRATION)
+
+ALL_SUITES = $(shell sed -n 's/^\([a-z0-9-]*\):.*\#\# suite: .*/\1/p' $(MAKEFILE_LIST))
+
+e2e:  ## run one suite, for example SUITE=lab (most need root); without SUITE, list the suites
+	$(if $(filter-out $(ALL_SUITES),$(SUITE)),$(error unknown suite '$(SUITE)'; run 'make suites' for the list))
+	@$(MAKE) --no-print-directory $(or $(SUITE),suites)
+
+sim: $(STAMP)  ## suite: simulate the store in virtual time under every fault (long); ARGS="--minutes 10 --seed 1"
 	@$(BIN)/python -m tests.sim.store $(ARGS)
 
-sim-leases: $(STAMP)  ## the lease protocol in virtual time, in random histories (long)
+sim-leases: $(STAMP)  ## suite: simulate the lease protocol in virtual time, with random histories (long)
 	@$(BIN)/python -m tests.sim.grants $(ARGS)
 
-histories: $(STAMP)  ## every simulation of `make unit` with thirty times as many histories (long); TIMES=30
+histories: $(STAMP)  ## suite: every simulation of `make integration`, with 30 times as many histories (long); TIMES=30
 	@HASYS_TIMES=$(or $(TIMES),30) $(BIN)/pytest -q -n 2 --dist worksteal --timeout 0 tests/sim tests/scenarios $(ARGS)
 
-linearize: $(STAMP)  ## real stores under faults, history checked (long); ARGS="--minutes 10 --seed 1"
+linearize: $(STAMP)  ## suite: check that real stores are linearizable under faults (long); ARGS="--minutes 10 --seed 1"
 	@$(BIN)/python -m tests.chaos.linearize $(ARGS)
 
-linearize-etcd: $(STAMP)  ## the same with etcd as the store (long); ARGS="--minutes 10 --seed 1"
+linearize-etcd: $(STAMP)  ## suite: check linearizability with etcd as the store (long); ARGS="--minutes 10 --seed 1"
 	@$(BIN)/python -m tests.chaos.linearize --etcd $(ARGS)
 
-fuzz: $(STAMP)  ## coverage-guided, every decoder (long); ARGS="--seconds 600 manifest lease"
+fuzz: $(STAMP)  ## suite: coverage-guided fuzzing of every decoder (long); ARGS="--seconds 600 manifest lease"
 	@$(BIN)/pip install -qq --disable-pip-version-check --no-deps --require-hashes -r tests/fuzz/requirements.txt
 	@$(BIN)/python -m tests.fuzz $(ARGS)
 
-lifecycle: $(STAMP)  ## faults and operator commands in random order; no acknowledged write is lost (root, long); ARGS="--minutes 30 --seed 1"
+lifecycle: $(STAMP)  ## suite: random faults and operator commands must lose no acknowledged write (root, long); ARGS="--minutes 30 --seed 1"
 	@$(BIN)/python -m tests.e2e.randomized.lifecycle $(ARGS)
 
-chaos: $(STAMP)  ## two and three faults at random on a live cluster (root, long); ARGS="--minutes 30 --seed 1"
+chaos: $(STAMP)  ## suite: two or three simultaneous random faults on a live cluster (root, long); ARGS="--minutes 30 --seed 1"
 	@$(BIN)/python -m tests.e2e.randomized.storm $(ARGS)
 
-disasters: $(STAMP)  ## sites lose power, lines break, operators give their word, at random (root, long); ARGS="--minutes 30 --seed 1"
+disasters: $(STAMP)  ## suite: random site outages, WAN failures and operator commands (root, long); ARGS="--minutes 30 --seed 1"
 	@$(BIN)/python -m tests.e2e.randomized.disasters $(ARGS)
 
-restarts: $(STAMP)  ## orderly restarts of single members, redundant again within 10 s (root, long); ARGS="--times 1000 --labs 2"
+restarts: $(STAMP)  ## suite: redundancy must return within 10 s of each graceful member restart (root, long); ARGS="--times 1000 --labs 2"
 	@$(BIN)/python -m tests.e2e.randomized.restarts $(ARGS)
 
-silences: $(STAMP)  ## silent drops, each as soon as status says redundant, within its bound (root, long); ARGS="--times 100 --profile fast"
+silences: $(STAMP)  ## suite: repeated silent node losses must stay within the failover bound (root, long); ARGS="--times 100 --profile fast"
 	@$(BIN)/python -m tests.e2e.randomized.silences $(ARGS)
 
-endurance: $(STAMP)  ## minutes of overload of each kind, and no role changes (root, long); ARGS="--minutes 10 --only disk"
+endurance: $(STAMP)  ## suite: minutes of each kind of overload must cause no failover (root, long); ARGS="--minutes 10 --only disk"
 	@$(BIN)/python -m tests.e2e.randomized.endurance $(ARGS)
 
-powercuts: $(STAMP)  ## real stores on disks that forget what was not synced (root, long); ARGS="--times 50"
+powercuts: $(STAMP)  ## suite: real stores on disks that lose unsynced writes (root, long); ARGS="--times 50"
 	@$(BIN)/python -m tests.chaos.powercuts $(ARGS)
 
-kills: $(STAMP)  ## kill -9 of real stores, nothing acknowledged is lost (long); ARGS="--times 1000"
+kills: $(STAMP)  ## suite: killing real stores must lose no acknowledged write (long); ARGS="--times 1000"
 	@$(BIN)/python -m tests.chaos.kills $(ARGS)
 
-directories: $(STAMP)  ## random faults of the workers of replicated directories (root, long); ARGS="--minutes 10 --seed 1 --nodes 3"
+directories: $(STAMP)  ## suite: random faults of replicated directory workers (root, long); ARGS="--minutes 10 --seed 1 --nodes 3"
 	@$(BIN)/python -m tests.integration.directories.kernel.random $(ARGS)
 
-databases: $(STAMP)  ## real databases on a shared disk, killed and moved with a client writing (root, long); TIMES=20 MINUTES=60 SEED=1
+databases: $(STAMP)  ## suite: failovers and switchovers of real databases while a client writes (root, long); TIMES=20 MINUTES=60 SEED=1
 	@sh tools/debian.sh mariadb-server
 	@HASYS_TIMES=$(or $(TIMES),20) HASYS_MINUTES=$(or $(MINUTES),2) HASYS_SEED=$(or $(SEED),1) $(BIN)/pytest -q -s tests/e2e/databases
 
-shares: $(STAMP)  ## clients of NFS and Samba while the files go to another node (root)
+shares: $(STAMP)  ## suite: NFS and Samba clients while their share moves to another node (root)
 	@sh tools/debian.sh samba smbclient nfs-ganesha nfs-ganesha-vfs rpcbind libnfs13
 	@$(BIN)/pytest -q tests/e2e/shares
 
-monitoring: $(STAMP)  ## the alerts for Prometheus, judged by its own tool (root)
+monitoring: $(STAMP)  ## suite: the alert rules and the dashboard, checked with Prometheus (root)
 	@sh tools/debian.sh prometheus
 	@$(BIN)/pytest -q tests/e2e/monitoring
 
 MODULES := hasys/modules/library/*/test.yaml
 
-modules: $(STAMP)  ## modules with the real programs: installed by one command, then killed, moved, powered off (root, long); TIMES=5 ARGS="-k redis"
+modules: $(STAMP)  ## suite: install modules with the real programs, then kill, move and power them off (root, long); TIMES=5 ARGS="-k redis"
 	@sh tools/debian.sh $$(sed -n 's/^packages: \[\(.*\)\]/\1/p' $(MODULES) | tr -d ,)
 	@HASYS_TIMES=$(or $(TIMES),5) $(BIN)/pytest -q -s tests/e2e/modules $(ARGS)
 
 GUESTS := qemu-system-x86 mmdebstrap flex bison bc xz-utils
 
-modules-drbd: $(STAMP)  ## modules with their data on DRBD, in guests: killed, moved, powered off (root, QEMU, long); TIMES=5 ARGS="-k mariadb"
+modules-drbd: $(STAMP)  ## suite: the same faults for modules with their data on DRBD, in guests (root, QEMU, long); TIMES=5 ARGS="-k mariadb"
 	@sh tools/debian.sh $(GUESTS) $$(sed -n 's/^packages: \[\(.*\)\]/\1/p' $(MODULES) | tr -d ,)
 	@HASYS_TIMES=$(or $(TIMES),5) $(BIN)/pytest -q -s tests/e2e/vm/test_modules.py $(ARGS)
 
-postgresql: $(STAMP)  ## copies of a PostgreSQL on real servers: every test, then random faults (root, long); ARGS="--minutes 10 --seed 1"
+postgresql: $(STAMP)  ## suite: PostgreSQL replication on real servers: all tests, then random faults (root, long); ARGS="--minutes 10 --seed 1"
 	@sh tools/debian.sh faketime
 	@$(BIN)/pytest -q tests/integration/postgresql/kernel
 	@$(MAKE) --no-print-directory postgresql-faults
 
-postgresql-faults: $(STAMP)  ## only those random faults (root, long); ARGS="--minutes 10 --seed 1"
+postgresql-faults: $(STAMP)  ## suite: only the random faults of PostgreSQL replication (root, long); ARGS="--minutes 10 --seed 1"
 	@$(BIN)/python -m tests.integration.postgresql.kernel.random $(ARGS)
 
+# The lab runs the kernel directories of tests/integration, and each directory of tests/e2e that is not listed here.
 OWN_TARGET := $(addprefix tests/e2e/,ansible browser databases install modules monitoring sdk shares vm)
 CLUSTERS := $(filter-out $(OWN_TARGET),$(patsubst %/__init__.py,%,$(sort $(wildcard tests/e2e/*/__init__.py))))
-KERNELS := $(CLUSTERS) $(sort $(wildcard tests/integration/*/kernel))
+DRIVERS := $(sort $(wildcard tests/integration/*/kernel))
+KERNELS := $(CLUSTERS) $(DRIVERS)
 LAB := $(BIN)/pytest -q --durations=25 -n 3 --dist loadfile --no-loadscope-reorder
 
-lab: $(STAMP)  ## real kernels in namespaces (root)
+lab: $(STAMP)  ## suite: the short tests of clusters and kernel drivers, in namespaces (root)
 	@$(LAB) -m "(smoke or not (deep or long)) and not exclusive" $(KERNELS)
 
-overload: $(STAMP)  ## the tests that saturate this machine or need it idle; run nothing beside them (root)
+kernel: $(STAMP)  ## suite: only the kernel drivers of `make lab`, without whole clusters (root)
+	@$(LAB) -m "not (deep or long or exclusive)" $(DRIVERS) $(ARGS)
+
+overload: $(STAMP)  ## suite: the tests that saturate this machine or need it idle; run nothing else meanwhile (root)
 	@$(BIN)/pytest -q -m exclusive $(KERNELS)
 
-deep: $(STAMP)  ## more of what 'make lab' shows: restarts, upgrades, systemd, operators without a majority (root, long)
+deep: $(STAMP)  ## suite: the tests marked deep: restarts, upgrades, systemd, operation without a majority (root, long)
 	@sh tools/debian.sh samba samba-ad-provision samba-dsdb-modules samba-vfs-modules smbclient
 	@$(LAB) -m "deep and not long" $(KERNELS) tests/sim tests/conformance $(ARGS)
 	@$(MAKE) --no-print-directory browser MARKS=deep
 
-long: $(STAMP)  ## the tests marked long, one at a time: etcd, upgrades, two nodes, the matrix, large clusters (root, long)
+long: $(STAMP)  ## suite: the tests marked long, one at a time: etcd, upgrades, two nodes, the matrix, large clusters (root, long)
 	@sh tools/debian.sh faketime
 	@$(BIN)/pytest -q --durations=25 -m long $(KERNELS) $(ARGS)
 
-two-nodes: $(STAMP)  ## every row of docs/two-nodes.md on real nodes (root, long); ARGS="-x"
-	@$(BIN)/pytest -q tests/e2e/two_nodes/test_two_nodes.py tests/e2e/two_nodes/test_two_nodes_arbiter.py tests/e2e/two_nodes/test_two_nodes_alone_allowed.py $(ARGS)
+two-nodes: $(STAMP)  ## suite: every row of docs/two-nodes.md on real nodes (root, long); ARGS="-x"
+	@$(BIN)/pytest -q tests/e2e/two_nodes/test_two_nodes.py tests/e2e/two_nodes/test_two_nodes_arbiter.py \
+		tests/e2e/two_nodes/test_two_nodes_alone_allowed.py $(ARGS)
 
-observers: $(STAMP)  ## three nodes that vote and eight that only run groups (root, long); ARGS="-x"
+observers: $(STAMP)  ## suite: three voters and eight observers, which only run groups (root, long); ARGS="-x"
 	@$(BIN)/pytest -q -s tests/e2e/membership/test_observers.py $(ARGS)
 
-many-groups: $(STAMP)  ## 256 groups, and the node that has half of them is lost (root, long); ARGS="-x"
+many-groups: $(STAMP)  ## suite: 256 groups, and the loss of the node that runs half of them (root, long); ARGS="-x"
 	@$(BIN)/pytest -q -s tests/e2e/failover/test_many_groups.py $(ARGS)
 
-upgrade: $(STAMP)  ## an older version replaced node by node, with a database, a directory and the manager (root, long); HASYS_OLD=COMMIT ARGS="-x"
+upgrade: $(STAMP)  ## suite: rolling upgrade with a database, a directory and the manager (root, long); HASYS_OLD=COMMIT ARGS="-x"
 	@$(BIN)/pytest -q -s tests/e2e/upgrade/test_upgrade.py tests/e2e/upgrade/test_upgrade_data.py $(ARGS)
 
-etcd: $(STAMP)  ## a cluster that keeps its state in etcd: engine, simulation, commands, chaos, faults and moves on real kernels (root, long)
+etcd: $(STAMP)  ## suite: etcd as the store: engine, simulation, commands, linearizability, faults and migration (root, long)
 	@$(BIN)/pytest -q tests/conformance/test_etcd.py tests/sim/test_grants_etcd.py tests/integration/cli/test_etcd.py \
-		tests/e2e/etcd/test_etcd.py tests/e2e/etcd/test_etcd_separate_network.py tests/e2e/etcd/test_etcd_edge_cases.py tests/e2e/etcd/test_etcd_migration.py $(ARGS)
+		tests/e2e/etcd/test_etcd.py tests/e2e/etcd/test_etcd_separate_network.py \
+		tests/e2e/etcd/test_etcd_edge_cases.py tests/e2e/etcd/test_etcd_migration.py $(ARGS)
 	@$(BIN)/python -m tests.chaos.linearize --etcd
 	@$(MAKE) matrix-etcd
 
-matrix-etcd: $(STAMP)  ## the failover tests on a cluster that keeps its state in etcd (root, long); ARGS="-x"
+matrix-etcd: $(STAMP)  ## suite: the failover tests with etcd as the store (root, long); ARGS="-x"
 	@HASYS_LAB_STORE=etcd $(BIN)/pytest -q tests/e2e/failover/test_failover_loss.py tests/e2e/failover/test_failover_processes.py \
 		tests/e2e/failover/test_public_network.py tests/e2e/matrix $(ARGS)
 
-matrix: $(STAMP)  ## every test that docs/matrix.md names, fault by fault (root, long); ARGS="-x"
+matrix: $(STAMP)  ## suite: every test that proves a row of docs/matrix.md (root, long); ARGS="-x"
 	@$(BIN)/python -m tests.e2e.matrix $(ARGS)
 
-install-test: $(STAMP)  ## from bare Debian machines to a service, a database, and away again (root, long); ARGS="--suite trixie"
+install-test: $(STAMP)  ## suite: install, use and remove the packages on bare Debian machines (root, long); ARGS="--suite trixie"
 	@sh tools/debian.sh mmdebstrap dpkg-dev elfutils
 	@$(BIN)/python -m tools.packages deb
 	@$(BIN)/pytest -q -s tests/e2e/install $(ARGS)
 
-vm-test: $(STAMP)  ## real boots, power cuts, watchdogs, DRBD and IPVS in QEMU guests (root, half an hour)
+vm-test: $(STAMP)  ## suite: real boots, power cuts, watchdogs, DRBD and IPVS in QEMU guests (root, half an hour)
 	@sh tools/debian.sh $(GUESTS) mariadb-server
 	@$(BIN)/pytest -q -s tests/e2e/vm $(ARGS)
 
-bench: $(STAMP)  ## failover beside keepalived and Pacemaker (root, long); ARGS="--runs 30"
+bench: $(STAMP)  ## measure failover against keepalived and Pacemaker (root, long); ARGS="--runs 30"
 	@sh tools/debian.sh pacemaker corosync pacemaker-cli-utils resource-agents
 	@$(BIN)/python -m bench.failover $(ARGS)
 
-bench-store: $(STAMP)  ## the store beside etcd and PySyncObj (root installs etcd; long); ARGS="--quick --only writes"
+bench-store: $(STAMP)  ## tool: measure the store against etcd and PySyncObj (root to install etcd, long); ARGS="--quick --only writes"
 	@sh tools/debian.sh etcd-server etcd-client
 	@$(BIN)/python -m bench.store $(ARGS)
 
-bench-databases: $(STAMP)  ## a copied PostgreSQL beside Patroni (root, long); ARGS="--runs 10 --product hasys"
+bench-databases: $(STAMP)  ## tool: measure replicated PostgreSQL against Patroni (root, long); ARGS="--runs 10 --product hasys"
 	@sh tools/debian.sh postgresql patroni etcd-server etcd-client python3-etcd vip-manager
 	@$(BIN)/python -m bench.databases $(ARGS)
 
-proto: $(STAMP)  ## generate hasys/v1 from proto/
+proto: $(STAMP)  ## tool: generate hasys/v1 from proto/
 	@VENV=$(VENV) sh tools/proto.sh hasys/v1
 
-proto-check: $(STAMP)  ## is the generated code fresh?
+proto-check: $(STAMP)  ## tool: check that the generated code is up to date
 	@VENV=$(VENV) sh tools/proto.sh --check
 
-korean: $(STAMP)  ## hasys/locale/ko.mo from ko.po, the Korean texts of the command line
+korean: $(STAMP)  ## tool: compile the Korean messages of the CLI, hasys/locale/ko.po, to ko.mo
 	@$(BIN)/pybabel -q compile -l ko -i hasys/locale/ko.po -o hasys/locale/ko.mo
 
-pythons: $(STAMP)  ## the lock, the fast tests and the demo with each Python that is found (root, long); PYTHON="python3.12 /opt/py/bin/python3.14"
+pythons: $(STAMP)  ## suite: the lock file, fast tests and demo with each Python found (root, long); PYTHON="python3.12 /opt/py/bin/python3.14"
 	@PYTHON="$(PYTHON)" $(BIN)/python tools/compat_matrix.py pythons
 
 lowest newest: $(STAMP)
 	@PYTHON="$(PYTHON)" $(BIN)/python tools/compat_matrix.py $@
 
-lowest:  ## the same with the lowest versions that pyproject.toml allows (root, long)
-newest:  ## the same with the newest (root, long)
+lowest:  ## suite: the fast tests and demo with the lowest dependency versions that pyproject.toml allows (root, long)
+newest:  ## suite: the fast tests and demo with the newest dependency versions (root, long)
 
-pips: $(STAMP)  ## the lock is installed by each pip since 22.0, with no network (long)
+pips: $(STAMP)  ## suite: install the lock file offline with each pip since 22.0 (long)
 	@$(BIN)/python tools/compat_matrix.py pips
 
-lock:  ## pin every dependency, with hashes
+lock:  ## tool: pin every dependency, with hashes
 	@sh tools/lock.sh
 
-packages: $(STAMP)  ## what users install, into dist/: wheel, sdist, .deb, .rpm; ARGS="deb --machine aarch64"
+packages: $(STAMP)  ## build the wheel, sdist, .deb and .rpm in dist/; ARGS="deb --machine aarch64"
 	@sh tools/debian.sh rpm lintian elfutils
 	@$(BIN)/python -m tools.packages $(ARGS)
 
-sdk: $(NODE)  ## clients for Python, Node.js and Go into dist/, and their examples on a cluster (root)
+sdk: $(NODE)  ## suite: build the Python, Node.js and Go clients in dist/, and run their examples on a cluster (root)
 	@sh tools/debian.sh golang-go golang-google-grpc-dev golang-google-protobuf-dev golang-gopkg-yaml.v3-dev
 	@VENV=$(abspath $(VENV)) sh tools/sdk.sh
 	@$(BIN)/pytest -q tests/e2e/sdk $(ARGS)
 
-ansible: $(STAMP)  ## the collection for Ansible into dist/, and its playbooks on real machines (root, long)
+ansible: $(STAMP)  ## suite: build the Ansible collection in dist/, and run its playbooks on lab machines (root, long)
 	@VENV=$(abspath $(VENV)) sh tools/ansible.sh
 	@$(BIN)/pytest -q tests/e2e/ansible $(ARGS)
 
-# The page of the web manager, by this machine's Node.js, or by one in .venv.
+# The web manager's user interface is built with this machine's Node.js, or with one that is installed in .venv.
 web web-check sdk web/node_modules/.package-lock.json: export PATH := $(abspath $(BIN)):$(PATH)
 PAGE := web/node_modules/.package-lock.json
 
@@ -288,23 +321,23 @@ CALLS := web/src/generated/hasys/v1/objects_pb.ts
 $(CALLS): $(PAGE) web/buf.gen.yaml $(wildcard proto/hasys/manager/v1/*.proto proto/hasys/v1/*.proto)
 	@cd web && npm run --silent generate
 
-web: $(CALLS)  ## the page of the web manager, into hasys/manager/page
+web: $(CALLS)  ## tool: build the web manager's user interface in hasys/manager/page
 	@cd web && npm run --silent build -- --logLevel warn
 
-web-check: $(CALLS)  ## its types, style and unit tests
+web-check: $(CALLS)  ## suite: the type checks, style checks and unit tests of the web manager's user interface
 	@cd web && npm run --silent check && npm run --silent test
 
 BUILT := hasys/manager/page/index.html
 $(BUILT): $(wildcard $(shell git ls-files web proto/hasys/manager 2>/dev/null))
 	@$(MAKE) --no-print-directory web
 
-browser: $(STAMP) $(BUILT)  ## the page in a real browser, on a real cluster (root)
+browser: $(STAMP) $(BUILT)  ## suite: the web manager in a real browser, on a real cluster (root)
 	@sh tools/debian.sh chromium-headless-shell
 	@$(BIN)/pytest -q --durations=5 -m "$(or $(MARKS),not deep)" tests/e2e/browser $(ARGS)
 
-pictures: $(STAMP) web  ## take the pictures of the web manager's manual anew (root)
+pictures: $(STAMP) web  ## tool: regenerate the screenshots of the web manager's manual (root)
 	@sh tools/debian.sh chromium-headless-shell
 	@HASYS_PICTURES=1 $(BIN)/pytest -q tests/e2e/browser/test_manual.py
 
-clean:  ## remove what was built
+clean:  ## remove the environment and all build output
 	@rm -rf $(VENV) out build dist *.egg-info web/node_modules hasys/manager/page .mypy_cache .ruff_cache .pytest_cache .hypothesis

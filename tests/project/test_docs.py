@@ -174,6 +174,6 @@ def test_referenced_commands_and_options_exist(page: Path) -> None:
 
 @pytest.mark.parametrize("page", COMMAND_PAGES, ids=lambda p: str(p.relative_to(ROOT)))
 def test_referenced_make_targets_exist(page: Path) -> None:
-    targets = set(re.findall(r"^([a-z-]+):", (ROOT / "Makefile").read_text("utf-8"), re.M))
-    referenced = {m[1] for line in _code_snippets(page) if (m := re.match(r"make ([a-z-]+)", line))}
+    targets = set(re.findall(r"^([a-z0-9-]+):", (ROOT / "Makefile").read_text("utf-8"), re.M))
+    referenced = {m[1] for line in _code_snippets(page) if (m := re.match(r"make ([a-z0-9-]+)", line))}
     assert referenced <= targets

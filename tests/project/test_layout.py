@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from tests import ROOT
+from tests.support.makefile import pytest_runs
 
 REUSED_SUITES = {
     ("tests/e2e/databases/test_manager_events.py", "tests.integration.manager.test_event_store"),
@@ -35,3 +36,11 @@ def test_no_module_imports_test_module() -> None:
         if (match := re.match(r"tests(\.\w+)*?\.test_\w+", name))
     }
     assert imports == REUSED_SUITES
+
+
+def test_every_cluster_directory_of_the_lab_uses_the_lab_fixtures() -> None:
+    """Without them, nothing would check that a disk or program never has two holders."""
+    (lab,) = pytest_runs("lab")
+    conftests = [ROOT / path / "conftest.py" for path in lab.paths if path.startswith("tests/e2e/")]
+    assert len(conftests) > 10
+    assert [path for path in conftests if not path.exists() or "lab.fixtures import" not in path.read_text()] == []

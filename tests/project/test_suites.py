@@ -23,9 +23,12 @@ machine.
 """
 NON_SUITE_TARGETS = {
     "help", "setup", "demo", "page", "proto", "korean", "lock", "packages", "pictures", "clean", "test", "test-all",
-    "bench", "bench-store", "bench-databases",
+    "bench", "bench-store", "bench-databases", "suites", "e2e",
 }  # fmt: skip
-SUBSET_TARGETS = {"etcd", "many-groups", "matrix", "modules-drbd", "observers", "postgresql", "two-nodes", "upgrade"}
+SUBSET_TARGETS = {
+    "unit", "integration", "kernel", "etcd", "many-groups", "matrix", "modules-drbd", "observers", "postgresql",
+    "two-nodes", "upgrade",
+}  # fmt: skip
 """The targets that only select a subset of the tests that other targets run."""
 
 
@@ -54,14 +57,26 @@ def test_every_test_is_run_for_any_combination_of_marks() -> None:
 
 
 def test_every_test_target_is_part_of_make_test_or_make_test_all() -> None:
-    documented = set(re.findall(r"^([a-z-]+):.*## ", (ROOT / "Makefile").read_text("utf-8"), re.M))
+    documented = set(re.findall(r"^([a-z0-9-]+):.*## ", (ROOT / "Makefile").read_text("utf-8"), re.M))
     traced = subprocess.run(
         ["make", "--dry-run", "--always-make", "--trace", "test", "test-all"],
         cwd=ROOT, env={"PATH": os.environ["PATH"], "LC_ALL": "C"}, capture_output=True, text=True, check=True,
     ).stdout  # fmt: skip
-    run = set(re.findall(r"target '([a-z-]+)'", traced)) | {"check"}  # The check target has only prerequisites.
+    run = set(re.findall(r"target '([a-z0-9-]+)'", traced)) | {"check"}  # The check target has only prerequisites.
     assert {"lint", "types", "layers", "proto-check"} <= run
     assert documented - run - NON_SUITE_TARGETS - SUBSET_TARGETS == set()
+
+
+def test_make_e2e_runs_the_named_suite_or_lists_the_suites() -> None:
+    def make(*arguments: str) -> subprocess.CompletedProcess[str]:
+        environment = {"PATH": os.environ["PATH"]}
+        return subprocess.run(["make", *arguments], cwd=ROOT, env=environment, capture_output=True, text=True)
+
+    assert "tests/e2e/shares" in make("--dry-run", "e2e", "SUITE=shares").stdout
+    assert "unknown suite 'clean'" in make("--dry-run", "e2e", "SUITE=clean").stderr
+    listed = re.findall(r"^  (\S+) ", make("e2e").stdout + make("help").stdout, re.M)
+    documented = re.findall(r"^([a-z0-9-]+):.*## ", (ROOT / "Makefile").read_text("utf-8"), re.M)
+    assert sorted([*listed, "help"]) == sorted(documented)
 
 
 def test_every_randomized_test_program_is_started_by_make_test_all() -> None:
