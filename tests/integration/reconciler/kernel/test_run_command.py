@@ -43,7 +43,7 @@ class ExecutorHarness:
         self.results += [run.result for run in report.runs]
         return ()
 
-    def pid(self, role: str) -> int:
+    def pid_of(self, role: str) -> int:
         return {"agent": 2, "guard": 1}.get(role, 0)
 
     async def restart(self, role: str) -> str:
