@@ -79,7 +79,7 @@ def test_every_declared_reason_is_recorded() -> None:
 
 
 def test_undeclared_reason_raises_error_that_names_catalog_module() -> None:
-    with pytest.raises(KeyError, match=r"hasys/model/events\.py"):
+    with pytest.raises(KeyError, match=r"hasys/model/event_catalog\.py"):
         event_catalog.format_message("Surprise")
 
 

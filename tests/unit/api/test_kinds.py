@@ -23,6 +23,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         # An address is unique in the cluster, is filtered by the guard, and is shown in the status of its group.
         "api/schema/virtual_ip_interfaces.py", "api/schema/resource_claims.py", "api/server/address_conflicts.py",
         "drill/runner.py", "manager/cluster_state.py", "reconciler/address_", "reconciler/release.py",
+        "reconciler/virtual_ip_index.py",
         "resources/preflight.py", "resources/registry.py", "resources/spec_defaults.py", "store/indexed_objects.py",
         "store/leader/status.py", "store/leader/view_conversion.py", "store/transaction.py",
         # Farms, monitors, sites and two other kinds refer to addresses.

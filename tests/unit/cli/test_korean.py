@@ -46,8 +46,8 @@ ERROR_SOURCES = (
 VALIDATION_SOURCES = tuple(
     f"api/schema/{name}.py"
     for name in (
-        "validation", "group_dependencies", "rules", "formats", "manifest", "monitor_rules", "pending_state",
-        "access",
+        "validation", "group_dependencies", "field_rules", "string_formats", "manifest", "monitor_rules",
+        "post_apply_state", "user_roles",
     )
 )  # fmt: skip
 """The source files whose messages describe an invalid manifest."""
