@@ -1,0 +1,1 @@
+"""Former location of :mod:`tests.support.lab`."""
