@@ -35,8 +35,8 @@ def has_stale_reports(group: Group, view: ClusterView) -> bool:
     node = view.nodes.get(group.assignment.node)
     current_boot = boot_hash(node.seen.boot_id) if node is not None else 0
     # A new leader that has not heard from the node yet must not undo an earlier leader's finding that it rebooted.
-    can_tell = bool(current_boot) or group.phase is Phase.STARTING
-    return can_tell and any(
+    is_decidable = bool(current_boot) or group.phase is Phase.STARTING
+    return is_decidable and any(
         group.is_current(resource) and resource.boot not in (0, current_boot) for resource in group.resources
     )
 
