@@ -22,8 +22,8 @@ MASKED_UNITS = (
 )
 """The units that are masked to make a guest boot faster."""
 SYSTEMD_SCRIPT = f"""for place in etc var; do
-  mkdir -p /state/$place /state/work/$place
-  mount -t overlay -o lowerdir=/$place,upperdir=/state/$place,workdir=/state/work/$place $place /$place
+  mkdir -p /state/$place /state/overlay-workdir/$place
+  mount -t overlay -o lowerdir=/$place,upperdir=/state/$place,workdir=/state/overlay-workdir/$place $place /$place
 done
 mkdir -p /state/hasys /var/lib/hasys
 mount --bind /state/hasys /var/lib/hasys
