@@ -4,62 +4,53 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass, field
+from pkgutil import resolve_name
 from typing import Any
 
 from hasys.api.schema.kinds import Resource, kind_name
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application.cgroup import AGENT_DIR, GROUPS_DIR, Cgroup, CompositeCgroup
-from hasys.resources.application.implementation import APPLICATION, DATABASE
 from hasys.resources.application.output_files import OutputFiles
 from hasys.resources.application.service_interface import ServicePaths
-from hasys.resources.command import COMMAND
-from hasys.resources.config_file.implementation import CONFIG_FILE
-from hasys.resources.delay import DELAY
 from hasys.resources.dns_name.driver import DnsTarget
-from hasys.resources.dns_name.implementation import DNS_NAME
 from hasys.resources.driver import Driver, DriverContext, TemporaryError
 from hasys.resources.implementation import Implementation
 from hasys.resources.load_balancer.driver import ServerCheck
-from hasys.resources.load_balancer.implementation import LOAD_BALANCER
 from hasys.resources.load_balancer.ipvs import Ipvs, KernelIpvs
 from hasys.resources.postgresql.driver import ReplicaHandle
-from hasys.resources.postgresql.implementation import POSTGRESQL
 from hasys.resources.replicated_directory.driver import WorkerHandle as Worker
-from hasys.resources.replicated_directory.implementation import REPLICATED_DIRECTORY
-from hasys.resources.share import SHARE
-from hasys.resources.systemd_unit.implementation import SYSTEMD_UNIT
 from hasys.resources.systemd_unit.systemctl import Systemctl
 from hasys.resources.virtual_ip.addresses import AddressTable
 from hasys.resources.virtual_ip.announce import Announcer
 from hasys.resources.virtual_ip.driver import NO_CLAIM_WATCHER, ClaimWatcher
 from hasys.resources.virtual_ip.farm_driver import FarmSettings
-from hasys.resources.virtual_ip.implementation import VIRTUAL_IP
 from hasys.resources.volume.drbd import DrbdAdmin
-from hasys.resources.volume.implementation import REPLICATED_VOLUME, SHARED_DISK
 from hasys.resources.volume.in_sync_replicas import VolumeRecord
 from hasys.resources.volume.mounts import MountManager
 from hasys.util.quarantine import Quarantine
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 
+_IMPLEMENTATION_PATHS = (
+    "hasys.resources.application.implementation:APPLICATION",
+    "hasys.resources.application.implementation:DATABASE",
+    "hasys.resources.command:COMMAND",
+    "hasys.resources.config_file.implementation:CONFIG_FILE",
+    "hasys.resources.delay:DELAY",
+    "hasys.resources.dns_name.implementation:DNS_NAME",
+    "hasys.resources.load_balancer.implementation:LOAD_BALANCER",
+    "hasys.resources.postgresql.implementation:POSTGRESQL",
+    "hasys.resources.replicated_directory.implementation:REPLICATED_DIRECTORY",
+    "hasys.resources.share:SHARE",
+    "hasys.resources.systemd_unit.implementation:SYSTEMD_UNIT",
+    "hasys.resources.virtual_ip.implementation:VIRTUAL_IP",
+    "hasys.resources.volume.implementation:REPLICATED_VOLUME",
+    "hasys.resources.volume.implementation:SHARED_DISK",
+)
+"""The location of each kind's :class:`Implementation`, as ``module:name``."""
+
 IMPLEMENTATIONS: dict[str, Implementation[Any]] = {
-    implementation.kind.name: implementation
-    for implementation in (
-        APPLICATION,
-        COMMAND,
-        CONFIG_FILE,
-        DATABASE,
-        DELAY,
-        DNS_NAME,
-        LOAD_BALANCER,
-        POSTGRESQL,
-        REPLICATED_DIRECTORY,
-        REPLICATED_VOLUME,
-        SHARE,
-        SHARED_DISK,
-        SYSTEMD_UNIT,
-        VIRTUAL_IP,
-    )
+    implementation.kind.name: implementation for implementation in map(resolve_name, _IMPLEMENTATION_PATHS)
 }
 """The implementation of each kind of resource, by the name of the kind."""
 

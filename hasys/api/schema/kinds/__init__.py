@@ -9,26 +9,11 @@ Objects are protobuf messages. Treat a shared object as immutable, and copy it b
 from __future__ import annotations
 
 from collections.abc import Mapping
+from importlib import import_module
 from typing import Any, TypeAlias, cast
 
 from google.protobuf.message import Message
 
-from hasys.api.schema.kinds import (
-    application,
-    command,
-    config_file,
-    database,
-    delay,
-    dns_name,
-    load_balancer,
-    postgresql,
-    replicated_directory,
-    replicated_volume,
-    share,
-    shared_disk,
-    systemd_unit,
-    virtual_ip,
-)
 from hasys.api.schema.kinds.base import Kind as Kind
 from hasys.api.schema.kinds.base import Ref as Ref
 from hasys.api.schema.kinds.base import Resource as Resource
@@ -51,24 +36,26 @@ ObjectMessage: TypeAlias = (
 
 API_VERSION = "hasys/v1"
 
+_RESOURCE_MODULES = (
+    "virtual_ip",
+    "application",
+    "delay",
+    "shared_disk",
+    "database",
+    "command",
+    "systemd_unit",
+    "replicated_volume",
+    "postgresql",
+    "replicated_directory",
+    "config_file",
+    "share",
+    "load_balancer",
+    "dns_name",
+)
+"""The modules of this package that describe a kind of resource. Each one defines ``KIND``."""
+
 RESOURCES: dict[str, ResourceKind[Any]] = {
-    kind.name: kind
-    for kind in (
-        virtual_ip.KIND,
-        application.KIND,
-        delay.KIND,
-        shared_disk.KIND,
-        database.KIND,
-        command.KIND,
-        systemd_unit.KIND,
-        replicated_volume.KIND,
-        postgresql.KIND,
-        replicated_directory.KIND,
-        config_file.KIND,
-        share.KIND,
-        load_balancer.KIND,
-        dns_name.KIND,
-    )
+    kind.name: kind for kind in (import_module(f"{__name__}.{module}").KIND for module in _RESOURCE_MODULES)
 }
 """The kinds that a group runs, by name, in the order in which messages and tables list them."""
 
