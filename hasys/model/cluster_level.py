@@ -6,20 +6,15 @@ that needs a higher level than all members support. The current level is stored 
 it once the store of every member has reported support for it. An older member that joins later exits when it reads that
 change. See "A level for all" in docs/decisions.
 
-To add a kind, an operation type, a state machine rule or a part of the lease protocol, increment :data:`LEVEL`, record
-that the feature needs the new level, and add a row to docs/reference/levels.md. A kind records its level in its
-description (:mod:`hasys.api.schema.kinds`), and every other feature here. Never assign an existing level to a new
-feature, because a deployed build of that level would receive data that it does not understand.
+A new kind, operation type, state machine rule or part of the lease protocol takes the next free level, and needs a row
+in docs/reference/levels.md. A kind records its level in its description (:mod:`hasys.api.schema.kinds`). Every other
+feature records it here and raises :data:`HIGHEST_FEATURE_LEVEL`. :mod:`hasys.api.schema.supported_level` derives the
+level of this version from both. Never assign an existing level to a new feature, because a deployed build of that level
+would receive data that it does not understand.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-
-from hasys.model.errors import Refused
-
-LEVEL = 19
-"""The level that this version supports."""
 BASE_LEVEL = 1
 """The level of a version that does not report one."""
 
@@ -58,30 +53,13 @@ GROUPS_IN_USE = 3
 PROBES = 3
 """Guards probe whether the stores receive their datagrams (:mod:`hasys.lease.connectivity_probe`)."""
 
+HIGHEST_FEATURE_LEVEL = DEGRADED_RESOURCES
+"""The highest level of a feature or an operation type in this module."""
+
 
 def operation_level(operation_type: str) -> int:
     """Return the level required to request operations of this type."""
     return _OPERATION_LEVELS.get(operation_type, BASE_LEVEL)
-
-
-def common_level(levels: Iterable[int]) -> int:
-    """Return the highest level that all of the members with these levels support.
-
-    Older members report 0, which counts as :data:`BASE_LEVEL`. Without members, return this version's level.
-    """
-    return min((level or BASE_LEVEL for level in levels), default=LEVEL)
-
-
-def check_supported(required: int) -> None:
-    """Raise ``Refused`` if the cluster requires a higher level than this version supports.
-
-    The member must stop at that point, because later log entries may use features that it does not know.
-    """
-    if required > LEVEL:
-        raise Refused(
-            f"this version understands level {LEVEL}, the cluster needs {required}: "
-            "install the version of the other members here"
-        )
 
 
 def unsupported_message(feature: str, level: int) -> str:

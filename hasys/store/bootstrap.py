@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from types import MappingProxyType
 from typing import Any
 
+from hasys.api.schema import supported_level
 from hasys.api.schema.kinds import Ref, copy_object, wrap
 from hasys.api.schema.protobuf_conversion import duration, now, seconds, timing_message, timing_of
 from hasys.config import Member, NodeConfig
@@ -35,7 +36,7 @@ def sync_objects(
     command = store_pb2.Command(id=secrets.token_hex(8), actor="controller", time=now())
     if machine.cluster() is None:
         spec = pb.ClusterSpec(profile=config.profile, timing=timing_message(config.seed_timing()))
-        status = pb.ClusterStatus(level=cluster_level.common_level(levels.values()))
+        status = pb.ClusterStatus(level=supported_level.common_level(levels.values()))
         cluster = pb.Cluster(metadata=pb.Metadata(name=config.cluster), spec=spec, status=status)
         command.mutations.add(put_spec=wrap(cluster), expect_absent=True)
         event = cluster_event("ClusterCreated", name=config.cluster, profile=config.profile)
@@ -106,10 +107,10 @@ def raise_level(
 ) -> store_pb2.Command | None:
     """Return the command that raises the cluster level once every member has reported a higher one, or None."""
     cluster = machine.cluster()
-    if cluster is None or machine.level >= cluster_level.LEVEL:
+    if cluster is None or machine.level >= supported_level.LEVEL:
         return None
     names = {m.name for m in (config.stores if stores is None else stores)}
-    supported = cluster_level.common_level(levels.get(name, cluster_level.BASE_LEVEL) for name in names)
+    supported = supported_level.common_level(levels.get(name, cluster_level.BASE_LEVEL) for name in names)
     if supported <= machine.level:
         return None
     command = _update_status(cluster, level=supported)

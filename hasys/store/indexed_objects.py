@@ -7,7 +7,7 @@ from collections import OrderedDict
 from functools import lru_cache
 
 from hasys.api.schema.kinds import MEMBER_KINDS, Ref
-from hasys.model.cluster_level import common_level
+from hasys.api.schema.supported_level import common_level
 from hasys.v1 import objects_pb2 as pb
 
 _MEMBER_KINDS = frozenset(MEMBER_KINDS)

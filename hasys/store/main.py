@@ -16,6 +16,7 @@ import signal
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from pathlib import Path
 
+from hasys.api.schema import supported_level
 from hasys.api.server import ApiServer
 from hasys.api.server.call_context import CommandWriter, RpcMethod, service_methods
 from hasys.api.server.maintenance_service import MaintenanceService
@@ -24,7 +25,6 @@ from hasys.config import NodeConfig
 from hasys.lease.wire import DISK_FAILURE_PREFIX
 from hasys.linux import memory_lock
 from hasys.linux.sd_notify import Notifier
-from hasys.model import cluster_level
 from hasys.model.errors import HasysError
 from hasys.model.log_format import log_to_stderr
 from hasys.model.timing import Timing, format_seconds
@@ -164,7 +164,7 @@ class Store:
         """
         if changes and all(change.ref.kind != "Cluster" for change in changes):
             return
-        cluster_level.check_supported(self.machine.level)
+        supported_level.check_supported(self.machine.level)
         if self.machine.successor == self.config.name:
             self._is_successor.set()
         timing, ttl_max = bootstrap.current_timing(self.config, self.machine)

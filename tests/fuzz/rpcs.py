@@ -10,6 +10,7 @@ from google.protobuf.message import DecodeError
 
 from hasys.api.client.caller_authentication import ADMIN, NODE, USER, Caller
 from hasys.api.client.impersonation import UserIdentity
+from hasys.api.schema import supported_level
 from hasys.api.server.authorization import Authorizer
 from hasys.api.server.call_context import CallContext, CommandWriter, RpcMethod, service_methods
 from hasys.api.server.maintenance_service import MaintenanceService
@@ -17,7 +18,6 @@ from hasys.api.server.operations import OperationsService
 from hasys.api.server.resources_service import ResourcesService
 from hasys.api.server.stream_limits import StreamLimiter
 from hasys.config import Member, NodeConfig
-from hasys.model import cluster_level
 from hasys.model.errors import HasysError
 from hasys.store.log.membership import Membership
 from hasys.store.member_discovery import MemberDirectory
@@ -110,7 +110,7 @@ def _grant_editor_access(machine: ClusterStateMachine) -> None:
     access.access.metadata.name = cluster.cluster.metadata.name = "demo"
     access.access.spec.person, access.access.spec.role = "kim", pb.Access.Editor
     access.access.spec.groups.append("web")
-    cluster.cluster.status.level = cluster_level.LEVEL
+    cluster.cluster.status.level = supported_level.LEVEL
     mutations = [store_pb2.Mutation(put_spec=obj) for obj in (access, cluster)]
     response = machine.apply(machine.revision + 1, store_pb2.Command(id="in", mutations=mutations).SerializeToString())
     assert store_pb2.Outcome.FromString(response).done

@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
+from hasys.api.schema.supported_level import LEVEL
 from hasys.cli.main import COMMANDS
-from hasys.model.cluster_level import LEVEL
 from tools.packages import Release, client, manpages, shrink, tree
 
 RELEASE = Release("1.2.3", "x86_64", 0)

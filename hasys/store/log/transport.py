@@ -15,8 +15,8 @@ from collections.abc import Callable, Coroutine, Iterable
 from contextlib import suppress
 from dataclasses import dataclass
 
+from hasys.api.schema import supported_level
 from hasys.config import Member, NodeConfig
-from hasys.model import cluster_level
 from hasys.store.log import connections
 from hasys.store.log.acceptor import ConnectionAcceptor
 from hasys.store.log.peers import Peer, PeerPath, create_peer, open_socket
@@ -171,7 +171,7 @@ class Transport:
         network = min(hello.network, len(peer.paths) - 1)
         superseded = [r for r in peer.receivers if r.network == network]
         peer.receivers.add(receiver)
-        peer.level = cluster_level.common_level([hello.level])
+        peer.level = supported_level.common_level([hello.level])
         self._detect_restart(peer, hello.process)
         if not peer.paths[network].is_open:
             peer.paths[network].redial.set()
@@ -288,7 +288,7 @@ class Transport:
             process=self._process_id,
             history=generation_id,
             blank=is_blank,
-            level=cluster_level.LEVEL,
+            level=supported_level.LEVEL,
             number=self._callbacks.get_generation(),
             serves=self._callbacks.is_serving(),
         )
@@ -385,7 +385,7 @@ class Transport:
     def levels(self) -> dict[str, int]:
         """Return the level that this member and each connected peer supports."""
         peer_levels = {peer.name: peer.level for peer in self.peers.values() if peer.level}
-        return {**peer_levels, self._config.name: cluster_level.LEVEL}
+        return {**peer_levels, self._config.name: supported_level.LEVEL}
 
     async def _monitor_paths(self) -> None:
         """Report changes of the unreachable addresses, and redial paths on which nothing is received.

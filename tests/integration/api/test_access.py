@@ -15,6 +15,7 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from hasys.api.client import Client
 from hasys.api.client.caller_authentication import CERTIFICATE_KEY, FORWARDED_KEY, MANAGER, USER, Caller
 from hasys.api.client.impersonation import ON_BEHALF_KEY, UserIdentity
+from hasys.api.schema import supported_level
 from hasys.api.schema.errors import Denied, Invalid, Relist
 from hasys.api.schema.kinds import KINDS, Ref
 from hasys.api.schema.user_roles import Role
@@ -22,7 +23,6 @@ from hasys.api.schema.validation import check_objects
 from hasys.api.server.authorization import Authorizer
 from hasys.api.server.call_context import CallContext, RpcMethod, service_methods
 from hasys.api.server.permissions import DRILL, FORCED, PERMISSION_TABLE, UNSTORED_MONITOR, NodeAccess
-from hasys.model import cluster_level
 from hasys.model.errors import HasysError, NotFound
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
@@ -91,7 +91,7 @@ def request_for(call: str, subject: str) -> Any:
 
 def make_authorizer(log: CommandLog) -> Authorizer:
     cluster = pb.Object()
-    cluster.cluster.metadata.name, cluster.cluster.status.level = "demo", cluster_level.LEVEL
+    cluster.cluster.metadata.name, cluster.cluster.status.level = "demo", supported_level.LEVEL
     log.must_put(cluster)
     return Authorizer(log.machine, Any, lambda: False)  # type: ignore[arg-type]
 

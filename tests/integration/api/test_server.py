@@ -10,7 +10,8 @@ import pytest
 from hasys.api.schema.errors import Denied, Invalid
 from hasys.api.schema.kinds import Ref
 from hasys.api.schema.protobuf_conversion import duration, timing_of
-from hasys.model.cluster_level import BASE_LEVEL, LEVEL
+from hasys.api.schema.supported_level import LEVEL
+from hasys.model.cluster_level import BASE_LEVEL
 from hasys.model.errors import Conflict, NotFound
 from hasys.model.timing import PROFILES, Timing
 from hasys.v1 import api_pb2

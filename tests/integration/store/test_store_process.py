@@ -12,9 +12,9 @@ import anyio
 import pytest
 
 from hasys.api.client import Client, Context
+from hasys.api.schema import supported_level
 from hasys.config import Member, NodeConfig
 from hasys.lease.wire import GuardHealth
-from hasys.model import cluster_level
 from hasys.model.errors import Refused
 from hasys.model.log_format import OneLineFormatter
 from hasys.store import main
@@ -105,7 +105,7 @@ async def test_outdated_store_exits_before_applying_entries_of_higher_level(
 ) -> None:
     stop = asyncio.Event()
     with monkeypatch.context() as newer:
-        newer.setattr("hasys.model.cluster_level.LEVEL", cluster_level.LEVEL + 1)
+        newer.setattr("hasys.api.schema.supported_level.LEVEL", supported_level.LEVEL + 1)
         async with anyio.create_task_group() as group:
             group.start_soon(main.serve, config, stop)
             with anyio.fail_after(20):
@@ -114,7 +114,7 @@ async def test_outdated_store_exits_before_applying_entries_of_higher_level(
     with anyio.fail_after(20), pytest.raises(ExceptionGroup) as error:
         await main.serve(config, asyncio.Event())
     assert error.group_contains(
-        Refused, match=f"understands level {cluster_level.LEVEL}, the cluster needs {cluster_level.LEVEL + 1}"
+        Refused, match=f"understands level {supported_level.LEVEL}, the cluster needs {supported_level.LEVEL + 1}"
     )
 
 

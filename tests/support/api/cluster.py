@@ -11,10 +11,10 @@ from pathlib import Path
 
 from hasys.api.client import Client, Context
 from hasys.api.schema.kinds import Ref, copy_object
+from hasys.api.schema.supported_level import LEVEL
 from hasys.api.server import ApiServer
 from hasys.config import Member
 from hasys.config.member_conversion import spec_of
-from hasys.model.cluster_level import LEVEL
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.store.watch import WatchHub
 from hasys.v1 import api_pb2, store_pb2

@@ -9,11 +9,12 @@ import anyio
 import pytest
 
 from hasys.api.schema import kinds
+from hasys.api.schema.supported_level import LEVEL
 from hasys.config import Member
 from hasys.config.member_conversion import spec_of
 from hasys.guard.client import GuardUnavailable
 from hasys.guard.protocol import StoreEndpoint
-from hasys.model.cluster_level import BASE_LEVEL, LEVEL
+from hasys.model.cluster_level import BASE_LEVEL
 from hasys.model.errors import Refused
 from hasys.reconciler.cache import ObjectCache
 from hasys.reconciler.membership_sender import MemberSender

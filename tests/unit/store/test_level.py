@@ -10,6 +10,7 @@ from collections.abc import Mapping
 
 import pytest
 
+from hasys.api.schema import supported_level
 from hasys.api.schema.kinds import KINDS, wrap
 from hasys.config import Member
 from hasys.model import cluster_level
@@ -33,7 +34,7 @@ BASE_OPERATIONS = {
     "Unspecified",
 }  # fmt: skip
 OPERATIONS = pb.OperationSpec.Type.DESCRIPTOR.values_by_name
-ALL_UPGRADED = {member.name: cluster_level.LEVEL for member in MEMBERS}
+ALL_UPGRADED = {member.name: supported_level.LEVEL for member in MEMBERS}
 
 
 @pytest.fixture
@@ -71,22 +72,22 @@ def test_each_new_feature_has_its_own_level() -> None:
     feature_levels = [
         number
         for name, number in vars(cluster_level).items()
-        if type(number) is int and name not in ("LEVEL", "BASE_LEVEL")
+        if type(number) is int and name not in ("HIGHEST_FEATURE_LEVEL", "BASE_LEVEL")
     ]
     needed = [
         *(KINDS[kind].level for kind in {*KINDS} - {"Manager", "ConfigFile", "Share", "LoadBalancer", "DnsName"}),
         *map(cluster_level.operation_level, {*OPERATIONS} - {"Start", "Cancel", "Restart"}),
         *feature_levels,
     ]
-    assert sorted(number for number in needed if number > 3) == list(range(4, cluster_level.LEVEL + 1)), (
-        "raise LEVEL by one"
+    assert sorted(number for number in needed if number > 3) == list(range(4, supported_level.LEVEL + 1)), (
+        "use the next free level; a feature that is not a kind also raises HIGHEST_FEATURE_LEVEL"
     )
 
 
 def test_documentation_lists_features_of_each_level() -> None:
     page = (ROOT / "docs/reference/levels.md").read_text("utf-8")
     rows = {int(number): features for number, features in re.findall(r"^\| [^|]+ \| (\d+) \| (.*)\|$", page, re.M)}
-    assert list(rows) == list(range(cluster_level.BASE_LEVEL, cluster_level.LEVEL + 1))
+    assert list(rows) == list(range(cluster_level.BASE_LEVEL, supported_level.LEVEL + 1))
     assert [
         kind for kind in KINDS if KINDS[kind].level > cluster_level.BASE_LEVEL and kind not in rows[KINDS[kind].level]
     ] == []
@@ -100,22 +101,22 @@ def test_level_is_raised_once_when_last_member_reports_it(log: CommandLog) -> No
         log, {name: member_level for name, member_level in ALL_UPGRADED.items() if name != "w"}
     ), "w is not heard"
     assert try_raise_level(log, ALL_UPGRADED)
-    assert log.machine.level == cluster_level.LEVEL
+    assert log.machine.level == supported_level.LEVEL
     assert [o.event.reason for o in log.machine.list("Event")] == ["LevelRaised"]
     assert not try_raise_level(log, ALL_UPGRADED)
     assert not try_raise_level(log, {**ALL_UPGRADED, "w": cluster_level.BASE_LEVEL}), "it never falls"
-    assert log.machine.level == cluster_level.LEVEL
+    assert log.machine.level == supported_level.LEVEL
 
 
 def test_level_depends_on_members_in_log_not_in_node_yaml(log: CommandLog) -> None:
     added = Member("n3", "Voter", ("10.0.0.4",))
     assert not try_raise_level(log, ALL_UPGRADED, (*MEMBERS, added))
-    assert try_raise_level(log, {**ALL_UPGRADED, "n3": cluster_level.LEVEL}, (*MEMBERS, added))
+    assert try_raise_level(log, {**ALL_UPGRADED, "n3": supported_level.LEVEL}, (*MEMBERS, added))
 
 
 def test_new_cluster_starts_at_lowest_level_of_reachable_members() -> None:
     for levels, expected in (
-        (ALL_UPGRADED, cluster_level.LEVEL),
+        (ALL_UPGRADED, supported_level.LEVEL),
         ({**ALL_UPGRADED, "w": cluster_level.BASE_LEVEL}, cluster_level.BASE_LEVEL),
     ):
         machine = ClusterStateMachine()
@@ -137,4 +138,4 @@ def test_level_is_restored_from_snapshot(log: CommandLog) -> None:
     assert try_raise_level(log, ALL_UPGRADED)
     other = ClusterStateMachine()
     other.restore(log.index, log.machine.snapshot())
-    assert other.level == cluster_level.LEVEL
+    assert other.level == supported_level.LEVEL

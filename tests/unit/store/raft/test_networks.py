@@ -11,8 +11,9 @@ from typing import Any, cast
 
 import pytest
 
+from hasys.api.schema.supported_level import LEVEL
 from hasys.config import Member, NodeConfig
-from hasys.model.cluster_level import BASE_LEVEL, LEVEL
+from hasys.model.cluster_level import BASE_LEVEL
 from hasys.store.log.connections import PROTOCOL_VERSION, Receiver
 from hasys.store.log.transport import PATH_STABLE_SECONDS, Transport, TransportCallbacks
 from hasys.store.log.transport import PeerPath as NetworkPath

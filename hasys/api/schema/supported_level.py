@@ -1,0 +1,36 @@
+"""The highest cluster level (:mod:`hasys.model.cluster_level`) that this version supports.
+
+The level depends on the descriptions of the kinds, which import protobuf. The guard must not import protobuf and does
+not need this module, because only stores report a level. A guard receives the cluster's level from its agent.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from hasys.api.schema.kinds import KINDS
+from hasys.model.cluster_level import BASE_LEVEL, HIGHEST_FEATURE_LEVEL
+from hasys.model.errors import Refused
+
+LEVEL = max(HIGHEST_FEATURE_LEVEL, *(kind.level for kind in KINDS.values()))
+"""The level that this version supports."""
+
+
+def common_level(levels: Iterable[int]) -> int:
+    """Return the highest level that all of the members with these levels support.
+
+    Older members report 0, which counts as :data:`BASE_LEVEL`. Without members, return this version's level.
+    """
+    return min((level or BASE_LEVEL for level in levels), default=LEVEL)
+
+
+def check_supported(required: int) -> None:
+    """Raise ``Refused`` if the cluster requires a higher level than this version supports.
+
+    The member must stop at that point, because later log entries may use features that it does not know.
+    """
+    if required > LEVEL:
+        raise Refused(
+            f"this version understands level {LEVEL}, the cluster needs {required}: "
+            "install the version of the other members here"
+        )
