@@ -48,3 +48,21 @@ async def check_servers(
                 raise Refused(f"{name}: {message}")
             if operation.status.state == "Failed":
                 raise Refused(f"{name} cannot be asked whether it is ready: {operation.status.message}")
+
+
+async def select_replica_nodes(cluster: Client, local_node: str) -> list[str]:
+    """Return the nodes of a new replicated group, beginning with ``local_node``, which has the data.
+
+    Raises :class:`Refused` if that node cannot run groups or is the only one that can.
+    """
+    nodes = await eligible_nodes(cluster)
+    if local_node not in nodes:
+        raise Refused(f"{local_node} runs no groups: type it on one of {', '.join(nodes)}")
+    if len(nodes) == 1:
+        raise Refused(f"{local_node} is the only server of the cluster: a copy needs a second one")
+    return [local_node, *(node for node in nodes if node != local_node)]
+
+
+def format_priorities(nodes: Sequence[str]) -> str:
+    """Return the nodes as manifest entries in descending priority, so that the first is preferred."""
+    return ", ".join(f"{{name: {name}, priority: {100 - 10 * n}}}" for n, name in enumerate(nodes))

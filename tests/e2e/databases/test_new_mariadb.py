@@ -13,9 +13,10 @@ import pytest
 from hasys.api.schema.kinds import ref_of
 from hasys.api.schema.manifest import load
 from hasys.api.schema.validation import check_object
-from hasys.cli.commands.new import mariadb
+from hasys.node.new_services.mariadb import init_database
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.group_addresses import GroupAddresses, parse_virtual_address
+from hasys.workflows.new_services import mariadb
 from hasys.workflows.volumes.remote_steps import VolumeInfo
 from tests.proofs import proves
 
@@ -35,7 +36,7 @@ def data_dir() -> Iterator[Path]:
 @pytest.mark.skipif(not mariadb.MARIADBD.exists() or os.geteuid() != 0, reason="needs root and MariaDB: make databases")
 def test_b4_generated_mariadb_manifest_starts_the_server_admits_its_user_and_stops(data_dir: Path) -> None:
     addresses = GroupAddresses(parse_virtual_address("192.0.2.120/24"))
-    mariadb.init_database(data_dir, HOST, PASSWORD)
+    init_database(data_dir, HOST, PASSWORD)
     volume = VolumeInfo("data", "db", pb.ReplicatedVolumeSpec(mount_point=str(data_dir.parent)), ("n1", "n2"))
     objects = load([("db.yaml", mariadb.render_manifest(Path("db.yaml"), volume, data_dir, addresses))]).objects
     assert [fault for obj in objects for fault in check_object(obj)] == []

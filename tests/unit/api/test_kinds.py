@@ -16,7 +16,7 @@ from hasys.v1 import objects_pb2 as pb
 ROOT = Path(hasys.__file__).parent
 HINT = "see 'Adding a kind of resource' in docs/development.md"
 
-NOT_GENERIC = ("cli/commands/new/", "importing/", "lab/")
+NOT_GENERIC = ("workflows/new_services/", "importing/", "lab/")
 """The code that writes manifests, and may therefore name any kind."""
 ALLOWED: dict[str, tuple[str, ...]] = {
     "VirtualIP": (

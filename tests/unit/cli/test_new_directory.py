@@ -11,6 +11,7 @@ from hasys.api.schema.manifest import load
 from hasys.cli.commands.new import directory
 from hasys.model.errors import Refused
 from hasys.workflows.group_addresses import GroupAddresses, resolve_addresses
+from hasys.workflows.new_services.directory import render_manifest
 from tests.proofs import proves
 from tests.support.cli.fake_cluster import FakeCluster
 
@@ -34,7 +35,7 @@ def test_trailing_slash_relative_path_and_symlink_resolve_to_directory(
 def test_manifest_suggests_address_and_dns_name_for_remote_site() -> None:
     """The manifest is valid as written, and also with the suggestions uncommented."""
     address, nodes = ip_interface("192.0.2.120/24"), ["n1", "n2", "dr1"]
-    text = directory.render_manifest(Path("f"), "/srv", "web", nodes, "", GroupAddresses(address, {"dr1": "busan"}))
+    text = render_manifest(Path("f"), "/srv", "web", nodes, "", GroupAddresses(address, {"dr1": "busan"}))
     kinds = ["group", "replicated_directory", "virtual_ip"]
     assert [str(obj.WhichOneof("kind")) for obj in load([("f", text)]).objects] == kinds
     assert "nodes: [n1, n2]}" in text
@@ -57,7 +58,7 @@ async def test_each_site_gets_own_address_without_dns(cluster: FakeCluster, caps
         cluster.view.nodes.add(name=name, site=site, addresses=[node_address])
     address, nodes = ip_interface("192.0.2.120/24"), ["n1", "dr1", "dr2"]
     addresses = await resolve_addresses(cluster, nodes, address, ["busan=198.51.100.120/24"])  # type: ignore[arg-type]
-    text = directory.render_manifest(Path("f"), "/srv", "web", nodes, "", addresses)
+    text = render_manifest(Path("f"), "/srv", "web", nodes, "", addresses)
     *_, local, remote = (obj.virtual_ip.spec for obj in load([("f", text)]).objects)
     assert [(spec.address, list(spec.nodes)) for spec in (local, remote)] == [
         ("192.0.2.120/24", ["n1", "dr2"]),

@@ -10,11 +10,12 @@ import pytest
 from hasys.api.schema.kinds import ref_of
 from hasys.api.schema.manifest import load
 from hasys.api.schema.validation import check_object
-from hasys.cli.commands.new import common, replicated_postgresql, shared_disk_postgresql
 from hasys.model.errors import Refused
+from hasys.node.new_services import empty_disk, postgresql
 from hasys.resources.postgresql.settings import matches_password
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.group_addresses import parse_virtual_address
+from hasys.workflows.new_services import replicated_postgresql, shared_disk_postgresql
 from tests.support.cli.fake_cluster import FakeCluster, operation_ends
 from tests.support.cli.fixtures import Run
 
@@ -40,7 +41,7 @@ def test_regular_file_is_refused_as_disk_and_left_unchanged(tmp_path: Path) -> N
     file = tmp_path / "letter"
     file.write_text("dear")
     with pytest.raises(Refused, match="no block device"):
-        shared_disk_postgresql.check_disk(str(file))
+        empty_disk.check_disk(str(file))
     assert file.read_text() == "dear"
 
 
@@ -61,7 +62,7 @@ def test_password_is_saved_to_pgpass_and_existing_entries_are_kept(
     monkeypatch.setenv("HOME", str(tmp_path))
     (tmp_path / ".pgpass").write_text("elsewhere:*:*:me:mine\n")
     for password in ("first", "second"):
-        file = common.save_password("fd00::9", password)
+        file = postgresql.save_password("fd00::9", password)
     assert (
         file.read_text() == "fd00\\:\\:9:*:*:postgres:second\n# fd00\\:\\:9:*:*:postgres:first\nelsewhere:*:*:me:mine\n"
     )
@@ -103,18 +104,18 @@ def test_replicated_manifest_is_valid_and_address_starts_after_database() -> Non
 def test_server_without_exactly_one_cluster_suggests_next_step(
     clusters: list[str], message: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(replicated_postgresql, "POSTGRES_CONFIG_DIR", tmp_path)
+    monkeypatch.setattr(postgresql, "POSTGRES_CONFIG_DIR", tmp_path)
     for name in clusters:
         (tmp_path / name).mkdir(parents=True)
         (tmp_path / name / "postgresql.conf").touch()
     with pytest.raises(Refused, match=message):
-        replicated_postgresql.find_single_cluster()
+        postgresql.find_single_cluster()
 
 
 def test_initial_password_is_not_on_any_command_line(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     """Every user of the machine can see command lines, and PostgreSQL may write statements to its log."""
     recorded_args: list[str] = []
-    monkeypatch.setattr(replicated_postgresql, "run_command", lambda *args: recorded_args.extend(args) or "t")
-    password = replicated_postgresql.set_initial_password(SimpleNamespace(socket_dir=tmp_path, port=5432))
+    monkeypatch.setattr(postgresql, "run_command", lambda *args: recorded_args.extend(args) or "t")
+    password = postgresql.set_initial_password(SimpleNamespace(socket_dir=tmp_path, port=5432))
     assert password not in " ".join(recorded_args)
     assert matches_password(recorded_args[-1].split("'")[1], password)

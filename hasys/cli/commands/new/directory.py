@@ -2,56 +2,21 @@
 
 from __future__ import annotations
 
-import json
 import os
-import shlex
 from collections.abc import Sequence
 from pathlib import Path
 
 import click
 
 from hasys.api.schema.string_formats import check_directory, check_service_unit
-from hasys.cli.cluster_connection import ClusterClient, run_with_client
-from hasys.cli.commands.new.common import format_priorities
+from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.commands.new.replicated_postgresql import local_node_name
-from hasys.config import ALONE_ALLOWED
 from hasys.model.errors import Refused
 from hasys.resources.replicated_directory import mount_points
 from hasys.util.files import PUBLIC_MODE, write_new
-from hasys.workflows.group_addresses import GroupAddresses, VirtualAddress, resolve_addresses
-from hasys.workflows.server_selection import check_servers, eligible_nodes
-
-_MANIFEST = """\
-# {path}, replicated on {nodes}: hasys apply -f {file} --wait
-apiVersion: hasys/v1
-kind: Group
-metadata: {{name: {group}}}
-spec: {{nodes: [{priorities}]}}
----
-apiVersion: hasys/v1
-kind: ReplicatedDirectory
-metadata: {{name: {group}-data, group: {group}}}
-spec:
-  path: {path}
-  firstCopy: {first}            # source of the initial sync; existing files on the other nodes are quarantined
-"""
-_BOTH_MAY_WRITE = """\
-  bothMayWrite: true       # both servers write while their link is down; one side's files are then quarantined
-"""
-_UNIT_MANIFEST = """\
----
-apiVersion: hasys/v1
-kind: SystemdUnit
-metadata: {{name: {group}-service, group: {group}}}
-spec: {{unit: {unit}, after: [{group}-data]}}
-"""
-_ADDRESS_MANIFEST = """\
----
-apiVersion: hasys/v1
-kind: VirtualIP
-metadata: {{name: {group}-ip, group: {group}}}
-spec: {{address: {address}, after: [{last}]{only}}}
-"""
+from hasys.workflows.group_addresses import VirtualAddress, resolve_addresses
+from hasys.workflows.new_services.directory import allows_both_to_write, check_directory_nodes, render_manifest
+from hasys.workflows.server_selection import select_replica_nodes
 
 
 def prepare(
@@ -64,12 +29,8 @@ def prepare(
     given_path, path = path, os.path.realpath(path)
     if fault := check_directory(path) or (check_service_unit(unit) if unit else ""):
         raise click.UsageError(fault)
-    local_node, nodes = local_node_name(), run_with_client(eligible_nodes)
-    if local_node not in nodes:
-        raise Refused(f"{local_node} runs no groups: type it on one of {', '.join(nodes)}")
-    nodes = [local_node, *(node for node in nodes if node != local_node)]
-    if len(nodes) == 1:
-        raise Refused(f"{local_node} is the only server of the cluster: a copy needs a second one")
+    local_node = local_node_name()
+    nodes = run_with_client(lambda cluster: select_replica_nodes(cluster, local_node))
     if not Path(path).is_dir():
         raise Refused(f"{path} is no directory on {local_node}")
     addresses = (
@@ -77,15 +38,8 @@ def prepare(
         if address is not None
         else None
     )
-    quoted, message = (
-        shlex.quote(path),
-        f"there is no directory {path}: make it, with the owner that it has on {local_node}",
-    )
-    requirements = {f"test -d {quoted} -a ! -L {quoted}": message}
-    if unit:
-        requirements[f"systemctl cat {unit}"] = f"there is no {unit}: install what {local_node} has"
-    run_with_client(lambda cluster: check_servers(cluster, nodes, requirements))
-    both_may_write = run_with_client(_quorum_policy) == ALONE_ALLOWED
+    run_with_client(lambda cluster: check_directory_nodes(cluster, nodes, path, unit))
+    both_may_write = run_with_client(allows_both_to_write)
     write_new(
         file, render_manifest(file, path, group, nodes, unit, addresses, both_may_write=both_may_write), PUBLIC_MODE
     )
@@ -98,42 +52,3 @@ def prepare(
     if addresses is not None:
         addresses.report_hints(click.echo, file)
     click.echo(f"  now: hasys apply -f {file} --wait")
-
-
-async def _quorum_policy(cluster: ClusterClient) -> str:
-    return (await cluster.status()).cluster.policy
-
-
-def render_manifest(
-    file: Path,
-    path: str,
-    group: str,
-    nodes: list[str],
-    unit: str,
-    addresses: GroupAddresses | None,
-    *,
-    both_may_write: bool = False,
-) -> str:
-    """Return the manifest of the directory's group.
-
-    ``both_may_write`` lets both of two nodes write while they cannot reach each other. ``addresses`` holds the client
-    addresses, if any.
-    """
-    yaml_path = json.dumps(path, ensure_ascii=False) if {":", "#"} & set(path) else path
-    text = _MANIFEST.format(
-        file=file,
-        path=yaml_path,
-        group=group,
-        nodes=" and ".join(nodes),
-        priorities=format_priorities(nodes),
-        first=nodes[0],
-    )
-    text += _BOTH_MAY_WRITE if both_may_write else ""
-    text += _UNIT_MANIFEST.format(group=group, unit=unit) if unit else ""
-    last_resource = f"{group}-service" if unit else f"{group}-data"
-    if addresses is None:
-        return text
-    text += _ADDRESS_MANIFEST.format(
-        group=group, address=addresses.address, last=last_resource, only=addresses.nodes_clause(nodes)
-    )
-    return text + addresses.render_site_objects(group, nodes, last_resource)

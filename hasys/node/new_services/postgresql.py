@@ -1,0 +1,114 @@
+"""Find, check and initialize PostgreSQL on this machine, and store the password of its superuser."""
+
+from __future__ import annotations
+
+import os
+import pwd
+import secrets
+import tempfile
+from pathlib import Path
+
+from hasys.model.errors import HasysError, Refused
+from hasys.node.new_services.empty_disk import new_file_system
+from hasys.node.new_services.programs import run_command
+from hasys.resources.driver import PermanentError
+from hasys.resources.postgresql import adoption
+from hasys.resources.postgresql import cluster_discovery as clusters
+from hasys.resources.postgresql.settings import scram_verifier
+from hasys.util.files import replace_file
+
+POSTGRES_LIB_DIR = Path("/usr/lib/postgresql")
+"""The directory in which Debian installs each version of PostgreSQL."""
+POSTGRES_CONFIG_DIR = Path("/etc/postgresql")
+_POSTGRESQL_CONF = """
+# Written by 'hasys new postgresql'.
+listen_addresses = '{address}'
+unix_socket_directories = '{point}'
+logging_collector = on
+"""
+_PG_HBA_CONF = """
+# Clients of the networks that the server has an address in; others need a line of their own.
+host all all samenet scram-sha-256
+"""
+
+
+def newest_postgres_bin() -> Path:
+    """Return the ``bin`` directory of the newest PostgreSQL that has ``initdb``. Raises :class:`Refused`."""
+    candidates = [p for p in POSTGRES_LIB_DIR.glob("*/bin") if (p / "initdb").exists() and p.parent.name.isdecimal()]
+    if not candidates:
+        raise Refused("PostgreSQL is not installed here: apt install postgresql, on every server")
+    return max(candidates, key=lambda p: int(p.parent.name))
+
+
+def find_single_cluster() -> str:
+    """Return ``VERSION/NAME`` of the only PostgreSQL cluster on this host. Raises :class:`Refused`."""
+    names = sorted(
+        f"{path.parent.parent.name}/{path.parent.name}" for path in POSTGRES_CONFIG_DIR.glob("*/*/postgresql.conf")
+    )
+    if not names:
+        raise Refused("PostgreSQL is not installed here: apt install postgresql, on every server")
+    if len(names) > 1:
+        raise Refused(f"this server has {len(names)} databases: choose one with --cluster: {', '.join(names)}")
+    return names[0]
+
+
+def check_source(cluster: clusters.PostgresCluster) -> None:
+    """Raise :class:`Refused` if this cluster is a standby or an unfinished restore."""
+    try:
+        adoption.check_can_promote(cluster, is_managed=False)
+    except PermanentError as error:
+        raise Refused(str(error)) from None
+
+
+def set_initial_password(cluster: clusters.PostgresCluster) -> str:
+    """Give the user ``postgres`` a new password and return it. Return "" if it has one or the server is not running."""
+    password = secrets.token_urlsafe(12)
+    psql = ("setpriv", "--reuid=postgres", "--regid=postgres", "--init-groups", "--reset-env", "--", "psql", "-XAtqw",
+            "-h", str(cluster.socket_dir), "-p", str(cluster.port), "-d", "postgres", "-c")  # fmt: skip
+    try:
+        if run_command(*psql, "select rolpassword is null from pg_authid where rolname = 'postgres'").strip() != "t":
+            return ""
+        run_command(*psql, f"alter role postgres password '{scram_verifier(password)}'")
+    except HasysError:
+        return ""
+    return password
+
+
+def save_password(host: object, password: str) -> Path:
+    """Add the password for ``host`` to the current user's ``~/.pgpass``, and return the path of that file."""
+    file = Path.home() / ".pgpass"
+    prefix = str(host).replace(":", "\\:") + ":*:*:postgres:"
+    existing = file.read_text("utf-8").splitlines() if file.exists() else []
+    # Keep an earlier password as a comment: another database at that address, or a backup, may still need it.
+    others = [f"# {line}" if line.startswith(prefix) else line for line in existing]
+    replace_file(file, "\n".join([f"{prefix}{password}", *others, ""]).encode())
+    return file
+
+
+def create_on_disk(device: str, bin_dir: Path, address: str, mount_point: str) -> str:
+    """Create a file system and a database on an empty disk, and return the password of the user ``postgres``.
+
+    The server will listen on ``address`` once the disk is mounted at ``mount_point``. Raises :class:`Refused`.
+    """
+    password = secrets.token_urlsafe(12)
+    with new_file_system(device) as directory:
+        init_database(directory, bin_dir, password, _POSTGRESQL_CONF.format(address=address, point=mount_point))
+    return password
+
+
+def init_database(directory: Path, bin_dir: Path, password: str, settings: str) -> None:
+    """Create a database cluster in the ``data`` subdirectory of ``directory``. Raises :class:`Refused`."""
+    owner = pwd.getpwnam("postgres")
+    os.chown(directory, owner.pw_uid, owner.pw_gid)
+    with tempfile.NamedTemporaryFile("w", dir="/run") as password_file:
+        os.fchown(password_file.fileno(), owner.pw_uid, owner.pw_gid)
+        password_file.write(password)
+        password_file.flush()
+        run_command(
+            "setpriv", f"--reuid={owner.pw_uid}", f"--regid={owner.pw_gid}", "--init-groups", "--reset-env", "--",
+            f"{bin_dir}/initdb", "-D", f"{directory}/data", "--data-checksums", "--encoding=UTF8", "--locale=C.UTF-8",
+            "--auth-local=peer", "--auth-host=scram-sha-256", f"--pwfile={password_file.name}",
+        )  # fmt: skip
+    for name, text in (("postgresql.conf", settings), ("pg_hba.conf", _PG_HBA_CONF)):
+        with (directory / "data" / name).open("a", encoding="utf-8") as file:
+            file.write(text)

@@ -1,0 +1,18 @@
+"""Run the external programs that create a file system or a database."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+
+from hasys.model.errors import Refused
+
+
+def run_command(*command: str) -> str:
+    """Run a command and return its output. Raises :class:`Refused` with the end of its error output if it fails."""
+    if not shutil.which(command[0]):
+        raise Refused(f"{command[0]} is not installed on this machine")
+    result = subprocess.run(command, capture_output=True, text=True, check=False, cwd="/", stdin=subprocess.DEVNULL)
+    if result.returncode:
+        raise Refused(f"{command[0]} failed: {' '.join((result.stderr or result.stdout).split())[-500:]}")
+    return result.stdout

@@ -1,0 +1,101 @@
+"""Check the servers for a replicated directory, and render the manifest of the group that uses it."""
+
+from __future__ import annotations
+
+import json
+import shlex
+from collections.abc import Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from hasys.config import ALONE_ALLOWED
+from hasys.workflows.group_addresses import GroupAddresses
+from hasys.workflows.server_selection import check_servers, format_priorities
+
+if TYPE_CHECKING:
+    from hasys.api.client import Client
+
+_MANIFEST = """\
+# {path}, replicated on {nodes}: hasys apply -f {file} --wait
+apiVersion: hasys/v1
+kind: Group
+metadata: {{name: {group}}}
+spec: {{nodes: [{priorities}]}}
+---
+apiVersion: hasys/v1
+kind: ReplicatedDirectory
+metadata: {{name: {group}-data, group: {group}}}
+spec:
+  path: {path}
+  firstCopy: {first}            # source of the initial sync; existing files on the other nodes are quarantined
+"""
+_BOTH_MAY_WRITE = """\
+  bothMayWrite: true       # both servers write while their link is down; one side's files are then quarantined
+"""
+_UNIT_MANIFEST = """\
+---
+apiVersion: hasys/v1
+kind: SystemdUnit
+metadata: {{name: {group}-service, group: {group}}}
+spec: {{unit: {unit}, after: [{group}-data]}}
+"""
+_ADDRESS_MANIFEST = """\
+---
+apiVersion: hasys/v1
+kind: VirtualIP
+metadata: {{name: {group}-ip, group: {group}}}
+spec: {{address: {address}, after: [{last}]{only}}}
+"""
+
+
+async def check_directory_nodes(cluster: Client, nodes: Sequence[str], path: str, unit: str) -> None:
+    """Raise :class:`Refused` unless every node has the directory, and the systemd unit if one is given.
+
+    The first node is the one that has the data.
+    """
+    local_node, quoted = nodes[0], shlex.quote(path)
+    message = f"there is no directory {path}: make it, with the owner that it has on {local_node}"
+    requirements = {f"test -d {quoted} -a ! -L {quoted}": message}
+    if unit:
+        requirements[f"systemctl cat {unit}"] = f"there is no {unit}: install what {local_node} has"
+    await check_servers(cluster, nodes, requirements)
+
+
+async def allows_both_to_write(cluster: Client) -> bool:
+    """Return whether the cluster's policy lets both of two nodes serve while they cannot reach each other."""
+    return (await cluster.status()).cluster.policy == ALONE_ALLOWED
+
+
+def render_manifest(
+    file: Path,
+    path: str,
+    group: str,
+    nodes: list[str],
+    unit: str,
+    addresses: GroupAddresses | None,
+    *,
+    both_may_write: bool = False,
+) -> str:
+    """Return the manifest of the directory's group.
+
+    ``both_may_write`` lets both of two nodes write while they cannot reach each other. ``addresses`` holds the client
+    addresses, if any.
+    """
+    yaml_path = json.dumps(path, ensure_ascii=False) if {":", "#"} & set(path) else path
+    text = _MANIFEST.format(
+        file=file,
+        path=yaml_path,
+        group=group,
+        nodes=" and ".join(nodes),
+        priorities=format_priorities(nodes),
+        first=nodes[0],
+    )
+    text += _BOTH_MAY_WRITE if both_may_write else ""
+    text += _UNIT_MANIFEST.format(group=group, unit=unit) if unit else ""
+    last_resource = f"{group}-service" if unit else f"{group}-data"
+    if addresses is None:
+        return text
+    text += _ADDRESS_MANIFEST.format(
+        group=group, address=addresses.address, last=last_resource, only=addresses.nodes_clause(nodes)
+    )
+    return text + addresses.render_site_objects(group, nodes, last_resource)

@@ -1,0 +1,60 @@
+"""Check the servers for a MariaDB on a replicated volume, and render the manifest that adds it to the group."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from hasys.workflows.group_addresses import GroupAddresses
+from hasys.workflows.server_selection import check_servers
+from hasys.workflows.volumes.remote_steps import VolumeInfo, get_volume
+
+if TYPE_CHECKING:
+    from hasys.api.client import Client
+
+MARIADBD = Path("/usr/sbin/mariadbd")
+_MANIFEST = """\
+# MariaDB on the replicated volume {volume}, at the address {host}: hasys apply -f {file} --wait
+apiVersion: hasys/v1
+kind: VirtualIP
+metadata: {{name: {group}-ip, group: {group}}}
+spec: {{address: {address}{only}}}
+---
+apiVersion: hasys/v1
+kind: Database
+metadata: {{name: {group}-server, group: {group}}}
+spec:
+  after: [{volume}, {group}-ip]
+  user: mysql
+  workingDirectory: {folder}
+  start: [sh, {folder}/start]
+  stop: [mariadb-admin, --no-defaults, -S, {folder}/sock, -u, mysql, shutdown]
+  status: [mariadb-admin, --no-defaults, -S, {folder}/sock, -u, mysql, --silent, ping]
+  startTimeout: 5m                             # includes crash recovery
+  stopTimeout: 50s                             # less than the group's failover.stopTimeout (default 60s)
+"""
+
+
+async def check_volume_nodes(cluster: Client, name: str, group: str, get_uid: Callable[[], int]) -> VolumeInfo:
+    """Return the volume, after checking that both its nodes can run the database.
+
+    ``get_uid`` returns the id that the user ``mysql`` must have on both. Raises :class:`Refused`.
+    """
+    volume = await get_volume(cluster, name, group)
+    mysql_uid = get_uid()
+    await check_servers(cluster, volume.nodes, {
+        f"test -x {MARIADBD}": "MariaDB is not installed there: apt install mariadb-server",
+        f"sh -c 'test $(id -u mysql) = {mysql_uid}'":
+            f"the user mysql has another number there than here, {mysql_uid}: usermod -u {mysql_uid} mysql",
+    })  # fmt: skip
+    return volume
+
+
+def render_manifest(file: Path, volume: VolumeInfo, directory: Path, addresses: GroupAddresses) -> str:
+    """Return the manifest of the resources that are added to the volume's group."""
+    text = _MANIFEST.format(
+        file=file, volume=volume.name, group=volume.group, folder=directory, host=addresses.address.ip,
+        address=addresses.address, only=addresses.nodes_clause(volume.nodes),
+    )  # fmt: skip
+    return text + addresses.render_site_objects(volume.group, volume.nodes)
