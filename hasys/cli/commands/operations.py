@@ -364,7 +364,8 @@ def _execute_or_override(spec: pb.OperationSpec, timeout: float, *, yes: bool) -
     except (NoMajority, Unreached) as error:
         if _is_dry_run():
             raise
-        from hasys.cli.commands.quorum_override import OverrideRequest, override_quorum
+        from hasys.cli.commands.quorum_override import override_quorum
+        from hasys.node.quorum_override import OverrideRequest
 
         active = spec.role != "standby"
         override_quorum(OverrideRequest(spec.group, spec.node, active, spec.reason, yes, timeout), error)

@@ -7,11 +7,11 @@ from typing import cast
 
 import pytest
 
-from hasys.cli.commands import quorum_override
 from hasys.config import NodeConfig
 from hasys.guard.client import GuardClient
 from hasys.guard.protocol import EndOverride
 from hasys.model.errors import HasysError, NoMajority, Unreached
+from hasys.node import quorum_override
 from hasys.v1 import objects_pb2 as pb
 from tests.support.cli.fake_cluster import FakeCluster
 from tests.support.cli.fixtures import Run

@@ -1,0 +1,203 @@
+"""Start, end and report quorum overrides through the guards on this machine, without the store.
+
+This module does not judge whether an override is safe. The caller must obtain the operator's confirmation first.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from hasys.config import NodeConfig
+from hasys.config.node_yaml_parser import load
+from hasys.guard.client import GuardClient, GuardUnavailable, connect
+from hasys.guard.protocol import EndOverride
+from hasys.model.errors import HasysError, Refused
+from hasys.model.farm_names import farm_of, instance_name
+from hasys.reconciler import persistent_object_cache
+from hasys.util import group_state_files
+from hasys.v1 import api_pb2 as api
+from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.progress import ProgressCallback, ignore_progress, with_timeout
+
+POLL_SECONDS = 0.1
+"""Interval between two polls of the guard's status."""
+
+
+@dataclass(frozen=True, slots=True)
+class OverrideRequest:
+    """An operator's request to start or end a quorum override for one group on one node."""
+
+    group: str
+    node: str
+    active: bool
+    """True starts the override and runs the group on the node; False ends the override."""
+    reason: str
+    confirmed: bool
+    timeout: float
+    """Time to wait for the result, in seconds."""
+
+    @property
+    def description(self) -> str:
+        """The requested action, as error messages name it."""
+        return f"{'hold' if self.active else 'let go of'} {self.group} on {self.node}"
+
+
+def guard_socket_path(cluster: str, node: str) -> Path:
+    """Return the path of the socket on which a node's guard listens.
+
+    If node.yaml sets a custom run directory, the user must name that directory in ``HASYS_RUN``.
+    """
+    return Path(os.environ.get("HASYS_RUN", f"/run/hasys/{cluster}-{node}")) / "guard.sock"
+
+
+async def load_guard_config(socket_path: Path) -> NodeConfig | None:
+    """Return the node configuration that the guard uses, or None if the guard does not answer.
+
+    The failure is not reported here, because the next step of the command reports it.
+    """
+    try:
+        async with connect(socket_path) as guard:
+            return load(Path((await guard.status())["config"]))
+    except HasysError:
+        return None
+
+
+async def merge_local_guard_status(status: api.StatusResponse) -> None:
+    """Add the groups that guards on this machine run without a majority to ``status``.
+
+    The stores do not know about quorum overrides, so a status without a majority would omit them.
+    """
+    for node in status.nodes:
+        socket_path = guard_socket_path(status.cluster.name, node.name)
+        if not socket_path.exists():
+            continue
+        try:
+            async with connect(socket_path, timeout=1.0) as guard:
+                guard_status = await guard.status()
+        except HasysError:
+            continue
+        permitted_groups = {g["group"] for g in guard_status["groups"] if g["permitted"]}
+        failed = (
+            permitted_groups & group_state_files.read(socket_path.parent, group_state_files.GroupState.FAILED).keys()
+        )
+        for group in status.groups:
+            override = next((o for o in guard_status["oaths"] if o["group"] == group.name), None)
+            if group.name in failed:
+                group.active, group.phase = node.name, "Failed"
+                group.reason = f"a resource has failed on {node.name}, and there is no majority to move the group"
+            elif override is not None:
+                permitted = group.name in permitted_groups
+                verb = "holds" if permitted else "begins to hold"
+                group.active, group.epoch = node.name, override["epoch"]
+                group.phase = "Degraded" if permitted else "Starting"
+                basis = f"policy {status.cluster.policy}" if override.get("byPolicy") else "its operator's word"
+                group.reason = f"{node.name} {verb} it on {basis} until a majority answers"
+            elif group.name in permitted_groups and group.name in guard_status.get("tokens", ()):
+                group.active, group.phase = node.name, "Degraded"
+                group.reason = f"{node.name} goes on with it by itself: policy {status.cluster.policy}"
+
+
+async def send_to_guard(
+    request: OverrideRequest, socket_path: Path, on_progress: ProgressCallback = ignore_progress
+) -> str:
+    """Connect to the guard, start or end the override, and return the message for the user."""
+    try:
+        async with connect(socket_path) as guard:
+            guard_status = await guard.status()
+            if request.active:
+                return await _start_override(request, guard, load(Path(guard_status["config"])), on_progress)
+            return await _end_override(request, guard)
+    except GuardUnavailable as error:
+        raise Refused(f"{request.description}: {error}") from None
+
+
+async def _start_override(
+    request: OverrideRequest, guard: GuardClient, config: NodeConfig, on_progress: ProgressCallback = ignore_progress
+) -> str:
+    """Start the override with a new epoch, wait until the group is permitted, and return the message for the user."""
+    group = _load_cached_group(request, config)
+    epoch = max(group.status.assignment.epoch, group.status.assignment.previous_epoch) + 1
+    permitted_groups = {g["group"] for g in (await guard.status())["groups"] if g["permitted"]}
+    if (
+        group.spec.mode == pb.GroupSpec.Farm
+        and (farm_instance := instance_name(request.group, request.node)) not in permitted_groups
+    ):
+        await guard.start_override(farm_instance, epoch, _format_cause(request))
+    epoch = await guard.start_override(request.group, epoch, _format_cause(request))
+    if request.group in permitted_groups:  # A farm: the other nodes no longer serve it.
+        return f"{request.node} serves all clients of {request.group} on your word until a majority answers"
+    on_progress(f"sworn as epoch {epoch}; it begins when every earlier lease has ended")
+    await _wait_for_guard(request, guard, lambda status: _is_permitted(status, request.group))
+    return (
+        f"{request.node} holds {request.group} on your word (epoch {epoch}) until a majority answers;"
+        f" let go: hasys resolve {request.group} --node {request.node} --role standby"
+    )
+
+
+async def _end_override(request: OverrideRequest, guard: GuardClient) -> str:
+    """End the overrides of the group and of its farm instances, and return the message for the user."""
+    overridden = [group for group in _overridden_groups(await guard.status()) if farm_of(group) == request.group]
+    if not overridden:
+        return f"{request.node} does not hold {request.group}: without a majority only your word could let it"
+    for group in overridden:
+        await guard.submit(EndOverride(group, _format_cause(request)))
+    await _wait_for_guard(request, guard, lambda status: not _overridden_groups(status) & {*overridden})
+    return f"{request.node} holds {request.group} no longer"
+
+
+def _load_cached_group(request: OverrideRequest, config: NodeConfig) -> pb.Group:
+    """Return the group from the agent's disk cache. Raise ``Refused`` if it is unknown or cannot run on the node."""
+    path = persistent_object_cache.cache_path(config)
+    cached = persistent_object_cache.read(path)
+    for obj, _ in cached.changes if cached else ():
+        if obj.WhichOneof("kind") == "group" and obj.group.metadata.name == request.group:
+            if all(node.name != request.node for node in obj.group.spec.nodes):
+                raise Refused(f"{request.node} is not one of the nodes of {request.group}, as last known")
+            return obj.group
+    raise Refused(f"{request.node} does not know what {request.group} consists of: {path} holds nothing of it")
+
+
+def _format_cause(request: OverrideRequest) -> str:
+    """Return the text that the guard records with the override: the user, the node and the reason."""
+    user = os.environ.get("SUDO_USER") or "root"
+    suffix = f": {request.reason}" if request.reason else ""
+    return "".join(c if c.isprintable() else " " for c in f"by {user} on {request.node}{suffix}")[:512]
+
+
+def _overridden_groups(status: dict[str, Any]) -> set[str]:
+    return {override["group"] for override in status["oaths"]}
+
+
+def _is_permitted(status: dict[str, Any], group: str) -> bool:
+    """Return whether the guard permits the group to run. Raise ``Refused`` if the override has ended meanwhile."""
+    if group not in _overridden_groups(status):
+        raise Refused(f"{group}: {_describe_override_end(status, group)}")
+    return any(g["group"] == group and g["permitted"] for g in status["groups"])
+
+
+def _describe_override_end(status: dict[str, Any], group: str) -> str:
+    causes = [r["cause"] for r in status["reports"] if r["group"] == group and not r["begun"]]
+    return f"the guard ended the oath: {causes[-1]}" if causes else "a majority answered meanwhile, it decides again"
+
+
+async def _wait_for_guard(
+    request: OverrideRequest, guard: GuardClient, is_done: Callable[[dict[str, Any]], bool]
+) -> None:
+    """Poll the guard's status until ``is_done`` accepts it. Raise ``TimedOut`` after the request's timeout."""
+    last_status: dict[str, Any] = {}
+
+    async def poll() -> None:  # The guard sends no event for this change.
+        nonlocal last_status
+        while not is_done(last_status := await guard.status()):  # noqa: ASYNC110
+            await asyncio.sleep(POLL_SECONDS)
+
+    def describe_pending() -> str:
+        agent_note = "" if last_status.get("agent", {}).get("connected") else "; its agent does not run"
+        return f"{request.description} is under way{agent_note}"
+
+    await with_timeout(request.timeout, poll(), describe_pending)
