@@ -162,12 +162,13 @@ def store_hold(path: Path, file: Path) -> None:
     The member's groups keep running until their leases expire. While the stores of all members are held, you can
     migrate the state to or from etcd. See 'hasys docs reference/etcd'.
     """
-    from hasys.cli.commands.store_hold import hold_store
+    from hasys.cli.language import echo
+    from hasys.node.store_hold import hold_store
 
     stop_event = threading.Event()
     for signum in (signal.SIGTERM, signal.SIGINT):
         signal.signal(signum, lambda *_: stop_event.set())
-    hold_store(load(path), file, stop_event)
+    hold_store(load(path), file, stop_event, echo)
 
 
 @store.command("run")

@@ -1,4 +1,4 @@
-"""The ``hasys store hold`` command, which keeps a member's store stopped while the cluster state is migrated."""
+"""Keep a member's store stopped while the cluster state is migrated."""
 
 from __future__ import annotations
 
@@ -10,7 +10,6 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
-from hasys.cli.language import echo
 from hasys.config import NodeConfig
 from hasys.model.errors import Refused
 from hasys.store.backup_restore import encode_backup
@@ -18,16 +17,18 @@ from hasys.store.raft.journal import JOURNAL_FILE
 from hasys.store.store_hold_backup import read_local_state
 from hasys.util.files import replace_file
 from hasys.util.role_lock import AlreadyRunning, RoleLock
+from hasys.workflows.progress import ProgressCallback
 
 KILL_AFTER_SECONDS, GIVE_UP_SECONDS = 5.0, 15.0
 """Time after which a store that was asked to stop is killed, and time after which the command fails."""
 POLL_SECONDS = 0.02
 
 
-def hold_store(config: NodeConfig, file: Path, stop_event: threading.Event) -> None:
+def hold_store(config: NodeConfig, file: Path, stop_event: threading.Event, on_held: ProgressCallback) -> None:
     """Stop the member's store, write its final state to ``file``, and hold its role lock until ``stop_event`` is set.
 
-    Raises ``HasysError``, after which the store is started again.
+    ``on_held`` receives a message once the file is written. Raises ``HasysError``, after which the store is
+    started again.
     """
     if not config.me.has_store:
         raise Refused(f"{config.name} has no store")
@@ -42,7 +43,7 @@ def hold_store(config: NodeConfig, file: Path, stop_event: threading.Event) -> N
         replace_file(file, encode_backup(backup))
     except OSError as e:
         raise Refused(f"{file}: {e.strerror}") from None
-    echo(
+    on_held(
         f"{file}: version {backup.header.resource_version}; the store of {config.name} is held: Ctrl-C starts it again"
     )
     stop_event.wait()

@@ -1,0 +1,70 @@
+"""Read and export the data that this node has quarantined, even if a mount hides it."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from hasys.directories.storage import standby_view
+from hasys.drill import namespaces
+from hasys.model.errors import Refused
+from hasys.model.rates import format_bytes
+from hasys.node.config_discovery import load_local_config
+from hasys.util.quarantine import Quarantine, QuarantineEntry, copy_tree, disk_usage, has_space
+
+
+def open_index(config: Path | None) -> Quarantine:
+    """Return the quarantine of the member with this node.yaml, by default the member on this machine."""
+    index = load_local_config(config).quarantine_index
+    try:
+        os.listdir(index)
+    except PermissionError:
+        raise Refused(f"only root can read {index}; run this command with sudo") from None
+    except FileNotFoundError:
+        pass  # Nothing was ever quarantined here.
+    return Quarantine(index)
+
+
+@contextmanager
+def access_data(entry: QuarantineEntry) -> Iterator[Path]:
+    """Yield a path to the data of an entry that also works while a replicated directory is mounted over it.
+
+    A child process unmounts the directory in a mount namespace of its own, and lives only until its working directory
+    is open here. A namespace that lasted longer would keep shared disks mounted and so delay a failover.
+    """
+    if not entry.covered_by or not os.path.isdir(os.path.dirname(entry.covered_by)):
+        yield entry.location
+        return
+
+    def uncover() -> None:
+        namespaces.unshare_mounts()
+        standby_view.unmount_in_namespace(entry.covered_by)
+        os.chdir(entry.covered_by if os.path.isdir(entry.covered_by) else "/proc")
+
+    try:
+        with subprocess.Popen(["cat"], stdin=subprocess.PIPE, preexec_fn=uncover) as child:
+            cwd_fd = os.open(f"/proc/{child.pid}/cwd", os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    except subprocess.SubprocessError:
+        raise Refused(f"cannot look below the mount at {entry.covered_by}; run this command as root") from None
+    try:
+        yield Path(f"/proc/{os.getpid()}/fd/{cwd_fd}") / entry.location.relative_to(entry.covered_by)
+    finally:
+        os.close(cwd_fd)
+
+
+def export_entry(entry: QuarantineEntry, target: Path) -> None:
+    """Copy the data of an entry to the absolute path ``target``, which must not exist. Raises :class:`Refused`."""
+    for path in (target, target.with_name(f"{target.name}.partial")):
+        if os.path.lexists(path):
+            raise Refused(f"{path} already exists; choose a path that does not")
+    if not target.parent.is_dir():
+        raise Refused(f"the directory {target.parent} does not exist; create it first")
+    with access_data(entry) as data:
+        if not os.path.lexists(data):
+            raise Refused(f"{entry.location} is missing; it was removed by hand, or its disk is not mounted")
+        if not has_space(target.parent, disk_usage(data)):
+            raise Refused(f"{target.parent} has too little free space for {format_bytes(disk_usage(data))}")
+        copy_tree(data, target)
