@@ -1,14 +1,15 @@
-"""Apply manifests, in several steps if one group must first release what another one needs."""
+"""Apply manifests and delete objects, in several steps if one object must wait for another."""
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Collection
+from collections.abc import AsyncIterator, Collection, Iterable, Sequence
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.errors import Invalid
-from hasys.api.schema.kinds import Ref
+from hasys.api.schema.kinds import KINDS, Ref, ref_of
 from hasys.api.schema.manifest import Manifests
-from hasys.model.errors import Refused, TimedOut
+from hasys.model.errors import NotFound, Refused, TimedOut, Unavailable
+from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.wait import wait_until_gone
 
 if TYPE_CHECKING:
@@ -54,3 +55,50 @@ async def _wait_for_release(cluster: Client, blockers: Collection[Ref], timeout:
 def _format_faults(error: Invalid, manifests: Manifests) -> str:
     """Return the validation errors that the server found, each with its file and line."""
     return "\n".join(manifests.format_fault(fault) for fault in error.faults) or str(error)
+
+
+async def fetch_current(cluster: Client, refs: Iterable[Ref]) -> dict[Ref, pb.Object]:
+    """Return the stored objects of every kind and group that occurs in ``refs``."""
+    responses = [await cluster.list(kind, group) for kind, group in sorted({(ref.kind, ref.group) for ref in refs})]
+    return {ref_of(obj): obj for response in responses for obj in response.objects}
+
+
+async def delete_objects(cluster: Client, refs: Sequence[Ref], timeout: float) -> AsyncIterator[Ref]:
+    """Delete the objects and yield each one, then raise ``NotFound`` for those that were already gone.
+
+    Deleting a group deletes its resources. Among the other resources, a dependent resource is deleted before the one
+    that it depends on.
+    """
+    groups = {ref.name for ref in refs if ref.kind == "Group"}
+    cascaded = [ref for ref in refs if KINDS[ref.kind].grouped and ref.group in groups]
+    existing = await fetch_current(cluster, cascaded)
+    cascaded_existing = [ref for ref in cascaded if ref in existing]
+    not_found = [f"{ref}: no such object in group {ref.group}" for ref in cascaded if ref not in cascaded_existing]
+    pending = [ref for ref in refs if ref not in cascaded]
+    deleted_any = False
+    while pending:
+        blocked: list[tuple[Ref, Invalid]] = []
+        for ref in pending:
+            try:
+                await cluster.delete(ref)
+            except NotFound as error:
+                not_found.append(str(error))
+            except Invalid as rejection:
+                blocked.append((ref, rejection))
+            except Unavailable as outage:
+                if not deleted_any:
+                    raise
+                hint = "the same command again deletes the rest"
+                raise TimedOut(f"deleted in part: {ref} is not: {outage}; {hint}") from None
+            else:
+                deleted_any = True
+                yield ref
+        if len(blocked) == len(pending):
+            raise blocked[0][1]
+        pending = [ref for ref, _ in blocked]
+    for ref in cascaded_existing:
+        yield ref
+    if not_found:
+        raise NotFound("\n".join(not_found))
+    if timeout:
+        await wait_until_gone(cluster, refs, timeout)

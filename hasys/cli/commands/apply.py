@@ -8,9 +8,8 @@ from dataclasses import dataclass
 
 import click
 
-from hasys.api.schema.errors import Invalid
 from hasys.api.schema.field_rules import fill_defaults
-from hasys.api.schema.kinds import KINDS, Ref, copy_object, metadata, ref_of
+from hasys.api.schema.kinds import Ref, copy_object, metadata, ref_of
 from hasys.api.schema.manifest import Manifests, load, to_json, to_yaml
 from hasys.cli.cluster_connection import ClusterClient, run_with_client, timeout_option
 from hasys.cli.context import context_option
@@ -19,11 +18,11 @@ from hasys.cli.manifest_sources import file_option, read_manifest_files
 from hasys.cli.name_completion import group_option
 from hasys.cli.object_selection import Selection, complete_selection, parse_targets, raise_if_not_found
 from hasys.cli.output.printing import output_option, print_json
-from hasys.model.errors import NotFound, TimedOut, Unavailable
+from hasys.model.errors import NotFound
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.apply import apply_manifests
+from hasys.workflows.apply import apply_manifests, delete_objects, fetch_current
 from hasys.workflows.manifest_warnings import find_warnings
-from hasys.workflows.wait import wait_until_gone, wait_until_running
+from hasys.workflows.wait import wait_until_running
 
 
 @click.command(cls=KubectlFlagsCommand)
@@ -112,7 +111,7 @@ class ApplyRequest:
         With ``wait``, return only when all objects are running.
         """
         desired = self._desired_objects()
-        before = await _fetch_current(cluster, desired) if self.dry_run else {}
+        before = await fetch_current(cluster, desired) if self.dry_run else {}
         async for ref, action in self._apply(cluster, dry_run=self.dry_run):
             click.echo(f"{ref} {action}{' (dry run)' if self.dry_run else ''}")
             if self.dry_run:
@@ -126,7 +125,7 @@ class ApplyRequest:
     async def run_with_json_output(self, cluster: ClusterClient) -> None:
         """Apply the manifests, then print one JSON object with the old and new version of every object."""
         actions = {ref: action async for ref, action in self._apply(cluster, dry_run=True)}
-        before, desired = await _fetch_current(cluster, actions), self._desired_objects()
+        before, desired = await fetch_current(cluster, actions), self._desired_objects()
         if not self.dry_run:
             actions = {ref: action async for ref, action in self._apply(cluster, dry_run=False)}
         changes = [_change_json(ref, action, before.get(ref), desired.get(ref)) for ref, action in actions.items()]
@@ -151,12 +150,6 @@ class ApplyRequest:
 def _group_names(refs: Iterable[Ref]) -> set[str]:
     """Return the names of the groups that the objects are or belong to."""
     return {ref.name if ref.kind == "Group" else ref.group for ref in refs}
-
-
-async def _fetch_current(cluster: ClusterClient, refs: Iterable[Ref]) -> dict[Ref, pb.Object]:
-    """Return the stored objects of every kind and group that occurs in ``refs``."""
-    responses = [await cluster.list(kind, group) for kind, group in sorted({(ref.kind, ref.group) for ref in refs})]
-    return {ref_of(obj): obj for response in responses for obj in response.objects}
 
 
 def _change_json(ref: Ref, action: str, before: pb.Object | None, after: pb.Object | None) -> dict[str, object]:
@@ -213,14 +206,12 @@ class DeleteRequest:
     async def delete_refs(self, cluster: ClusterClient, refs: Sequence[Ref]) -> None:
         """Delete the objects. An object that is already gone is reported and does not stop the others."""
         before = (
-            await _fetch_current(cluster, refs)
-            if self.output == "json" or self.dry_run or self.ignore_not_found
-            else {}
+            await fetch_current(cluster, refs) if self.output == "json" or self.dry_run or self.ignore_not_found else {}
         )
         targets = [ref for ref in refs if ref in before] if self.ignore_not_found else refs
         changes = []
         async for ref in (
-            _delete_dry_run(targets, before) if self.dry_run else _delete_objects(cluster, targets, self.timeout)
+            _delete_dry_run(targets, before) if self.dry_run else delete_objects(cluster, targets, self.timeout)
         ):
             if self.output == "json":
                 changes.append(_change_json(ref, "deleted", before.get(ref), None))
@@ -237,44 +228,3 @@ async def _delete_dry_run(refs: Sequence[Ref], existing: Collection[Ref]) -> Asy
             yield ref
     if not_found := [f"{ref}: no such object" for ref in refs if ref not in existing]:
         raise NotFound("\n".join(not_found))
-
-
-async def _delete_objects(cluster: ClusterClient, refs: Sequence[Ref], timeout: float) -> AsyncIterator[Ref]:
-    """Delete the objects and yield each one, then raise ``NotFound`` for those that were already gone.
-
-    Deleting a group deletes its resources. Among the other resources, a dependent resource is deleted before the one
-    that it depends on.
-    """
-    groups = {ref.name for ref in refs if ref.kind == "Group"}
-    cascaded = [ref for ref in refs if KINDS[ref.kind].grouped and ref.group in groups]
-    existing = await _fetch_current(cluster, cascaded)
-    cascaded_existing = [ref for ref in cascaded if ref in existing]
-    not_found = [f"{ref}: no such object in group {ref.group}" for ref in cascaded if ref not in cascaded_existing]
-    pending = [ref for ref in refs if ref not in cascaded]
-    deleted_any = False
-    while pending:
-        blocked: list[tuple[Ref, Invalid]] = []
-        for ref in pending:
-            try:
-                await cluster.delete(ref)
-            except NotFound as error:
-                not_found.append(str(error))
-            except Invalid as rejection:
-                blocked.append((ref, rejection))
-            except Unavailable as outage:
-                if not deleted_any:
-                    raise
-                hint = "the same command again deletes the rest"
-                raise TimedOut(f"deleted in part: {ref} is not: {outage}; {hint}") from None
-            else:
-                deleted_any = True
-                yield ref
-        if len(blocked) == len(pending):
-            raise blocked[0][1]
-        pending = [ref for ref, _ in blocked]
-    for ref in cascaded_existing:
-        yield ref
-    if not_found:
-        raise NotFound("\n".join(not_found))
-    if timeout:
-        await wait_until_gone(cluster, refs, timeout)

@@ -8,17 +8,16 @@ import click
 
 from hasys.api.schema.json_output import drill_json
 from hasys.api.schema.protobuf_conversion import format_elapsed
-from hasys.cli.cluster_connection import ClusterClient, DurationParam, run_with_client
+from hasys.cli.cluster_connection import DurationParam, run_with_client
 from hasys.cli.context import context_option
 from hasys.cli.name_completion import GROUP, NODE
 from hasys.cli.output.printing import output_option, print_json, print_message, print_table
 from hasys.cli.terminal_encoding import decode_argument
 from hasys.model.errors import Refused
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.drill import run_drill
 
 COLUMNS = ("STEP", "KIND", "RESULT", "AFTER", "WHY")
-TIMEOUT_MARGIN_SECONDS = 60.0
-"""Time beyond the drill's own limit that is allowed for cleaning up."""
 
 
 @click.command()
@@ -49,7 +48,7 @@ def drill(groups: tuple[str, ...], node: str, limit: float, reason: str, output:
     and its monitors judge the result. Nothing in the sandbox is visible from outside, and all of it is discarded
     afterwards. The groups that GROUP depends on are started first. Exit status 1 means that something did not start.
     """
-    report = run_with_client(lambda cluster: _run_drill(cluster, groups, node, limit, reason))
+    report = run_with_client(lambda cluster: run_drill(cluster, groups, node, limit, reason))
     if output == "json":
         print_json(drill_json(report))
     else:
@@ -63,38 +62,6 @@ def drill(groups: tuple[str, ...], node: str, limit: float, reason: str, output:
             print_message(
                 "no monitor asked for its data: that its programs start is all that this shows ('hasys docs monitors')"
             )
-
-
-async def _run_drill(
-    cluster: ClusterClient, groups: Sequence[str], node: str, limit: float, reason: str
-) -> pb.DrillReport:
-    """Run the drill and return its report. Raise ``Refused`` if the drill did not start or did not finish."""
-    from hasys.workflows.operations import run_operation
-
-    group = (await cluster.get("Group", groups[0])).group
-    argv = ["hasys", "drill", *dict.fromkeys(groups)]
-    spec = pb.OperationSpec(
-        type=pb.OperationSpec.Run, node=node or _default_drill_node(group), command=argv, reason=reason
-    )
-    spec.timeout.FromNanoseconds(round(limit * 1e9))
-    operation = await run_operation(cluster, spec, limit + TIMEOUT_MARGIN_SECONDS)
-    report = (await cluster.get("Group", groups[0])).group.status.drill
-    names, cause = " and ".join(groups), operation.status.run.outcome or operation.status.message
-    if not operation.status.run.exited:
-        raise Refused(f"the drill of {names} proves nothing: {cause}")
-    if report == group.status.drill:  # The report is unchanged, so the drill never started.
-        raise Refused(f"no drill of {names}: {cause}")
-    return report
-
-
-def _default_drill_node(group: pb.Group) -> str:
-    """Return the group's only other node. Raise ``Refused`` if there is none or there are several."""
-    others = [candidate.name for candidate in group.spec.nodes if candidate.name != group.status.assignment.node]
-    if len(others) != 1:
-        raise Refused(
-            f"say where: --on {' or '.join(others)}" if others else f"{group.metadata.name} has no other node"
-        )
-    return others[0]
 
 
 def _step_row(step: pb.DrillStep, with_group: bool) -> Sequence[str]:
