@@ -225,6 +225,18 @@ def _describe_unions(message: Descriptor, path: str) -> list[str]:
     ]
 
 
+def render_levels() -> str:
+    """Return the page of cluster levels, with a row appended for each kind whose level it does not list yet.
+
+    The existing rows are preserved, because they also name releases and features that are not kinds.
+    """
+    page = (PAGES_DIR / "levels.md").read_text()
+    kinds = sorted(KINDS.values(), key=lambda kind: kind.level)
+    return page + "".join(
+        f"| later | {kind.level} | kind {kind.name} |\n" for kind in kinds if f" | {kind.level} | " not in page
+    )
+
+
 def main() -> int:
     """Write every page or, with ``--check``, return 1 if any page is stale."""
     stale = []
@@ -236,6 +248,7 @@ def main() -> int:
         "manifests.md": render_manifests(),
         "rights.md": render_rights(),
         "access.md": render_access(),
+        "levels.md": render_levels(),
         "limits.md": limits.render_page(GENERATED_NOTICE),
     }
     for name, text in pages.items():
