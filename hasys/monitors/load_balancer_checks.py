@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable
 import anyio
 
 from hasys.api.schema.field_rules import fill_defaults
+from hasys.api.schema.protobuf_conversion import seconds_of
 from hasys.config import endpoint
 from hasys.monitors.base import Check
 from hasys.monitors.command_runner import MonitorCommandRunner
@@ -18,7 +19,6 @@ from hasys.monitors.task import run_check
 from hasys.monitors.tcp import TcpCheck
 from hasys.monitors.threads import MAX_THREADS, ThreadRunner
 from hasys.monitors.udp import UdpCheck
-from hasys.resources import spec_defaults
 from hasys.resources.application.cgroup import AGENT_DIR, Cgroup
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
@@ -46,7 +46,7 @@ class BackendChecker:
         check_spec = pb.ServerCheck()
         check_spec.CopyFrom(server.check if server.HasField("check") else balancer.spec.check)
         fill_defaults(check_spec)
-        timeout = spec_defaults.seconds(check_spec, "timeout")
+        timeout = seconds_of(check_spec, "timeout")
         check = self._create_check(balancer, server, check_spec, timeout)
 
         async def probe() -> str:

@@ -15,9 +15,9 @@ from dataclasses import replace
 import anyio
 
 from hasys.api.schema.kinds.command import KIND
+from hasys.api.schema.protobuf_conversion import seconds_of
 from hasys.model.errors import HasysError
 from hasys.model.failure_reason_extraction import best_error_line
-from hasys.resources import spec_defaults
 from hasys.resources.application import output_files, script_runner
 from hasys.resources.application.cgroup import KILL_TIMEOUT_SECONDS, Cgroup
 from hasys.resources.application.graceful_stop import DEFAULT_GRACE_SECONDS, terminate
@@ -93,7 +93,7 @@ class CommandDriver(Driver):
 
         Return None if the script could not be started.
         """
-        timeout = spec_defaults.seconds(script, "timeout")
+        timeout = seconds_of(script, "timeout")
         keep_children = cgroup is self._paths.cgroup
         failure_state = State.FAILED if keep_children else self.condition.state
         try:

@@ -16,10 +16,10 @@ from pathlib import Path
 
 import anyio
 
+from hasys.api.schema.protobuf_conversion import seconds_of
 from hasys.model.encodings import decode
 from hasys.model.errors import Refused
 from hasys.model.log_format import one_line
-from hasys.resources import spec_defaults
 from hasys.resources.system_commands import CommandRunner
 from hasys.util.files import check_private, memory_file
 from hasys.v1 import objects_pb2 as pb
@@ -56,7 +56,7 @@ async def fence(spec: pb.FencingSpec) -> str:
     if spec.secret_file:
         options |= await anyio.to_thread.run_sync(read_secrets, Path(spec.secret_file))
     action = pb.FencingSpec.Action.Name(spec.action).lower()
-    timeout = spec_defaults.seconds(spec, "timeout")
+    timeout = seconds_of(spec, "timeout")
     error = ""
     for attempt in range(1, MAX_ATTEMPTS + 1):
         started_at = time.monotonic()

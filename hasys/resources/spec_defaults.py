@@ -7,17 +7,7 @@ from functools import lru_cache
 
 from google.protobuf.message import Message
 
-from hasys.api.schema import protobuf_conversion
-from hasys.api.schema.protobuf_conversion import parse_duration
 from hasys.v1 import objects_pb2, rules_pb2
-
-
-def seconds(message: Message, field: str) -> float:
-    """Return a duration field in seconds. An absent field has its schema default, or 0 if there is none."""
-    is_set = message.HasField(field)
-    return protobuf_conversion.seconds(
-        getattr(message, field) if is_set else parse_duration(default(message, field) or "0s")
-    )
 
 
 def text(message: Message, field: str) -> str:

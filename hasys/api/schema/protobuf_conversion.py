@@ -33,14 +33,14 @@ def seconds(value: Duration) -> float:
 
 
 def seconds_of(message: Message, name: str) -> float:
-    """Return a duration field in seconds, or its default if an older store or client left it unset."""
+    """Return a duration field in seconds. An unset field has its schema default, or 0 if there is none."""
     return seconds(getattr(message, name)) if message.HasField(name) else _default_seconds(message.DESCRIPTOR, name)
 
 
 @cache
 def _default_seconds(descriptor: Descriptor, name: str) -> float:
     options = descriptor.fields_by_name[name].GetOptions()
-    return seconds(parse_duration(options.Extensions[rules_pb2.rule].default_value))
+    return seconds(parse_duration(options.Extensions[rules_pb2.rule].default_value or "0s"))
 
 
 def nanoseconds(value: Duration | Timestamp) -> int:

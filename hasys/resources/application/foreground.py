@@ -6,6 +6,7 @@ import signal
 
 import anyio
 
+from hasys.api.schema.protobuf_conversion import seconds_of
 from hasys.model.failure_reason_extraction import best_error_line
 from hasys.resources import spec_defaults
 from hasys.resources.application import output_files, process
@@ -26,7 +27,7 @@ class ForegroundService(Service):
         super().__init__(paths)
         self._command = build_command(run, paths)
         self._signal = spec_defaults.text(run, "stop_signal")
-        self._stop_timeout = spec_defaults.seconds(run, "stop_timeout")
+        self._stop_timeout = seconds_of(run, "stop_timeout")
         self._process: Process | None = None
         self._log_offset = 0
         """The size of the log in bytes when the process was started."""

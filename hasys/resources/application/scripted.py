@@ -9,11 +9,11 @@ from dataclasses import dataclass
 import anyio
 from anyio import to_thread
 
+from hasys.api.schema.protobuf_conversion import seconds_of
 from hasys.linux import cgroup
 from hasys.model.errors import HasysError
 from hasys.model.failure_reason_extraction import best_error_line
 from hasys.model.not_ready_detection import is_not_ready
-from hasys.resources import spec_defaults
 from hasys.resources.application import output_files, process, script_runner
 from hasys.resources.application.graceful_stop import DEFAULT_GRACE_SECONDS, terminate
 from hasys.resources.application.service_interface import (
@@ -101,7 +101,7 @@ class ScriptedService(Service):
 
     # ------------------------------------------------------------ start
     async def start(self) -> None:
-        deadline = anyio.current_time() + spec_defaults.seconds(self._config.start, "timeout")
+        deadline = anyio.current_time() + seconds_of(self._config.start, "timeout")
         record = self.paths.load_record()
         in_progress = record.get("script") == "starting" and self.paths.is_current(record)  # By an earlier agent.
         if not (in_progress and await self._wait_until_up(deadline)):
@@ -194,7 +194,7 @@ class ScriptedService(Service):
             return None
         if not failure.is_starting:
             return dead
-        timeout = spec_defaults.seconds(self._config.start, "timeout")
+        timeout = seconds_of(self._config.start, "timeout")
         if now < self._starting_since + timeout:
             return None
         return ServiceExit(f"{failure.cause}: for longer than {timeout:g} s, which its start may take", failure.code)
@@ -211,7 +211,7 @@ class ScriptedService(Service):
         A stop script may return before the service has exited (apachectl, Tomcat's shutdown.sh). The service then gets
         the rest of the script's timeout, and a signal in case the script never reached it.
         """
-        timeout = spec_defaults.seconds(self._config.stop, "timeout") if self._config.stop else DEFAULT_GRACE_SECONDS
+        timeout = seconds_of(self._config.stop, "timeout") if self._config.stop else DEFAULT_GRACE_SECONDS
         deadline = anyio.current_time() + timeout
         error = "" if force else await self.stop_gracefully()
         if not force and not error:
@@ -282,7 +282,7 @@ class ScriptedService(Service):
         The processes that the start script leaves running become the service.
         """
         script_cgroup = self.paths.cgroup if name == "start" else self.paths.helper_cgroup
-        timeout = spec_defaults.seconds(script, "timeout")
+        timeout = seconds_of(script, "timeout")
         offset = output_files.file_size(self.log_file)
         result = await script_runner.run(
             build_command(script, self.paths), script_cgroup, self.output_pipe, timeout, keep_children=name == "start"

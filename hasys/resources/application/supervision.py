@@ -9,6 +9,7 @@ import anyio
 from anyio import to_thread
 from google.protobuf.message import Message
 
+from hasys.api.schema.protobuf_conversion import seconds_of
 from hasys.model.errors import HasysError
 from hasys.resources import spec_defaults
 from hasys.resources.application import output_files
@@ -69,8 +70,8 @@ class SupervisedDriver(Driver):
         """A description of the service's processes that a fence cannot reach."""
         self._policy = RestartPolicy(
             retries=spec_defaults.retries(restart),
-            start_time=spec_defaults.seconds(restart, "start_time"),
-            backoff=spec_defaults.seconds(restart, "backoff"),
+            start_time=seconds_of(restart, "start_time"),
+            backoff=seconds_of(restart, "backoff"),
         )
 
     def fence_targets(self) -> tuple[FenceTarget, ...]:

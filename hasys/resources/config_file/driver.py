@@ -19,9 +19,9 @@ from pathlib import Path
 import anyio
 from anyio import to_thread
 
+from hasys.api.schema.protobuf_conversion import seconds_of
 from hasys.model.errors import HasysError
 from hasys.model.failure_reason_extraction import best_error_line
-from hasys.resources import spec_defaults
 from hasys.resources.application import output_files, script_runner
 from hasys.resources.application.service_interface import ServicePaths, build_command
 from hasys.resources.config_file.managed_file import (
@@ -234,7 +234,7 @@ class ConfigFileDriver(Driver):
 
     async def _run_script(self, script: pb.Script, name: str) -> str:
         """Run a script and return an error message, or "" on success."""
-        timeout = spec_defaults.seconds(script, "timeout")
+        timeout = seconds_of(script, "timeout")
         pipe = output_files.pipe_path(self._paths.output_file())
         try:
             result = await script_runner.run(

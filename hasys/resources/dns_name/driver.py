@@ -13,9 +13,9 @@ from dataclasses import dataclass, replace
 
 import anyio
 
+from hasys.api.schema.protobuf_conversion import seconds_of
 from hasys.model.errors import HasysError
 from hasys.model.failure_reason_extraction import best_error_line
-from hasys.resources import spec_defaults
 from hasys.resources.application import output_files, script_runner
 from hasys.resources.application.service_interface import ServicePaths, build_command
 from hasys.resources.dns_name import nameserver
@@ -109,7 +109,7 @@ class DnsNameDriver(Driver):
             )
         if owner == stamp and _resolves_to(records, target):
             return False
-        ttl = round(spec_defaults.seconds(self._spec, "ttl"))
+        ttl = round(seconds_of(self._spec, "ttl"))
         try:
             await nameserver.replace_records(server, self._name, records, target.addresses, stamp, ttl, credentials)
         except DnsError:  # The reply may be lost, or signed unusually as by Samba.
@@ -128,12 +128,12 @@ class DnsNameDriver(Driver):
         variables: Mapping[str, str] = {
             "HASYS_NAME": self._name,
             "HASYS_ADDRESSES": " ".join(target.addresses),
-            "HASYS_TTL": str(round(spec_defaults.seconds(self._spec, "ttl"))),
+            "HASYS_TTL": str(round(seconds_of(self._spec, "ttl"))),
             "HASYS_HISTORY": str(stamp.generation),
         }
         command = replace(command, environment={**command.environment, **variables})
         file = self._paths.output_file()
-        timeout = spec_defaults.seconds(script, "timeout")
+        timeout = seconds_of(script, "timeout")
         result = await script_runner.run(command, self._paths.helper_cgroup, output_files.pipe_path(file), timeout)
         self._paths.outputs.drain(file)
         if result.code != 0:

@@ -16,6 +16,7 @@ from typing import Any
 
 import anyio
 
+from hasys.api.schema.protobuf_conversion import seconds_of
 from hasys.config import endpoint
 from hasys.model.errors import HasysError
 from hasys.resources import spec_defaults
@@ -67,7 +68,7 @@ def backend_of(spec: pb.LoadBalancerSpec, server: pb.RealServer) -> Backend:
 def desired_service(spec: pb.LoadBalancerSpec) -> VirtualService:
     """Return the virtual service for ``spec``, with every server at its full weight."""
     scheduler = pb.LoadBalancerSpec.Scheduler.Name(spec.scheduler)
-    persistence = round(spec_defaults.seconds(spec, "persistence"))
+    persistence = round(seconds_of(spec, "persistence"))
     flags = FLAG_PERSISTENT if persistence else 0
     if scheduler in HASH_SCHEDULERS:
         flags |= FLAG_FALLBACK
@@ -231,7 +232,7 @@ class LoadBalancerDriver(Driver):
         check = server.check if server.HasField("check") else self._spec.check
         backend, run_check, first, failures = backend_of(self._spec, server), self._create_check(server), True, 0
         threshold = check.failures if check.HasField("failures") else int(spec_defaults.default(check, "failures"))
-        interval = spec_defaults.seconds(check, "interval")
+        interval = seconds_of(check, "interval")
         while True:
             problem = await run_check()
             failures = failures + 1 if problem else 0

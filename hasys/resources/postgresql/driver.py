@@ -13,6 +13,7 @@ from typing import Protocol
 
 import anyio
 
+from hasys.api.schema.protobuf_conversion import seconds_of
 from hasys.resources import spec_defaults
 from hasys.resources.application.service_interface import ServicePaths
 from hasys.resources.application.supervision import RestartPolicy
@@ -60,8 +61,8 @@ class PostgreSQLDriver(Driver):
         self._allow_alone = spec.alone == pb.PostgreSQLSpec.GoOn
         self._policy = RestartPolicy(
             retries=spec_defaults.retries(spec.restart),
-            start_time=spec_defaults.seconds(spec.restart, "start_time"),
-            backoff=spec_defaults.seconds(spec.restart, "backoff"),
+            start_time=seconds_of(spec.restart, "start_time"),
+            backoff=seconds_of(spec.restart, "backoff"),
         )
 
     def fence_targets(self) -> tuple[FenceTarget, ...]:

@@ -24,7 +24,7 @@ from pathlib import Path
 
 import anyio
 
-from hasys.resources import spec_defaults
+from hasys.api.schema.protobuf_conversion import seconds_of
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.graceful_stop import DEFAULT_GRACE_SECONDS, terminate
 from hasys.resources.application.service_interface import Service, ServiceExit, ServicePaths, ServiceStatus, StartFailed
@@ -77,11 +77,11 @@ class SystemdService(Service):
         self._cgroup_root = cgroup_root
         self._systemctl = systemctl
         self._context = context
-        self._start_timeout = spec_defaults.seconds(spec, "start_timeout")
-        self._stop_timeout = spec_defaults.seconds(spec, "stop_timeout")
-        self._interval = spec_defaults.seconds(spec, "check_interval")
+        self._start_timeout = seconds_of(spec, "start_timeout")
+        self._stop_timeout = seconds_of(spec, "stop_timeout")
+        self._interval = seconds_of(spec, "check_interval")
         self._timeouts = [
-            (name, spec_defaults.seconds(spec, field) + TIMEOUT_MARGIN_SECONDS)
+            (name, seconds_of(spec, field) + TIMEOUT_MARGIN_SECONDS)
             for name, field in (("TimeoutStartSec", "start_timeout"), ("TimeoutStopSec", "stop_timeout"))
             if spec.HasField(field)  # type: ignore[arg-type]  # Both are fields of the spec.
         ]

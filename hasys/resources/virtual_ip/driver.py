@@ -17,6 +17,7 @@ from contextlib import AbstractContextManager, nullcontext, suppress
 
 import anyio
 
+from hasys.api.schema.protobuf_conversion import seconds_of
 from hasys.api.schema.virtual_ip_interfaces import interface_on
 from hasys.linux.netlink import INFINIBAND, Link
 from hasys.resources import spec_defaults
@@ -114,7 +115,7 @@ class VirtualIPDriver(Driver):
         self.desired = AssignedAddress(interface, str(parsed.ip), parsed.network.prefixlen)
         self._addresses = addresses
         self._send = send or announce.Announcer().send
-        self._schedule = announce.AnnouncementSchedule(spec_defaults.seconds(spec, "announce_interval"))
+        self._schedule = announce.AnnouncementSchedule(seconds_of(spec, "announce_interval"))
         self._announced_mac = b""
         """The MAC address that was last announced. It can change on a bond, or when a virtual machine migrates."""
         self._link_checker = LinkChecker(addresses, interface)

@@ -19,10 +19,10 @@ from collections.abc import Callable
 
 import anyio
 
+from hasys.api.schema.protobuf_conversion import seconds_of
 from hasys.linux.drbd import VolumeDown
 from hasys.model.drbd_status import FAILED_DISK_STATES, Volume
 from hasys.model.errors import HasysError
-from hasys.resources import spec_defaults
 from hasys.resources.driver import DriverContext, PermanentError, TemporaryError
 from hasys.resources.volume.drbd import DrbdAdmin
 from hasys.resources.volume.in_sync_replicas import InSyncRecorder
@@ -47,7 +47,7 @@ class DrbdReplica:
         self._drbd = drbd
         self._recorder = recorder
         self.resource, self._device = spec.drbd_resource, spec.device
-        self._timeout = spec_defaults.seconds(spec, "promote_timeout")
+        self._timeout = seconds_of(spec, "promote_timeout")
 
     async def demote(self) -> None:
         """Make the volume Secondary unless it is down. Raise :class:`TemporaryError` on failure."""

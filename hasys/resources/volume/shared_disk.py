@@ -14,6 +14,7 @@ from functools import partial
 import anyio
 from anyio import to_thread
 
+from hasys.api.schema.protobuf_conversion import seconds_of
 from hasys.linux.disks.device import Disk, is_removed, number_of
 from hasys.linux.disks.related_mounts import is_mount_of
 from hasys.model import compat
@@ -79,7 +80,7 @@ class SharedDiskDriver(Driver):
         self._real_point = self._point
         """The mount point with symbolic links resolved, as it appears in the mount table."""
         self._fs_type = spec_defaults.text(spec, "fs_type")
-        self._kill_after = spec_defaults.seconds(spec, "kill_after")
+        self._kill_after = seconds_of(spec, "kill_after")
         self._busy_since: float | None = None
         self._disk: Disk | None = None
         """The disk that is mounted or about to be, or None if the device path decides.
@@ -160,7 +161,7 @@ class SharedDiskDriver(Driver):
 
     async def _rescan_size(self) -> bool:
         """Rescan the disk, which may have grown while another node had it. Return whether its size changed."""
-        size = await self._mounts.rescan_size(self._device, spec_defaults.seconds(self._spec, "mount_timeout"))
+        size = await self._mounts.rescan_size(self._device, seconds_of(self._spec, "mount_timeout"))
         if size:
             self.context.record_event("DriftRepaired", f"{self._device} has another size: {size} bytes")
         return size > 0
@@ -257,7 +258,7 @@ class SharedDiskDriver(Driver):
     async def _wait_until_unclaimed(self) -> None:
         """Wait until nothing on this machine claims the device."""
         claim = ""
-        with anyio.move_on_after(spec_defaults.seconds(self._spec, "mount_timeout")):
+        with anyio.move_on_after(seconds_of(self._spec, "mount_timeout")):
             while claim := await self._mounts.describe_claim(self._device):
                 self.set_state(State.STARTING, f"waiting: {self._device} is in use on this machine ({claim})")
                 await anyio.sleep(BUSY_RETRY_SECONDS)
@@ -295,7 +296,7 @@ class SharedDiskDriver(Driver):
     async def _run_tool(self, argv: tuple[str, ...], timeout_field: str, ok_codes: tuple[int, ...]) -> None:
         """Run a tool. Raise :class:`PermanentError` with its last line of output if it fails."""
         file = self._paths.output_file()
-        timeout = spec_defaults.seconds(self._spec, timeout_field)
+        timeout = seconds_of(self._spec, timeout_field)
         result = await script_runner.run(
             CommandSpec(argv), self._paths.helper_cgroup, output_files.pipe_path(file), timeout
         )
@@ -317,7 +318,7 @@ class SharedDiskDriver(Driver):
         mount(8) reports "busy" both when a process is probing the device and when another node has it mounted. The
         second case takes longer, because of ext4's multi-mount protection.
         """
-        deadline = anyio.current_time() + spec_defaults.seconds(self._spec, "mount_timeout")
+        deadline = anyio.current_time() + seconds_of(self._spec, "mount_timeout")
         while True:
             started_at = anyio.current_time()
             try:

@@ -14,11 +14,11 @@ import yaml
 
 from hasys.api.schema.kinds import ref_of
 from hasys.api.schema.manifest import load
+from hasys.api.schema.protobuf_conversion import seconds_of
 from hasys.model.not_ready_detection import NOT_READY_STATUS
 from hasys.modules import templates
 from hasys.modules.builtin import LIBRARY_DIR, builtin_modules
 from hasys.resources.driver import Driver
-from hasys.resources.spec_defaults import seconds
 from hasys.v1 import objects_pb2 as pb
 from tests.support.modules.parameters import parameter_combinations
 
@@ -32,11 +32,11 @@ def render_objects(name: str, parameters: Mapping[str, str]) -> Sequence[pb.Obje
 def stop_timeout(obj: pb.Object) -> float:
     match ref_of(obj).kind:
         case "SystemdUnit":
-            return seconds(obj.systemd_unit.spec, "stop_timeout")
+            return seconds_of(obj.systemd_unit.spec, "stop_timeout")
         case "Database":
-            return seconds(obj.database.spec, "stop_timeout")
+            return seconds_of(obj.database.spec, "stop_timeout")
         case "Application":
-            return seconds(obj.application.spec.stop, "timeout")
+            return seconds_of(obj.application.spec.stop, "timeout")
     return 0
 
 
@@ -46,7 +46,7 @@ def test_group_stop_timeout_exceeds_stop_time_of_its_services(name: str) -> None
     for parameters in parameter_combinations(builtin_modules()[name]):
         rendered = render_objects(name, parameters)
         (group,) = (obj.group for obj in rendered if ref_of(obj).kind == "Group")
-        assert seconds(group.spec.failover, "stop_timeout") > sum(map(stop_timeout, rendered)) + Driver.flush_timeout
+        assert seconds_of(group.spec.failover, "stop_timeout") > sum(map(stop_timeout, rendered)) + Driver.flush_timeout
 
 
 class StubPrograms:
