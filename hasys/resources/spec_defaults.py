@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import ipaddress
-from functools import lru_cache
-
 from google.protobuf.message import Message
 
+from hasys.model.addresses import strip_prefix
 from hasys.v1 import objects_pb2, rules_pb2
 
 
@@ -35,9 +33,4 @@ def no_interface_message(node: str) -> str:
 
 def address_of(spec: objects_pb2.VirtualIPSpec) -> str:
     """Return the address of a virtual IP in canonical form, without a prefix length."""
-    return _strip_prefix(spec.address)
-
-
-@lru_cache(maxsize=4096)  # Called repeatedly for each of hundreds of addresses.
-def _strip_prefix(address: str) -> str:
-    return str(ipaddress.ip_interface(address).ip)
+    return strip_prefix(spec.address)

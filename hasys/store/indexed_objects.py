@@ -2,24 +2,14 @@
 
 from __future__ import annotations
 
-import ipaddress
 from collections import OrderedDict
-from functools import lru_cache
 
 from hasys.api.schema.kinds import MEMBER_KINDS, Ref
 from hasys.api.schema.supported_level import common_level
+from hasys.model.addresses import strip_prefix
 from hasys.v1 import objects_pb2 as pb
 
 _MEMBER_KINDS = frozenset(MEMBER_KINDS)
-
-
-@lru_cache(maxsize=4096)
-def bare_address(text: str) -> str:
-    """Return the canonical address of a value such as ``10.0.0.1/24``.
-
-    Raises ``ValueError`` if it is not an address.
-    """
-    return str(ipaddress.ip_interface(text).ip)
 
 
 class ObjectIndex:
@@ -59,11 +49,11 @@ class ObjectIndex:
 
     def by_address(self, address: str) -> tuple[Ref, ...]:
         """Return the virtual IPs that claim this address."""
-        return tuple(self._by_address.get(bare_address(address), ()))
+        return tuple(self._by_address.get(strip_prefix(address), ()))
 
     def put(self, ref: Ref, obj: pb.Object) -> None:
         if ref.kind == "VirtualIP" and ref not in self.objects:
-            self._by_address.setdefault(bare_address(obj.virtual_ip.spec.address), {})[ref] = None
+            self._by_address.setdefault(strip_prefix(obj.virtual_ip.spec.address), {})[ref] = None
         size = obj.ByteSize()
         self.total_bytes += size - self._sizes.get(ref, 0)
         self.objects[ref], self._sizes[ref] = obj, size
@@ -86,7 +76,7 @@ class ObjectIndex:
         if ref.kind == "Cluster":
             self._update_level()
         if ref.kind == "VirtualIP":
-            address = bare_address(old.virtual_ip.spec.address)
+            address = strip_prefix(old.virtual_ip.spec.address)
             claims = self._by_address[address]
             del claims[ref]
             if not claims:

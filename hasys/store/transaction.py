@@ -14,9 +14,10 @@ from hasys.api.schema.kinds import KINDS, Ref, Resource, copy_object, has_same_l
 from hasys.api.schema.protobuf_conversion import duration, seconds, timing_of
 from hasys.api.schema.resource_claims import are_both_farms
 from hasys.model import cluster_level
+from hasys.model.addresses import strip_prefix
 from hasys.model.farm_names import farm_of
 from hasys.model.timing import InvalidTiming
-from hasys.store.indexed_objects import ObjectIndex, bare_address
+from hasys.store.indexed_objects import ObjectIndex
 from hasys.store.limits import MAX_EVENT_BYTES, MAX_GROUP_MEMBERS, MAX_MUTATIONS, MAX_OBJECT_BYTES, MAX_STATE_BYTES
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2
@@ -238,7 +239,7 @@ class Transaction:
         staged = [
             other for other, obj in self.staged.items()
             if obj is not None and other.kind == "VirtualIP" and other != ref
-            and bare_address(obj.virtual_ip.spec.address) == bare_address(res.spec.address)
+            and strip_prefix(obj.virtual_ip.spec.address) == strip_prefix(res.spec.address)
         ]  # fmt: skip
         for other in (*claims, *staged):
             if self._get(other) is None or (other.group != ref.group and farm_of(other.group) == farm_of(ref.group)):

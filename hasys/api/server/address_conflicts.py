@@ -11,8 +11,8 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from hasys.api.schema.errors import Fault
 from hasys.api.schema.kinds import Ref, ref_of
+from hasys.model.addresses import strip_prefix
 from hasys.model.placement_records import NodeState
-from hasys.store.indexed_objects import bare_address
 from hasys.store.metrics import StoreMetrics
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
@@ -116,9 +116,9 @@ def _new_addresses(objects: Iterable[pb.Object], machine: ClusterStateMachine) -
         ref = ref_of(obj)
         old = machine.get(ref)
         if ref.kind == "VirtualIP" and old is None:
-            yield ref, "spec.address", bare_address(obj.virtual_ip.spec.address)
+            yield ref, "spec.address", strip_prefix(obj.virtual_ip.spec.address)
         elif ref.kind == "Group" and old is not None:
             if {n.name for n in obj.group.spec.nodes} <= {n.name for n in old.group.spec.nodes}:
                 continue
             for vip in machine.list("VirtualIP", ref.name):
-                yield ref, "spec.nodes", bare_address(vip.virtual_ip.spec.address)
+                yield ref, "spec.nodes", strip_prefix(vip.virtual_ip.spec.address)

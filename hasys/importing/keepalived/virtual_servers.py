@@ -13,6 +13,7 @@ from hasys.importing.keepalived.parser import ConfigEntry
 from hasys.importing.keepalived.setting_tracker import SettingTracker
 from hasys.importing.keepalived.track_rules import clamped_duration
 from hasys.importing.result import ImportResult, to_label
+from hasys.model.addresses import strip_prefix
 from hasys.v1 import objects_pb2 as pb
 
 KEEPALIVED_CHECKER_COMMAND = ["keepalived", "--dont-fork", "--log-console", "--check"]
@@ -42,9 +43,7 @@ class VirtualServerTranslator:
             item.words[1]: item for item in settings.blocks("virtual_server_group") if len(item.words) > 1
         }
         self._virtual_ips = {
-            str(ipaddress.ip_interface(item["spec"]["address"]).ip): item
-            for item in result.objects
-            if item["kind"] == "VirtualIP"
+            strip_prefix(item["spec"]["address"]): item for item in result.objects if item["kind"] == "VirtualIP"
         }
 
     def translate(self) -> None:

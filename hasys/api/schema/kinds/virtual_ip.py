@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from hasys.api.schema.kinds.base import Column, Ref, ResourceKind
 from hasys.model import cluster_level
+from hasys.model.addresses import strip_prefix
 from hasys.v1 import objects_pb2 as pb
 
 if TYPE_CHECKING:
@@ -19,7 +20,7 @@ def _check_in_state(ref: Ref, vip: pb.VirtualIP, state: PendingState) -> Iterato
     if (group := state.group(ref.group)) is not None:
         yield from check_nodes(vip.spec, group)
         yield from _check_interfaces(vip.spec, group, state)
-        yield from _check_address(ref, _bare_address(vip), state)
+        yield from _check_address(ref, strip_prefix(vip.spec.address), state)
 
 
 def check_nodes(spec: pb.VirtualIPSpec, group: pb.Group) -> Iterator[Problem]:
@@ -58,10 +59,6 @@ def _check_address(ref: Ref, address: str, state: PendingState) -> Iterator[Prob
         yield "spec.address", message + state.prune_hint(other, ref)
 
 
-def _bare_address(vip: pb.VirtualIP) -> str:
-    return str(ipaddress.ip_interface(vip.spec.address).ip)
-
-
 def _is_same_address(address: str, other: str) -> bool:
     """Return whether ``other``, in any spelling, is the normalized ``address``."""
     try:
@@ -83,7 +80,7 @@ KIND = ResourceKind[pb.VirtualIP](
     message=pb.VirtualIP,
     feature_level=lambda vip: ("an address of some nodes", cluster_level.SITE_TAKEOVER) if vip.spec.nodes else None,
     check_in_state=_check_in_state,
-    claims=lambda vip: {"address": _bare_address(vip)},
+    claims=lambda vip: {"address": strip_prefix(vip.spec.address)},
     editable=("address", "interface", "announceInterval", "wayIn"),
     outlives_lease=False,  # The kernel blocks the address in time.
     columns=(Column("ADDRESS", lambda vip: vip.spec.address), Column("INTERFACE", _format_interface)),
