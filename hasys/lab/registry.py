@@ -6,20 +6,18 @@ A lab owns exactly the directory ``/run/hasys-lab/<id>``, the network namespaces
 
 from __future__ import annotations
 
-import fcntl
 import os
 import secrets
 import subprocess
 import sys
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
 from hasys.lab.shell import LabError, run
 from hasys.linux import cgroup
 from hasys.linux.procfs import started_at
+from hasys.util.files import lock_directory
 
 ROOT = Path("/run/hasys-lab")
 NETNS = Path("/run/netns")
@@ -118,22 +116,11 @@ def clear_stale() -> list[str]:
     """Remove the labs of dead processes, and return their ids."""
     if not ROOT.is_dir():
         return []
-    with _cleanup_lock():
+    with lock_directory(ROOT):  # Labs that start together must not remove the same remains concurrently.
         stale = [r for r in (Record(p.name) for p in ROOT.iterdir()) if r.orphaned()]
         for record in stale:
             record.remove()
         return [r.id for r in stale]
-
-
-@contextmanager
-def _cleanup_lock() -> Iterator[None]:
-    """Hold an exclusive lock, so that labs that start together do not remove the same remains concurrently."""
-    fd = os.open(ROOT, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        fcntl.flock(fd, fcntl.LOCK_EX)
-        yield
-    finally:
-        os.close(fd)
 
 
 def kill_cgroup(path: Path) -> None:

@@ -20,6 +20,7 @@ from hasys.manager.cluster_state import ClusterState
 from hasys.manager.outages.no_quorum_status import merge_responses, probe_servers
 from hasys.manager.outages.tracker import STALE_STATUS_SECONDS, OutageTracker, Reachability
 from hasys.model.errors import HasysError, NotFound, Refused, Unavailable, Unknown
+from hasys.util.files import read_or_empty
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as objects
 
@@ -308,9 +309,10 @@ class ClusterRegistry:
         If a cluster with the same CA is already followed, the new credentials replace the old ones. The cluster keeps
         its ID, so its history and the links to it remain valid.
         """
-        ca = _read_or_empty(load_context(directory).ca)
+        # The task that follows a cluster reports an unreadable CA file.
+        ca = read_or_empty(load_context(directory).ca)
         matches = (
-            cluster for cluster in self._clusters.values() if ca and ca == _read_or_empty(cluster.client.context.ca)
+            cluster for cluster in self._clusters.values() if ca and ca == read_or_empty(cluster.client.context.ca)
         )
         existing = next(matches, None)
         if existing is None:
@@ -328,13 +330,6 @@ class ClusterRegistry:
         )
         assert _CLUSTER_ID.fullmatch(directory.name)
         return directory
-
-
-def _read_or_empty(file: Path) -> bytes:
-    try:
-        return file.read_bytes()
-    except OSError:  # the task that follows the cluster reports the error
-        return b""
 
 
 def _replace_directory(old: Path, new: Path) -> None:

@@ -10,6 +10,8 @@ import threading
 from collections.abc import Iterator
 from pathlib import Path
 
+from hasys.util.files import read_or_empty
+
 PROC_NET_DIR = Path("/proc/thread-self/net")
 _ROUTE_FILES = ("route", "ipv6_route")
 POLL_SECONDS = 1.0
@@ -34,21 +36,14 @@ def wait_for_change(
     """Block until the gateways differ from ``current`` or ``stop`` is set, and return the gateways."""
     digest = 0
     while not stop.wait(POLL_SECONDS):
-        previous_digest, digest = digest, hash(tuple(_read_or_empty(directory / name) for name in _ROUTE_FILES))
+        previous_digest, digest = digest, hash(tuple(read_or_empty(directory / name) for name in _ROUTE_FILES))
         if digest != previous_digest and (gateways := read_gateways(directory)) != current:
             return gateways
     return current
 
 
 def _read_rows(path: Path) -> list[list[str]]:
-    return [line.split() for line in _read_or_empty(path).decode("ascii").splitlines()]
-
-
-def _read_or_empty(path: Path) -> bytes:
-    try:
-        return path.read_bytes()
-    except OSError:
-        return b""
+    return [line.split() for line in read_or_empty(path).decode("ascii").splitlines()]
 
 
 def _parse_ipv4_gateways(rows: list[list[str]]) -> Iterator[tuple[str, str]]:

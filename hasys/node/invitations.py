@@ -10,8 +10,6 @@ import fcntl
 import json
 import os
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 
@@ -95,17 +93,6 @@ def read(cluster_dir: Path) -> InvitationList:
 def write(cluster_dir: Path, invitations: InvitationList) -> None:
     """Write the invitations atomically and durably. Raises ``OSError``."""
     replace_file(invitations_path(cluster_dir), json.dumps(asdict(invitations), indent=1).encode() + b"\n")
-
-
-@contextmanager
-def locked(cluster_dir: Path) -> Iterator[None]:
-    """Hold an exclusive lock against concurrent changes of the invitations. Raises ``OSError``."""
-    fd = os.open(cluster_dir, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        fcntl.flock(fd, fcntl.LOCK_EX)
-        yield
-    finally:
-        os.close(fd)
 
 
 def acquire_server_lock(cluster_dir: Path) -> int | None:

@@ -36,7 +36,7 @@ from hasys.linux import syscalls
 from hasys.model.errors import HasysError
 from hasys.node import invitations
 from hasys.node.invitations import MANAGER_SUFFIX, Invitation, InvitationList
-from hasys.util.files import read_text
+from hasys.util.files import lock_directory, read_text
 
 HANDSHAKE_TIMEOUT_SECONDS = 5.0
 """Time limit for the TLS handshake. A client that stays silent is disconnected."""
@@ -193,7 +193,7 @@ class JoinServer:
         await send_message(writer, {"files": _read_member_files(self._cluster_dir, invitation.member)})
         if "saved" not in await receive_message(reader):
             return
-        with invitations.locked(self._cluster_dir):
+        with lock_directory(self._cluster_dir):
             current = invitations.read(self._cluster_dir)
             if not any(entry.secret == invitation.secret and entry.is_usable() for entry in current.all):
                 await send_message(writer, {"refused": "used"})  # Another client used the same token first.
@@ -272,7 +272,7 @@ async def serve(cluster_dir: Path, lock_fd: int, listeners: list[socket.socket])
     accept_tasks = [asyncio.create_task(server.listen(listener)) for listener in listeners]
     while True:
         await asyncio.sleep(POLL_SECONDS)
-        with invitations.locked(cluster_dir):  # A concurrent invitation finds either a running server or a free port.
+        with lock_directory(cluster_dir):  # A concurrent invitation finds either a running server or a free port.
             if server.is_needed():
                 continue
             for task in accept_tasks:

@@ -23,6 +23,7 @@ from hasys.node.init_validation import api_endpoints
 from hasys.node.machine_identity import filter_local_addresses, load_local_members
 from hasys.node.member_directories import write_client_dir
 from hasys.node.pki import CertificateAuthority
+from hasys.util.files import lock_directory
 
 
 def invite_members(cluster_dir: Path, names: Sequence[str], port: int | None = None) -> list[tuple[str, JoinToken]]:
@@ -33,7 +34,7 @@ def invite_members(cluster_dir: Path, names: Sequence[str], port: int | None = N
     local_config = load_local_member(cluster_dir)
     for name in names:
         _prepare_member_dir(cluster_dir, name)
-    with invitations.locked(cluster_dir), ExitStack() as stack:
+    with lock_directory(cluster_dir), ExitStack() as stack:
         invitation_list = invitations.read(cluster_dir)
         lock_fd = invitations.acquire_server_lock(cluster_dir)
         if lock_fd is None:

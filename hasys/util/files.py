@@ -29,6 +29,14 @@ def read_text(path: Path) -> str:
         raise ConfigRefused(str(e)) from None
 
 
+def read_or_empty(path: Path) -> bytes:
+    """Return the content of a file, or no bytes if it cannot be read."""
+    try:
+        return path.read_bytes()
+    except OSError:
+        return b""
+
+
 def replace_file(path: Path, content: bytes, mode: int = 0o600) -> None:
     """Create or replace one file atomically. See :func:`replace_files`."""
     replace_files({path: (content, mode)})
@@ -98,6 +106,17 @@ def exclusive_lock(path: Path, busy_message: str) -> Iterator[None]:
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             raise Refused(busy_message) from None
+        yield
+    finally:
+        os.close(descriptor)
+
+
+@contextmanager
+def lock_directory(directory: Path) -> Iterator[None]:
+    """Hold an exclusive lock on a directory, waiting until it is free. May raise ``OSError``."""
+    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_EX)
         yield
     finally:
         os.close(descriptor)

@@ -18,7 +18,7 @@ from pathlib import Path
 from hasys.model.encodings import decode
 from hasys.model.errors import Refused
 from hasys.resources.driver import PermanentError
-from hasys.util.files import sync_directory, write_new
+from hasys.util.files import signature, sync_directory, write_new
 
 DIGEST_XATTR = "trusted.hasys.written"
 """The extended attribute that holds the digest of the content that hasys last wrote."""
@@ -110,11 +110,7 @@ class ManagedFile:
 
     def signature(self) -> FileSignature | None:
         """Return the signature of the file, or None if the file does not exist."""
-        try:
-            info = self._configured_path.stat()
-        except OSError:
-            return None
-        return info.st_ino, info.st_mtime_ns, info.st_size
+        return signature(self._configured_path)
 
     def read(self) -> FileSnapshot:
         """Return the content of the file and the digest that hasys last wrote."""
