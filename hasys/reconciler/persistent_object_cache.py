@@ -45,6 +45,12 @@ def read(path: Path) -> WatchBatch | None:
     return WatchBatch([(obj, False) for obj in listing.objects], synced=True)
 
 
+def read_objects(config: NodeConfig) -> list[pb.Object]:
+    """Return the objects that this node's agent last cached, or none if the file is missing or unreadable."""
+    cached = read(cache_path(config))
+    return [obj for obj, _ in cached.changes] if cached is not None else []
+
+
 class DiskCache(ChangeSender):
     """Writes the object cache to disk whenever it changes."""
 

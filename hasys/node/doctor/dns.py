@@ -14,8 +14,7 @@ from hasys.resources.dns_name.driver import preflight_error
 
 def check_dns_names(config: NodeConfig) -> Iterator[Finding]:
     """Yield a finding for each DNS name of this node's groups, according to the agent's disk cache."""
-    cached = persistent_object_cache.read(persistent_object_cache.cache_path(config))
-    objects = [obj for obj, _ in cached.changes] if cached is not None else []
+    objects = persistent_object_cache.read_objects(config)
     own_groups = {
         obj.group.metadata.name
         for obj in objects

@@ -21,8 +21,7 @@ def check_batch_space(config: NodeConfig) -> Iterator[Finding]:
     The directories come from the agent's disk cache. A batch may fill half of the free space, because applying it needs
     the other half.
     """
-    cached = persistent_object_cache.read(persistent_object_cache.cache_path(config))
-    directories = [obj.replicated_directory for obj, _ in cached.changes] if cached is not None else []
+    directories = [obj.replicated_directory for obj in persistent_object_cache.read_objects(config)]
     for path in sorted(directory.spec.path for directory in directories if _is_remote_replica(directory, config.name)):
         try:
             usage = shutil.disk_usage(path)

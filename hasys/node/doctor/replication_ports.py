@@ -20,8 +20,7 @@ _DRBD_ADDRESS = re.compile(r"^\s*address\s[^;#]*:(\d+)\s*;", re.MULTILINE)
 
 def replication_ports(config: NodeConfig) -> list[str]:
     """Return the ports, in the form ``5432/tcp``, of the configuration that the agent last cached."""
-    cached = persistent_object_cache.read(persistent_object_cache.cache_path(config))
-    objects = [obj for obj, _ in cached.changes] if cached is not None else []
+    objects = persistent_object_cache.read_objects(config)
     return [f"{port}/tcp" for port in sorted(set(resource_ports(objects, config.name, DRBD_CONFIG_DIR)))]
 
 

@@ -38,8 +38,7 @@ def check_file_owners(config: NodeConfig) -> Finding | None:
 
 def _remote_owners(config: NodeConfig) -> Iterator[tuple[str, str]]:
     """Yield each owner, such as ``user 112``, with its name on another node, according to the agent's disk cache."""
-    cached = persistent_object_cache.read(persistent_object_cache.cache_path(config))
-    for obj, _ in cached.changes if cached else ():
+    for obj in persistent_object_cache.read_objects(config):
         for node, replica in obj.replicated_directory.status.copies.items():
             if node != config.name:
                 yield from ((owner, name) for owner, name in replica.directory.owners.items() if name != "nobody")
