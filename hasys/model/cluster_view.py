@@ -359,6 +359,12 @@ class Group:
         return replace(self, seen=seen)
 
     @property
+    def ranked_nodes(self) -> list[str]:
+        """The group's nodes in order of preference: the highest priority comes first, and the name breaks ties."""
+        ranked = sorted(self.candidates, key=lambda candidate: (-candidate.priority, candidate.node))
+        return [candidate.node for candidate in ranked]
+
+    @property
     def assignment(self) -> Assignment:
         return self.record.assignment
 

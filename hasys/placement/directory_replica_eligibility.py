@@ -201,10 +201,7 @@ def _adopt_two_node_metadata(builder: DecisionBuilder, group: Group) -> bool:
 
 def _form_initial_set(group: Group, view: ClusterView) -> CopySet | str:
     """Return the in-sync set formed from the reports of all nodes, or the reason why it cannot be formed yet."""
-    nodes = [
-        candidate.node
-        for candidate in sorted(group.candidates, key=lambda candidate: (-candidate.priority, candidate.node))
-    ]
+    nodes = group.ranked_nodes
     missing = [
         node for node in nodes if node not in group.directory_replicas or not group.directory_replicas[node].incarnation
     ]

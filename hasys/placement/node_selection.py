@@ -15,14 +15,6 @@ from hasys.placement import directory_replica_eligibility, farms, network_fault_
 from hasys.placement.node_conditions import condition_of, is_manual
 
 
-def rank_nodes(group: Group) -> list[str]:
-    """Return the group's nodes in order of preference."""
-    return [
-        candidate.node
-        for candidate in sorted(group.candidates, key=lambda candidate: (-candidate.priority, candidate.node))
-    ]
-
-
 def find_obstacle(node: str, group: Group, view: ClusterView) -> str:
     """Return why the node cannot take the group now, or "" if it can."""
     info = view.nodes.get(node)
@@ -96,7 +88,7 @@ def describe_preconditions(group: Group) -> str:
 
     An example is "; n2: gate replica: 87 is less than 95".
     """
-    unmet = {node: find_unmet_precondition(node, group) for node in rank_nodes(group)}
+    unmet = {node: find_unmet_precondition(node, group) for node in group.ranked_nodes}
     return "".join(f"; {node}: {reason}" for node, reason in unmet.items() if reason)
 
 
@@ -105,7 +97,7 @@ def eligible_nodes(group: Group, view: ClusterView, *, without: Iterable[str] = 
     excluded = set(without)
     return [
         node
-        for node in rank_nodes(group)
+        for node in group.ranked_nodes
         if node not in excluded and not (explain_manual_only(node, group, view) or find_obstacle(node, group, view))
     ]
 
@@ -177,7 +169,7 @@ def select_untried(group: Group, view: ClusterView, *, without: Iterable[str] = 
 def describe_obstacles(group: Group, view: ClusterView, *, without: Iterable[str] = ()) -> str:
     """Describe for each node why it cannot take the group, for example "n2: Lost, no keep-alive"."""
     excluded = set(without)
-    nodes = [node for node in rank_nodes(group) if node not in excluded]
+    nodes = [node for node in group.ranked_nodes if node not in excluded]
     reasons = {
         node: find_obstacle(node, group, view)
         or find_preflight_problem(node, group, view)
@@ -191,7 +183,7 @@ def describe_drawbacks(group: Group, view: ClusterView, *, without: Iterable[str
     """Describe the nodes like :func:`describe_obstacles`, and also say what is wrong with the eligible ones."""
     excluded = set(without)
     parts = []
-    for node in rank_nodes(group):
+    for node in group.ranked_nodes:
         fault = network_fault_failover.group_fault(group, node, view)
         reason = (
             find_obstacle(node, group, view)

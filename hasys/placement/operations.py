@@ -155,7 +155,7 @@ def _switchover(builder: DecisionBuilder, op: Operation) -> str:
         return f"{op.group} is already on {op.node}"
     if op.node:
         if group.candidate(op.node) is None:
-            return f"{op.node} is not one of the nodes of {op.group}: {', '.join(node_selection.rank_nodes(group))}"
+            return f"{op.node} is not one of the nodes of {op.group}: {', '.join(group.ranked_nodes)}"
         reason = node_selection.find_obstacle(
             op.node, destination_sync.assume_prepared(group, op.node, builder.view), builder.view
         )
@@ -243,7 +243,7 @@ def _force_failover(builder: DecisionBuilder, op: Operation) -> str:
     if not op.node:
         return "name the node: --to NODE"
     if group.candidate(op.node) is None:
-        return f"{op.node} is not one of the nodes of {op.group}: {', '.join(node_selection.rank_nodes(group))}"
+        return f"{op.node} is not one of the nodes of {op.group}: {', '.join(group.ranked_nodes)}"
     if op.node == group.assignment.node and group.phase in (Phase.RUNNING, Phase.DEGRADED):
         return f"{op.group} is already on {op.node}"
     node = builder.nodes[op.node]

@@ -77,9 +77,7 @@ def _place(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
         return Phase.STOPPED, f"waits for {preferred or 'a node'}, which may still be starting"
     if node is None:
         is_planned = any(
-            builder.nodes[candidate].is_leaving
-            for candidate in node_selection.rank_nodes(group)
-            if candidate in builder.nodes
+            builder.nodes[candidate].is_leaving for candidate in group.ranked_nodes if candidate in builder.nodes
         )
         return Phase.STOPPED if is_planned else Phase.BLOCKED, (
             f"no node can run it: {node_selection.describe_obstacles(group, builder.view)}"
@@ -92,7 +90,7 @@ def _place(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
 
 def _preferred_node(builder: DecisionBuilder, group: Group) -> str | None:
     """Return the node that would be selected if every member were healthy."""
-    for name in node_selection.rank_nodes(group):
+    for name in group.ranked_nodes:
         node = builder.nodes.get(name)
         is_away = node is None or node.is_leaving or bool(node_selection.explain_manual_only(name, group, builder.view))
         if node is not None and node.runs_groups and not is_away and name not in group.record.failures:

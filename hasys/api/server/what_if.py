@@ -117,7 +117,7 @@ class WhatIfService:
                 reason=outcome.reason,
                 alone=outcome.redundancy_problem,
             )
-            for node in node_selection.rank_nodes(group):
+            for node in group.ranked_nodes:
                 target = destination_sync.assume_prepared(group, node, view) if node == outcome.node else group
                 obstacle = node_selection.find_obstacle(node, target, view) or node_selection.find_preflight_problem(
                     node, group, view

@@ -26,7 +26,6 @@ from hasys.model.cluster_view import Group
 from hasys.model.errors import Refused
 from hasys.model.in_sync_set import SITE_GENERATION_STEP
 from hasys.model.placement_records import RECOVERY_JUMP
-from hasys.placement.node_selection import rank_nodes
 from hasys.store.backup_restore import advance_generation
 from hasys.store.leader.view_conversion import group_of
 from hasys.store.log import file_operations as log_files
@@ -242,7 +241,7 @@ def _manual_start_node(group: Group, site_nodes: Collection[str]) -> str:
 
     These are paused groups, and groups without a node at the new site that takes over automatically.
     """
-    complete = [node for node in rank_nodes(group) if node in site_nodes and is_in_sync(group, node)]
+    complete = [node for node in group.ranked_nodes if node in site_nodes and is_in_sync(group, node)]
     automatic = any(candidate.node in complete and candidate.takeover is not False for candidate in group.candidates)
     if group.farm or group.owner or (automatic and not group.record.paused):
         return ""

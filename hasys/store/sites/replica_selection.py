@@ -6,7 +6,6 @@ from collections.abc import Collection
 
 from hasys.model.cluster_view import Group
 from hasys.placement.directory_replica_eligibility import is_inconsistent, is_modified
-from hasys.placement.node_selection import rank_nodes
 
 _UNUSABLE_STATES = ("Broken", "Copying", "Rewinding")
 
@@ -44,7 +43,7 @@ def choose_recovery_node(group: Group, site_nodes: Collection[str], local: str, 
     """
     usable = [
         node
-        for node in rank_nodes(group)
+        for node in group.ranked_nodes
         if node in site_nodes and (local_is_usable if node == local else not _is_reported_unusable(group, node))
     ]
 

@@ -25,7 +25,7 @@ from hasys.v1 import store_pb2
 
 def _site_nodes(group: Group, site: str, view: ClusterView) -> list[str]:
     """Return the nodes at the site on which the group could start, the preferred one first."""
-    nodes = [node for node in node_selection.rank_nodes(group) if node in view.nodes and view.nodes[node].site == site]
+    nodes = [node for node in group.ranked_nodes if node in view.nodes and view.nodes[node].site == site]
     # A member that runs an earlier version makes the preferred node's replicas authoritative, even if they are
     # incomplete.
     return nodes if view.prepares_moves or not group.has_data else nodes[:1]
@@ -42,7 +42,7 @@ def _last_batch_receiver(group: Group, view: ClusterView) -> str:
         if candidate.node in view.nodes and view.nodes[candidate.node].site != site
     }
     remote -= {candidate.node for candidate in group.candidates if candidate.takeover}
-    return next((node for node in node_selection.rank_nodes(group) if node in remote), "")
+    return next((node for node in group.ranked_nodes if node in remote), "")
 
 
 def _find_obstacle(node: str, group: Group, view: ClusterView, *, prepared: bool) -> str:
