@@ -136,11 +136,6 @@ class _ConfigParser:
             self.refuse(field_path, f"{value!r}{hint}")
         return int(value)
 
-    def check_known_fields(self, field: str, source: dict[str, Any], names: tuple[str, ...]) -> None:
-        for key in source:
-            if key not in names:
-                self.refuse(f"{field}.{key}", f"unknown field; known are {', '.join(names)}")
-
     def label(self, source: dict[str, Any], key: str, field_path: str) -> str:
         value = self.text(source, key, field_path)
         if not DNS_LABEL.match(value):
@@ -278,7 +273,7 @@ class _ConfigParser:
         """Parse ``off``, ``auto``, ``required``, or a mapping with ``mode``, ``device``, ``timeout`` and ``driver``."""
         raw = self.raw.get("watchdog", "off")
         raw = dict(raw) if isinstance(raw, dict) else {"mode": raw}
-        self.check_known_fields("watchdog", raw, ("mode", "device", "timeout", "driver"))
+        telemetry_config.check_known_fields("watchdog", raw, ("mode", "device", "timeout", "driver"), self.refuse)
         if raw.get("mode") is False:  # an unquoted off is a boolean in YAML
             raw["mode"] = "off"
         if raw.get("mode") not in WATCHDOG_MODES:
@@ -369,7 +364,7 @@ class _ConfigParser:
             return None
         if not isinstance(raw, dict):
             self.refuse(field, f"expected a mapping with {', '.join(known)}")
-        self.check_known_fields(field, raw, known)
+        telemetry_config.check_known_fields(field, raw, known, self.refuse)
         return dict(raw)
 
     def command(self, raw: dict[str, Any], field: str) -> tuple[str, ...]:

@@ -66,7 +66,7 @@ def parse_telemetry(
 
 def parse_listener(field: str, raw: Mapping[str, Any], refuse: RaiseInvalid, address: str, port: int) -> dict[str, Any]:
     """Return the ``address`` and ``port`` of an HTTP listener, using the given values as defaults."""
-    _check_known_fields(field, raw, ("address", "port"), refuse)
+    check_known_fields(field, raw, ("address", "port"), refuse)
     address, port = raw.get("address", address), raw.get("port", port)
     try:
         if "address" in raw:
@@ -81,7 +81,7 @@ def parse_listener(field: str, raw: Mapping[str, Any], refuse: RaiseInvalid, add
 def _parse_otlp(
     raw: Mapping[str, Any], refuse: RaiseInvalid, parse_interval: Callable[[Mapping[str, Any]], float]
 ) -> dict[str, Any]:
-    _check_known_fields("telemetry.otlp", raw, ("endpoint", "interval", "metrics", "traces"), refuse)
+    check_known_fields("telemetry.otlp", raw, ("endpoint", "interval", "metrics", "traces"), refuse)
     endpoint = raw.get("endpoint")
     try:
         parts = urlsplit(endpoint) if isinstance(endpoint, str) else None
@@ -102,7 +102,8 @@ def _parse_otlp(
     return {"endpoint": endpoint, "interval": interval, **signals}
 
 
-def _check_known_fields(field: str, raw: Mapping[str, Any], known: tuple[str, ...], refuse: RaiseInvalid) -> None:
+def check_known_fields(field: str, raw: Mapping[str, Any], known: tuple[str, ...], refuse: RaiseInvalid) -> None:
+    """Refuse the first key of a section of node.yaml that is not one of ``known``."""
     for key in raw:
         if key not in known:
             refuse(f"{field}.{key}", f"unknown field; known are {', '.join(known)}")
