@@ -115,10 +115,6 @@ def permitted_set(permission: Permission, address: str) -> str:
     return f"{permission}6" if ":" in address else f"{permission}4"
 
 
-def live_set(address: str) -> str:
-    return permitted_set(Permission.ALL, address)
-
-
 def filtered_set(address: str) -> str:
     return "gated6" if ":" in address else "gated4"
 

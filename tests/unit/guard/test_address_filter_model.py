@@ -71,17 +71,11 @@ class FakeElements:
         self.expiries = updated
 
     def is_live(self, address: str) -> bool:
-        return (
-            self.expiries.get(
-                (address_filter_ruleset.live_set(address), address_filter_ruleset.address_key(address)), 0.0
-            )
-            > self.clock.now
-        )
+        return self.expiry(address) > self.clock.now
 
     def expiry(self, address: str) -> float:
-        return self.expiries.get(
-            (address_filter_ruleset.live_set(address), address_filter_ruleset.address_key(address)), 0.0
-        )
+        set_name = address_filter_ruleset.permitted_set(address_filter_ruleset.Permission.ALL, address)
+        return self.expiries.get((set_name, address_filter_ruleset.address_key(address)), 0.0)
 
 
 class FakeNft:
