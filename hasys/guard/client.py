@@ -191,11 +191,11 @@ class GuardClient:
         return int((await self._request(protocol.StartOverride(group, epoch, cause)))["epoch"])
 
     async def set_standalone(self, group: str, standalone: bool) -> bool:
-        """Send :class:`hasys.guard.protocol.DeclareAlone`, and return whether the peer can see the flag yet.
+        """Send :class:`hasys.guard.protocol.SetStandalone`, and return whether the peer can see the flag yet.
 
         Raise ``Refused`` while the flag cannot be written to the arbiter disk.
         """
-        return bool((await self._request(protocol.DeclareAlone(group, standalone)))["said"])
+        return bool((await self._request(protocol.SetStandalone(group, standalone)))["said"])
 
     async def status(self) -> dict[str, Any]:
         return _with_override_defaults(await self._request(protocol.Status()))

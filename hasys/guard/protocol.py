@@ -175,7 +175,7 @@ class Standby:
 
 
 @dataclass(frozen=True, slots=True)
-class DeclareAlone:
+class SetStandalone:
     """Set whether this node continues without the peer's replica of a group's data (two-node clusters only).
 
     The reply says whether the peer can know this yet. No write may be acknowledged before it can.
@@ -183,6 +183,7 @@ class DeclareAlone:
 
     group: str
     alone: bool
+    """The standalone flag. The field name is part of the wire format."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -197,7 +198,7 @@ class Serving:
 
 Request: TypeAlias = (
     Hello | FilterAddresses | Stores | Plan | Permit | Release | Status | Networks | Alive | StartOverride |
-    EndOverride | AckOverrideReports | AckFenceReports | Standby | Serving | DeclareAlone
+    EndOverride | AckOverrideReports | AckFenceReports | Standby | Serving | SetStandalone
 )  # fmt: skip
 
 
@@ -345,7 +346,7 @@ _REQUEST_TYPES: Mapping[str, type[Request]] = {
     "told": AckOverrideReports,
     "noted": AckFenceReports,
     "serving": Serving,
-    "goesalone": DeclareAlone,
+    "goesalone": SetStandalone,
 }
 """The request class for each ``op``. The keys are the wire format and must not change."""
 _OPS = {kind: op for op, kind in _REQUEST_TYPES.items()}

@@ -104,7 +104,7 @@ class RequestHandler:
                 guard.end_override(group, cause)
             case protocol.Standby(groups):
                 guard.takeover.standbys = groups
-            case protocol.DeclareAlone(group, standalone):
+            case protocol.SetStandalone(group, standalone):
                 return {"said": guard.arbiter is None or guard.arbiter.set_standalone(group, standalone)}
             case protocol.Serving(group, epoch, ready):
                 guard.set_ready(group, epoch, ready=ready)

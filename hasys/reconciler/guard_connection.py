@@ -205,12 +205,12 @@ class GuardConnection:
             self._leader_since = time.monotonic()
         self.has_leader = valid
 
-    async def declare_alone(self, group: str, alone: bool) -> bool:
+    async def set_standalone(self, group: str, standalone: bool) -> bool:
         """Declare whether this node continues without the other replica.
 
-        See :class:`hasys.guard.protocol.DeclareAlone`.
+        See :class:`hasys.guard.protocol.SetStandalone`.
         """
-        return await self._require_client().set_standalone(group, alone)
+        return await self._require_client().set_standalone(group, standalone)
 
     async def filter_addresses(self, addresses: Iterable[Address]) -> None:
         """Give the guard the complete set of addresses that the kernel must filter."""

@@ -233,7 +233,7 @@ class Agent:
                 lambda group: self.guard.override_of(group) is not None,
                 lambda group: config.policy == ARBITER and self.guard.is_policy_takeover(group),
                 self.guard.leader_uptime,
-                self.guard.declare_alone,
+                self.guard.set_standalone,
                 self.standby_sender.notify,
             )
         )

@@ -40,7 +40,7 @@ REQUESTS: list[protocol.Request] = [
     protocol.AckOverrideReports(8),
     protocol.AckFenceReports(9),
     protocol.Serving("web", 3, True),
-    protocol.DeclareAlone("web", True),
+    protocol.SetStandalone("web", True),
 ]
 """The request on each line of the golden file. Its ID is the line number."""
 

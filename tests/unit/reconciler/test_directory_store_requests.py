@@ -37,7 +37,7 @@ class HandlerHarness:
             is_overridden=lambda group: False,
             has_leader=lambda: self.has_leader,
             leader_uptime=lambda: 60.0 * self.has_leader,
-            declare_alone=self.declare_alone,
+            set_standalone=self.set_standalone,
             on_sync_change=lambda: None,
         )
         self.handler = StoreRequestHandler(self.context, "shop", list, lambda state: True)
@@ -48,7 +48,7 @@ class HandlerHarness:
         )
         return pb.Group(status=status)
 
-    async def declare_alone(self, group, alone):
+    async def set_standalone(self, group, alone):
         self.arbiter_writes.append(alone)
         if isinstance(self.arbiter_result, Exception):
             raise self.arbiter_result

@@ -95,10 +95,10 @@ class DirectoryContext:
     """Returns whether that override was won on the arbiter disk of a two-node cluster."""
     leader_uptime: Callable[[], float]
     """Returns the number of seconds for which there has been a leader, or 0 if there is none."""
-    declare_alone: Callable[[str, bool], Awaitable[bool]]
+    set_standalone: Callable[[str, bool], Awaitable[bool]]
     """Declares whether this node continues without the other replica.
 
-    See :class:`hasys.guard.protocol.DeclareAlone`.
+    See :class:`hasys.guard.protocol.SetStandalone`.
     """
     on_sync_change: Callable[[], None]
     """Called when a replica on this node becomes able or unable to serve."""

@@ -71,7 +71,7 @@ class StoreRequestHandler:
         self._is_giving_back = False
         self._first_refusal = -1, 0.0
         """The epoch, and the time at which the store first refused this node's rebooted replica in it."""
-        self._may_be_marked_alone = context.local.can_take_over
+        self._may_be_standalone = context.local.can_take_over
         """Whether the arbiter disk may still record that this node continues without the other replica."""
 
     @property
@@ -88,7 +88,7 @@ class StoreRequestHandler:
         """
         context, change = self._context, query.change
         previous = state.copies if state is not None else None
-        if not await self._declare_alone_if_needed(change, previous) or (
+        if not await self._set_standalone_if_needed(change, previous) or (
             isinstance(change, Begin) and await self._may_peer_have_diverged()
         ):
             return control_protocol.StoreReply(query.number)
@@ -121,7 +121,7 @@ class StoreRequestHandler:
         return answer
 
     # ------------------------------------------------------------ two nodes that may each continue without the other
-    async def _declare_alone_if_needed(self, change: Change, previous: CopySet | None) -> bool:
+    async def _set_standalone_if_needed(self, change: Change, previous: CopySet | None) -> bool:
         """Record on the arbiter disk that a change leaves the other replica behind. Return whether to proceed.
 
         The record must be written before any write is acknowledged, because it prevents the other node from taking
@@ -136,11 +136,11 @@ class StoreRequestHandler:
         )
         if not context.local.can_take_over or not (isinstance(change, Drop) or is_uncertain):
             return True
-        self._may_be_marked_alone = True
+        self._may_be_standalone = True
         with anyio.move_on_after(conversion.STORE_TIMEOUT_SECONDS):
             while True:
                 try:
-                    if await context.declare_alone(self._group, True):
+                    if await context.set_standalone(self._group, True):
                         return True
                 except Refused as e:
                     log.info("%s: %s", self._group, e)
@@ -191,13 +191,13 @@ class StoreRequestHandler:
         await anyio.sleep(RETRY_SECONDS)
         return True
 
-    async def _clear_alone_mark(self) -> None:
+    async def _clear_standalone(self) -> None:
         """Record that the other replica is in sync again and may take over."""
         try:
-            await self._context.declare_alone(self._group, False)
+            await self._context.set_standalone(self._group, False)
         except HasysError as e:
             log.info("%s: %s", self._group, e)
-            self._may_be_marked_alone = True
+            self._may_be_standalone = True
 
     async def _must_wait(self, begin: Begin, answer: control_protocol.StoreReply, epoch: int) -> bool:
         """Return whether a refusal is temporary, because the last primary or the leader has yet to act."""
@@ -237,14 +237,9 @@ class StoreRequestHandler:
     # ------------------------------------------------------------ giving the in-sync set back
     def reconcile(self, state: State | None) -> None:
         """React to the worker's state, in case the group has moved away or the other replica is in sync again."""
-        if (
-            self._may_be_marked_alone
-            and state is not None
-            and state.copies is not None
-            and len(state.copies.members) > 1
-        ):
-            self._may_be_marked_alone = False
-            self._context.tasks.start_soon(self._clear_alone_mark)
+        if self._may_be_standalone and state is not None and state.copies is not None and len(state.copies.members) > 1:
+            self._may_be_standalone = False
+            self._context.tasks.start_soon(self._clear_standalone)
         if state is not None:
             self._update_in_sync(state)
         if not self._is_giving_back and self._pending_give_back(state) is not None:
