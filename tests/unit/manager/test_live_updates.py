@@ -11,6 +11,7 @@ import pytest
 from starlette.websockets import WebSocket
 
 from hasys.api.schema.user_roles import Permissions, Role
+from hasys.manager import live_updates
 from hasys.manager.auth.accounts import User
 from hasys.manager.cluster_registry import ClusterRegistry
 from hasys.manager.cluster_state import ClusterState
@@ -42,13 +43,19 @@ class FakeCluster:
 
 
 class FakeClusters(list[FakeCluster]):
-    """A list of clusters that signals a change before each message, so that the stream never waits."""
+    """A list of clusters that signals a change only on subscription. Each later message is a heartbeat."""
 
     now = 100.0
 
     def subscribe(self, changed: object) -> object:
         changed.set()  # type: ignore[attr-defined]
         return lambda: None
+
+
+@pytest.fixture(autouse=True)
+def short_heartbeat(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Shorten the heartbeat interval, which the stream waits in real time before each message but the first."""
+    monkeypatch.setattr(live_updates, "HEARTBEAT_SECONDS", 0.001)
 
 
 @pytest.fixture
