@@ -175,8 +175,8 @@ async def test_older_agent_sees_processes_in_last_line(
     assert ('{"processes": true}' in output) == has_processes
 
 
-# 4. An adopted quorum override. The three tests are in tests/unit/reconciler/test_standby.py (the reader) and in
-# tests/unit/guard/test_quorum_override.py (the writer).
+# 4. An adopted quorum override. The three tests are in tests/unit/reconciler/test_two_node_standby.py (the reader)
+# and in tests/unit/guard/test_quorum_override.py (the writer).
 
 OLD_REPORT_FIELDS = ("serial", "time", "group", "epoch", "begun", "cause", "since", "why")
 ADOPTED = OverrideReport(8, 2.5, "web", 5, False, "the leader took it over as epoch 6", 1.5, "fire", adopted=True)
