@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import errno
 import os
-import stat as modes
 from functools import partial
 
 from hasys.directories.fs import syscalls as fs_syscalls
+from hasys.directories.fs.replicated_write import ReplicatedWrite
 from hasys.directories.fs.request_context import ChangeResult, RequestContext
-from hasys.directories.fs.tree import Node
+from hasys.directories.fs.setid_bits import clear_setid_bits
 from hasys.directories.fuse.connection import Handler
 from hasys.directories.fuse.protocol import (
     FALLOCATE_IN,
@@ -20,15 +20,11 @@ from hasys.directories.fuse.protocol import (
     READ_IN,
     UINT64,
     WRITE_IN,
-    WRITE_KILL_SUIDGID,
-    WRITE_OUT,
     Op,
 )
-from hasys.directories.protocol.changes import Allocated, Attributes, AttributesChanged, Change, Written
+from hasys.directories.protocol.changes import Allocated
 from hasys.directories.protocol.storage_interfaces import TouchedRange
 from hasys.directories.storage.writeback import Executor
-
-_FULL_SYNC_FLAG = os.O_SYNC & ~os.O_DSYNC
 
 
 class FileHandlers:
@@ -82,34 +78,9 @@ class FileHandlers:
     def write(self, unique: int, node_id: int, body: memoryview, uid: int, gid: int) -> None:
         """Handle WRITE. The reply reports as many bytes as the disk has accepted."""
         _, offset, size, flags, _, open_flags, _ = WRITE_IN.unpack_from(body)
-        context, node = self._context, self._context.node(node_id)
-        replicator = context.replicator_for(node)
-        id = node.id or self._tree.identify(node)
-
-        def proceed() -> None:
-            replicator = context.replicator_for(node)  # the file may have lost its last name in the meantime
-            data = body[WRITE_IN.size : WRITE_IN.size + size]
-            try:
-                fd = self._tree.open(node)
-                count = os.pwrite(fd, data, offset) if not uid else _write_as(uid, gid, fd, data, offset)
-                stat = os.fstat(fd)
-                self._disk.record_write(node)
-                changes: tuple[Change, ...] = (Written(id, offset, data[:count], stat.st_mtime_ns),)
-                if flags & WRITE_KILL_SUIDGID and stat.st_mode & (modes.S_ISUID | modes.S_ISGID):
-                    changes += self._clear_setid(node, stat)
-            except OSError as error:
-                context.refuse(unique, error, replicator, node, offset, size)
-                return
-            payload = WRITE_OUT.pack(count, 0)
-            if open_flags & os.O_DSYNC:
-                replicator.after_change(changes, lambda: None)
-                replicator.flush(
-                    id, not open_flags & _FULL_SYNC_FLAG, lambda error: self._on_synced(unique, error, payload)
-                )
-            else:
-                replicator.after_change(changes, lambda: context.connection.reply(unique, payload))
-
-        replicator.before_change((TouchedRange(id, offset, size),), proceed)
+        node = self._context.node(node_id)
+        write = ReplicatedWrite(self._context, unique, node, offset, size, flags, open_flags, uid, gid)
+        write.start(body[WRITE_IN.size : WRITE_IN.size + size])
 
     def allocate(self, unique: int, node_id: int, body: memoryview, uid: int, _gid: int) -> None:
         """Handle FALLOCATE: reserve space, punch a hole or zero a range."""
@@ -147,17 +118,13 @@ class FileHandlers:
         node = self._context.node(node_id)
         id = self._tree.identify(node)
         replicator = self._context.replicator_for(node)
-        replicator.flush(id, bool(flags & FSYNC_DATA_ONLY), lambda error: self._on_synced(unique, error, b""))
+        replicator.flush(id, bool(flags & FSYNC_DATA_ONLY), partial(self._on_synced, unique))
 
-    def _on_synced(self, unique: int, error: str, payload: bytes) -> None:
+    def _on_synced(self, unique: int, error: str) -> None:
         if error:
             self._context.connection.refuse(unique, errno.EIO)
         else:
-            self._context.connection.reply(unique, payload)
-
-    def _clear_setid(self, node: Node, stat: os.stat_result) -> tuple[AttributesChanged, ...]:
-        """Clear the setuid and setgid bits after a write by a caller that may not keep them."""
-        return clear_setid_bits(self._tree.open(node), self._tree.identify(node), stat)
+            self._context.connection.reply(unique)
 
 
 def _blocking_read(fd: int, size: int, offset: int) -> bytes | OSError:
@@ -168,23 +135,3 @@ def _blocking_read(fd: int, size: int, offset: int) -> bytes | OSError:
         return error
     finally:
         os.close(fd)
-
-
-def _write_as(uid: int, gid: int, fd: int, data: memoryview, offset: int) -> int:
-    """Write with the caller's identity, because the last free blocks of a file system are reserved for root."""
-    fs_syscalls.set_fs_identity(uid, gid)
-    try:
-        return os.pwrite(fd, data, offset)
-    finally:
-        fs_syscalls.set_fs_identity(0, 0)
-
-
-def clear_setid_bits(fd: int, id: bytes, stat: os.stat_result) -> tuple[AttributesChanged, ...]:
-    """Clear the bits that make a program run as its owner or group, and return the resulting change, if any."""
-    mode = modes.S_IMODE(stat.st_mode) & ~modes.S_ISUID
-    if mode & modes.S_IXGRP:
-        mode &= ~modes.S_ISGID
-    if mode == modes.S_IMODE(stat.st_mode):
-        return ()
-    os.fchmod(fd, mode)
-    return (AttributesChanged(id, Attributes(mode=mode)),)

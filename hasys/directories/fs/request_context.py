@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import os
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import TypeAlias
 
 from hasys.directories.fs.inode_numbers import LocalInodeNumbers
@@ -117,21 +118,28 @@ class RequestContext:
         """Call ``apply`` once the log covers ``touched``, replicate its changes, and reply when the replicas have them.
 
         ``node`` is the object that a failure may leave partly changed, and ``extent`` is the offset and length of the
-        affected data.
+        affected data. A write has the same stages, in :class:`hasys.directories.fs.replicated_write.ReplicatedWrite`.
         """
+        replicator.before_change(touched, partial(self._on_intent_logged, unique, replicator, apply, node, extent))
 
-        def proceed() -> None:
-            try:
-                changes, payload = apply()
-            except OSError as error:
-                self.refuse(unique, error, replicator, node, *extent)
-            else:
-                replicator.after_change(
-                    [change for change in changes if self._should_replicate(change)],
-                    lambda: self.connection.reply(unique, payload),
-                )
-
-        replicator.before_change(touched, proceed)
+    def _on_intent_logged(
+        self,
+        unique: int,
+        replicator: Replicator,
+        apply: Callable[[], ChangeResult],
+        node: Node | None,
+        extent: tuple[int, int],
+    ) -> None:
+        """Make the change locally and send it. The replicator replies once the required replicas have it."""
+        try:
+            changes, payload = apply()
+        except OSError as error:
+            self.refuse(unique, error, replicator, node, *extent)
+        else:
+            replicator.after_change(
+                [change for change in changes if self._should_replicate(change)],
+                partial(self.connection.reply, unique, payload),
+            )
 
     def _should_replicate(self, change: Change) -> bool:
         """Return False for a change to a file that lost its last name while the request waited.

@@ -279,7 +279,7 @@ static int write_and_replicate(Requests *self, const struct fuse_in_header *head
     return result > 0 && sent_early ? HANDLED_AND_SENT : result;
 }
 
-/* Handle FUSE_WRITE like FileHandlers.write. */
+/* Handle FUSE_WRITE like FileHandlers.write and ReplicatedWrite. */
 static int write_file(Requests *self, const struct fuse_in_header *header, const char *body, size_t body_size)
 {
     const struct fuse_write_in *in = (const struct fuse_write_in *)body;

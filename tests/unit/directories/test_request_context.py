@@ -22,7 +22,8 @@ def test_change_to_a_file_removed_meanwhile_is_not_replicated() -> None:
         after_change=lambda changes, on_done: replicated.append(tuple(changes)),
     )
     change = AttributesChanged(ID, Attributes(mode=0o600))
-    context = RequestContext(disk, replicator, SimpleNamespace(), lambda reason: False)  # type: ignore[arg-type]
+    connection: Any = SimpleNamespace(reply=lambda unique, payload: None)
+    context = RequestContext(disk, replicator, connection, lambda reason: False)
     for _ in range(2):
         context.run_change(1, replicator, (), lambda: ((change,), b""))
     waiting[0]()

@@ -1,0 +1,132 @@
+"""One WRITE request on the primary, from the write-intent log to the reply.
+
+This is the Python path, which defines the behavior. ``native/requests.c`` does the same for the most common writes.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import stat as modes
+from functools import partial
+
+from hasys.directories.fs import syscalls as fs_syscalls
+from hasys.directories.fs.request_context import RequestContext
+from hasys.directories.fs.setid_bits import clear_setid_bits
+from hasys.directories.fs.tree import Node
+from hasys.directories.fuse.protocol import WRITE_KILL_SUIDGID, WRITE_OUT
+from hasys.directories.protocol.changes import Change, Written
+from hasys.directories.protocol.storage_interfaces import Replicator, TouchedRange
+
+_FULL_SYNC_FLAG = os.O_SYNC & ~os.O_DSYNC
+
+
+class ReplicatedWrite:
+    """A write that is in progress. Its methods are its stages, in the order in which they run.
+
+    1. :meth:`start` has the range recorded in the write-intent log.
+    2. :meth:`_on_intent_logged` continues once that record is on disk, which is usually at once.
+    3. :meth:`_write_locally` writes the data to the underlying file.
+    4. :meth:`_replicate` sends the change to the other replicas.
+    5. :meth:`_on_acknowledged` replies to the kernel once every required replica has the change. For an ``O_DSYNC``
+       write, :meth:`_on_synced` replies instead, once the change is also on their disks.
+
+    The write can wait only before stages 2 and 5, which the replicator calls. The data is an argument and not an
+    attribute, because a view of it would keep the connection from reusing its request buffer until the reply.
+    """
+
+    __slots__ = (
+        "_context",
+        "_count",
+        "_flags",
+        "_gid",
+        "_id",
+        "_node",
+        "_offset",
+        "_open_flags",
+        "_size",
+        "_uid",
+        "_unique",
+    )
+
+    def __init__(
+        self,
+        context: RequestContext,
+        unique: int,
+        node: Node,
+        offset: int,
+        size: int,
+        flags: int,
+        open_flags: int,
+        uid: int,
+        gid: int,
+    ) -> None:
+        """Describe the request ``unique``. ``flags`` are its FUSE write flags, and ``open_flags`` those of open(2)."""
+        self._context = context
+        self._unique = unique
+        self._node = node
+        self._id = node.id or context.tree.identify(node)
+        self._offset = offset
+        self._size = size
+        self._flags = flags
+        self._open_flags = open_flags
+        self._uid = uid
+        self._gid = gid
+        self._count = 0
+        """The number of bytes that the local disk has accepted."""
+
+    def start(self, data: memoryview) -> None:
+        """Log the intent to write ``data``, so that a resync after a crash compares this range."""
+        touched = (TouchedRange(self._id, self._offset, self._size),)
+        self._context.replicator_for(self._node).before_change(touched, partial(self._on_intent_logged, data))
+
+    def _on_intent_logged(self, data: memoryview) -> None:
+        """Write and send in one event loop iteration, so that all replicas apply the changes in the same order."""
+        # The replicator is chosen again, because the file may have lost its last name while the write waited.
+        replicator = self._context.replicator_for(self._node)
+        try:
+            changes = self._write_locally(data)
+        except OSError as error:
+            self._context.refuse(self._unique, error, replicator, self._node, self._offset, self._size)
+        else:
+            self._replicate(replicator, changes)
+
+    def _write_locally(self, data: memoryview) -> tuple[Change, ...]:
+        """Write to the underlying file, and return the changes that were made. Raises ``OSError``."""
+        tree, node, offset = self._context.tree, self._node, self._offset
+        fd = tree.open(node)
+        self._count = _write_as(self._uid, self._gid, fd, data, offset) if self._uid else os.pwrite(fd, data, offset)
+        stat = os.fstat(fd)
+        self._context.disk.record_write(node)
+        changes: tuple[Change, ...] = (Written(self._id, offset, data[: self._count], stat.st_mtime_ns),)
+        if self._flags & WRITE_KILL_SUIDGID and stat.st_mode & (modes.S_ISUID | modes.S_ISGID):
+            changes += clear_setid_bits(tree.open(node), tree.identify(node), stat)
+        return changes
+
+    def _replicate(self, replicator: Replicator, changes: tuple[Change, ...]) -> None:
+        """Send the changes, followed by an fsync if the file was opened with ``O_DSYNC`` or ``O_SYNC``."""
+        if self._open_flags & os.O_DSYNC:
+            replicator.after_change(changes, lambda: None)  # the reply waits for the fsync instead
+            replicator.flush(self._id, not self._open_flags & _FULL_SYNC_FLAG, self._on_synced)
+        else:
+            replicator.after_change(changes, self._on_acknowledged)
+
+    def _on_acknowledged(self) -> None:
+        """Reply with the number of bytes that were written."""
+        self._context.connection.reply(self._unique, WRITE_OUT.pack(self._count, 0))
+
+    def _on_synced(self, error: str) -> None:
+        """Reply to an ``O_DSYNC`` write, with EIO if its fsync has failed."""
+        if error:
+            self._context.connection.refuse(self._unique, errno.EIO)
+        else:
+            self._on_acknowledged()
+
+
+def _write_as(uid: int, gid: int, fd: int, data: memoryview, offset: int) -> int:
+    """Write with the caller's identity, because the last free blocks of a file system are reserved for root."""
+    fs_syscalls.set_fs_identity(uid, gid)
+    try:
+        return os.pwrite(fd, data, offset)
+    finally:
+        fs_syscalls.set_fs_identity(0, 0)
