@@ -215,10 +215,10 @@ def read_directory(directory: int, start: int, size: int) -> Iterator[tuple[int,
         count = _getdents(directory, _dirent_buffer, min(size, len(_dirent_buffer)) if size else len(_dirent_buffer))
         if count < 0:
             raise _last_error()
-        batch, offset = _dirent_buffer.raw[:count], 0
+        entries, offset = _dirent_buffer.raw[:count], 0
         while offset < count:
-            inode, next_position, length, kind = _DIRENT.unpack_from(batch, offset)
-            yield inode, next_position, kind, batch[offset + 19 : batch.index(0, offset + 19)]
+            inode, next_position, length, kind = _DIRENT.unpack_from(entries, offset)
+            yield inode, next_position, kind, entries[offset + 19 : entries.index(0, offset + 19)]
             offset += length
         if size or not count:
             return

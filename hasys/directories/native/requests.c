@@ -18,7 +18,7 @@
 #include <unistd.h>
 
 #define BUFFER_BYTES ((1 << 20) + 4096)  /* See hasys/directories/fuse/protocol.py. */
-#define MAX_BATCH 8                    /* See hasys/directories/fuse/connection.py. */
+#define REQUESTS_PER_ITERATION 8       /* See hasys/directories/fuse/connection.py. */
 #define EXTENT_BYTES (4 << 20)         /* See hasys/directories/protocol/storage_interfaces.py. */
 #define KILL_SUIDGID (1 << 2)          /* FUSE_WRITE_KILL_SUIDGID in newer kernel headers. */
 #define LARGE_WRITE (32 << 10)         /* A larger write is sent in chunks before it is written locally. */
@@ -77,15 +77,15 @@ static void requests_free(PyObject *object)
     Py_DECREF(type);
 }
 
-/* Return whether `batches` has an entry for `key` whose batch is already on disk. */
-static int is_durable(PyObject *batches, long long key, long long durable)
+/* Return whether `append_numbers` has an entry for `key` whose log append is already on disk. */
+static int is_durable(PyObject *append_numbers, long long key, long long durable)
 {
     PyObject *number = PyLong_FromLongLong(key);
-    PyObject *batch = number == NULL ? NULL : PyDict_GetItemWithError(batches, number);
+    PyObject *append_number = number == NULL ? NULL : PyDict_GetItemWithError(append_numbers, number);
     Py_XDECREF(number);
-    if (batch == NULL)
+    if (append_number == NULL)
         return PyErr_Occurred() ? -1 : 0;
-    return PyLong_AsLongLong(batch) <= durable;
+    return PyLong_AsLongLong(append_number) <= durable;
 }
 
 /* Return whether the write-intent log on disk already covers this byte range. Mirrors Primary.before_change. */
@@ -98,11 +98,11 @@ static int is_intent_logged(Requests *self, PyObject *id, uint64_t offset, uint6
     long long durable = extents == NULL ? -2 : get_int_attr(self->primary, s_durable);
     int result = durable < -1 ? -1 : PyObject_RichCompareBool(id, newest, Py_GT);
     if (result == 0) {
-        PyObject *batches = PyDict_GetItemWithError(extents, id);
-        result = batches == NULL ? (PyErr_Occurred() ? -1 : 0) : is_durable(batches, -1, durable);
+        PyObject *append_numbers = PyDict_GetItemWithError(extents, id);
+        result = append_numbers == NULL ? (PyErr_Occurred() ? -1 : 0) : is_durable(append_numbers, -1, durable);
         for (uint64_t extent = offset / EXTENT_BYTES;
              result > 0 && size && extent <= (offset + size - 1) / EXTENT_BYTES; extent++)
-            result = is_durable(batches, (long long)extent, durable);
+            result = is_durable(append_numbers, (long long)extent, durable);
     }
     Py_XDECREF(checkpoints);
     Py_XDECREF(cover);
@@ -443,12 +443,12 @@ static int flush_links(Requests *self)
     return result;
 }
 
-/* Read and handle a batch of requests, like FuseConnection.ready. */
+/* Read and handle the pending requests, like FuseConnection.ready. */
 static PyObject *requests_ready(PyObject *object, PyObject *events)
 {
     Requests *self = (Requests *)object;
     int status = 1, sent = 0;
-    for (int count = 0; status > 0 && count < MAX_BATCH; count++) {
+    for (int count = 0; status > 0 && count < REQUESTS_PER_ITERATION; count++) {
         long long fd = get_int_attr(self->connection, s_fd);
         if (fd < 0)
             return fd == -1 ? Py_NewRef(Py_None) : NULL;

@@ -25,7 +25,7 @@ from hasys.directories.protocol.changes import (
 )
 from hasys.directories.protocol.storage_interfaces import ApplyError, ObjectStore
 
-PAGE_BYTES = 1 << 14
+DIRTY_PAGE_BYTES = 1 << 14
 """The granularity at which file data is marked as dirty."""
 ENTRY_BYTES = 256
 """The estimated transfer size of one name or of one object's attributes."""
@@ -72,15 +72,15 @@ class DirtySet:
             file = self.mark_object(id)
         if not size:
             return
-        first, last = offset // PAGE_BYTES, (offset + size - 1) // PAGE_BYTES
+        first, last = offset // DIRTY_PAGE_BYTES, (offset + size - 1) // DIRTY_PAGE_BYTES
         if first == last:
             if first not in file.pages:
                 file.pages.add(first)
-                self.size += PAGE_BYTES
+                self.size += DIRTY_PAGE_BYTES
         else:
             new = set(range(first, last + 1)) - file.pages
             file.pages |= new
-            self.size += len(new) * PAGE_BYTES
+            self.size += len(new) * DIRTY_PAGE_BYTES
 
     def on_change(self, change: Change) -> None:
         """Mark everything that a change has touched."""
@@ -159,7 +159,7 @@ class DirtySet:
 
     def count(self) -> int:
         """Return the approximate number of marks."""
-        return self.size // PAGE_BYTES + len(self.files) + sum(map(len, self.names.values()))
+        return self.size // DIRTY_PAGE_BYTES + len(self.files) + sum(map(len, self.names.values()))
 
     # ---- the whole set
 
@@ -173,7 +173,9 @@ class DirtySet:
         for id, old in other.files.items():
             if id in other._pinned or id in self.files:
                 new = self.mark_object(id)
-                self.size += PAGE_BYTES * len(old.pages - new.pages) + sum(end - start for start, end in old.ranges)
+                self.size += DIRTY_PAGE_BYTES * len(old.pages - new.pages) + sum(
+                    end - start for start, end in old.ranges
+                )
                 new.pages |= old.pages
                 new.ranges += old.ranges
                 new.layout_changes[:0] = old.layout_changes
@@ -192,10 +194,10 @@ def page_runs(pages: set[int], max_bytes: int) -> Iterator[tuple[int, int]]:
     """Yield the start and end offsets of runs of adjacent pages in order, each at most ``max_bytes`` long."""
     start = end = -1
     for page in sorted(pages):
-        if page * PAGE_BYTES != end or end - start >= max_bytes:
+        if page * DIRTY_PAGE_BYTES != end or end - start >= max_bytes:
             if end > start:
                 yield start, end
-            start = page * PAGE_BYTES
-        end = (page + 1) * PAGE_BYTES
+            start = page * DIRTY_PAGE_BYTES
+        end = (page + 1) * DIRTY_PAGE_BYTES
     if end > start:
         yield start, end

@@ -23,8 +23,8 @@ _ATTRIBUTES_KEY = -1
 class IntentCache:
     """The directories and extents that one log segment covers.
 
-    Records are logged in batches, which the caller numbers. The cache stores the batch of each record, so that a change
-    can wait until that batch is durable. The native fast path reads ``newest`` and ``extents`` by name.
+    The caller numbers its appends to the log. The cache stores the append number of each record, so that a change can
+    wait until that append is durable. The native fast path reads ``newest`` and ``extents`` by name.
     """
 
     __slots__ = ("_directories", "extents", "newest")
@@ -40,8 +40,8 @@ class IntentCache:
     def __bool__(self) -> bool:
         return bool(self._directories or self.extents)
 
-    def required_batch(self, touched: Sequence[Touched]) -> int:
-        """Return the last batch that must be durable before the change may be made.
+    def required_append(self, touched: Sequence[Touched]) -> int:
+        """Return the number of the last append that must be durable before the change may be made.
 
         Returns 0 if the change needs no record, and -1 if some record is still missing.
         """
@@ -50,52 +50,52 @@ class IntentCache:
             if type(item) is TouchedRange:
                 if item.id > newest:
                     continue
-                batches = self.extents.get(item.id)
-                if batches is None:
+                append_numbers = self.extents.get(item.id)
+                if append_numbers is None:
                     return -1
-                last = max(last, batches[_ATTRIBUTES_KEY])
+                last = max(last, append_numbers[_ATTRIBUTES_KEY])
                 if item.length:
                     for extent in range(
                         item.offset // EXTENT_BYTES, (item.offset + item.length - 1) // EXTENT_BYTES + 1
                     ):
-                        batch = batches.get(extent)
-                        if batch is None:
+                        append_number = append_numbers.get(extent)
+                        if append_number is None:
                             return -1
-                        if batch > last:
-                            last = batch
+                        if append_number > last:
+                            last = append_number
             elif isinstance(item, TouchedDirectory) and item.directory <= newest:
-                batch = self._directories.get(item.directory)
-                if batch is None:
+                append_number = self._directories.get(item.directory)
+                if append_number is None:
                     return -1
-                last = max(last, batch)
+                last = max(last, append_number)
         return last
 
-    def add_missing(self, touched: Sequence[Touched], batch: int) -> list[tuple[ObjectId, int, int]]:
-        """Assign the missing records to ``batch``, and return the ID, first extent and extent count of each."""
+    def add_missing(self, touched: Sequence[Touched], append_number: int) -> list[tuple[ObjectId, int, int]]:
+        """Assign the missing records to an append, and return the ID, first extent and extent count of each."""
         added = []
         for item in touched:
             if isinstance(item, TouchedDirectory):
                 if item.directory <= self.newest and item.directory not in self._directories:
-                    self._directories[item.directory] = batch
+                    self._directories[item.directory] = append_number
                     added.append((item.directory, 0, 0))
             elif item.id <= self.newest:
-                added += self._add_range(item, batch)
+                added += self._add_range(item, append_number)
         return added
 
-    def _add_range(self, item: TouchedRange, batch: int) -> list[tuple[ObjectId, int, int]]:
-        batches = self.extents.setdefault(item.id, {})
-        is_first_record = _ATTRIBUTES_KEY not in batches
-        batches.setdefault(_ATTRIBUTES_KEY, batch)
+    def _add_range(self, item: TouchedRange, append_number: int) -> list[tuple[ObjectId, int, int]]:
+        append_numbers = self.extents.setdefault(item.id, {})
+        is_first_record = _ATTRIBUTES_KEY not in append_numbers
+        append_numbers.setdefault(_ATTRIBUTES_KEY, append_number)
         if not item.length:
             return [(item.id, 0, 0)] if is_first_record else []
         first, last = item.offset // EXTENT_BYTES, (item.offset + item.length - 1) // EXTENT_BYTES
-        if first - 1 in batches and first:
+        if first - 1 in append_numbers and first:
             last = max(last, first + SEQUENTIAL_EXTENTS - 1)
-        new = [extent for extent in range(first, last + 1) if extent not in batches]
+        new = [extent for extent in range(first, last + 1) if extent not in append_numbers]
         if not new:
             return []
         for extent in new:
-            batches[extent] = batch
+            append_numbers[extent] = append_number
         return [(item.id, new[0], new[-1] - new[0] + 1)]
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from hasys.directories.protocol.changes import ObjectId
-from hasys.directories.protocol.dirty_set import PAGE_BYTES, DirtySet
+from hasys.directories.protocol.dirty_set import DIRTY_PAGE_BYTES, DirtySet
 from hasys.directories.protocol.intent_cache import ancestry
 from hasys.directories.protocol.messages import CompareBlock, CompareReply, Located, ToReceiver
 from hasys.directories.protocol.storage_interfaces import ApplyError, ObjectStore
@@ -61,7 +61,7 @@ class BlockFilter:
         if self._pending >= MAX_PENDING_COMPARES:
             return 0
         id, start, end = self._remaining.pop()
-        stop = min(end, start + PAGES_PER_COMPARE * PAGE_BYTES)
+        stop = min(end, start + PAGES_PER_COMPARE * DIRTY_PAGE_BYTES)
         if stop < end:
             self._remaining.append((id, stop, end))
         try:

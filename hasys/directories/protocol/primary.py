@@ -33,8 +33,7 @@ class Primary:
     The worker keeps trying to connect to every other node of the group, and passes each connection to
     :meth:`on_connected`. It calls :meth:`tick` several times a second, and :meth:`work` for as long as there is work.
 
-    The native fast path accesses ``checkpoints``, ``durable`` (the last log batch that is on disk), :meth:`flushed` and
-    :meth:`resend_range` by name.
+    The native fast path accesses ``checkpoints``, ``durable``, :meth:`flushed` and :meth:`resend_range` by name.
     """
 
     def __init__(
@@ -81,12 +80,14 @@ class Primary:
         """Changes that are held back because they would force a resync of a replica that may still reconnect as
         identical.
         """
-        self._batch = 0
+        self._last_append = 0
+        """The number of the last append to the write-intent log."""
         self.durable = 0
+        """The number of the last append that is on disk."""
         self._log_progress = (0, 0.0)
         """The value of ``durable``, and the last time at which it changed or no change waited for the log."""
         self._awaiting_log: deque[tuple[int, Sequence[Touched], Callback]] = deque()
-        """The changes whose log records are being written, each with its batch."""
+        """The changes whose log records are being written, each with the number of its append."""
         self._on_stopped: Callback | None = None
         self._handover_node = ""
         self._handover_requested = False
@@ -263,11 +264,11 @@ class Primary:
 
     def before_change(self, touched: Sequence[Touched], proceed: Callback) -> None:
         """Call ``proceed`` once the write-intent log durably covers the touched parts."""
-        batch = self.checkpoints.cover.required_batch(touched)
-        if 0 <= batch <= self.durable:
+        append_number = self.checkpoints.cover.required_append(touched)
+        if 0 <= append_number <= self.durable:
             proceed()
-        elif batch > 0:
-            self._awaiting_log.append((batch, touched, proceed))
+        elif append_number > 0:
+            self._awaiting_log.append((append_number, touched, proceed))
         elif self._replicas.missing and not self.checkpoints.dirty:
             self._held.append((touched, proceed))
             self._replicas.reconcile_membership()
@@ -278,16 +279,17 @@ class Primary:
         """Write the missing records to the log on all replicas, and hold the change until they are on the local
         disk.
         """
-        self._batch += 1
-        self._awaiting_log.append((self._batch, touched, proceed))
-        added = self.checkpoints.cover.add_missing(touched, self._batch)
+        self._last_append += 1
+        self._awaiting_log.append((self._last_append, touched, proceed))
+        added = self.checkpoints.cover.add_missing(touched, self._last_append)
         self.checkpoints.dirty = True
         records = intent_cache.build_records(self.replica.objects, added)
         self.stream.send(IntentRecords(records))
-        self.replica.log.add(records, partial(self._on_logged, self._batch))
+        self.replica.log.add(records, partial(self._on_logged, self._last_append))
 
-    def _on_logged(self, batch: int) -> None:
-        self.durable = max(self.durable, batch)
+    def _on_logged(self, append_number: int) -> None:
+        """Resume the changes that have waited for this append or an earlier one."""
+        self.durable = max(self.durable, append_number)
         waiting = self._awaiting_log
         ready = [item for item in waiting if item[0] <= self.durable]
         self._awaiting_log = deque(item for item in waiting if item[0] > self.durable)

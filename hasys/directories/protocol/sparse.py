@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from hasys.directories.protocol.changes import Allocated, ObjectId, Written
 from hasys.directories.protocol.storage_interfaces import ObjectStore
 
-PAGE_BYTES = 1 << 12
+MIN_HOLE_BYTES = 1 << 12
 """The size of the smallest hole that is preserved."""
 PUNCH_HOLE = 3
 """``FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE``."""
@@ -20,12 +20,12 @@ def split_at_holes(
 
     Zeros that the file has allocated stay data. The file system is queried only where a whole page is zero.
     """
-    zeros, done, position = bytes(PAGE_BYTES), 0, 0
+    zeros, done, position = bytes(MIN_HOLE_BYTES), 0, 0
     while (position := data.find(zeros, position)) >= 0:
-        position += -(offset + position) % PAGE_BYTES
+        position += -(offset + position) % MIN_HOLE_BYTES
         end = min(objects.seek_data(id, offset + position) - offset, len(data))
         if end <= position:
-            position += PAGE_BYTES
+            position += MIN_HOLE_BYTES
             continue
         if done < position:
             yield Written(id, offset + done, data[done:position], mtime)
@@ -37,11 +37,11 @@ def split_at_holes(
 
 def nonzero_runs(data: bytes) -> Iterator[tuple[int, bytes]]:
     """Yield the offset and the bytes of each run of pages that are not all zeros, for a whole small file."""
-    zeros, start = bytes(PAGE_BYTES), 0
-    for position in range(0, len(data), PAGE_BYTES) if zeros in data else ():
+    zeros, start = bytes(MIN_HOLE_BYTES), 0
+    for position in range(0, len(data), MIN_HOLE_BYTES) if zeros in data else ():
         if data.startswith(zeros, position):
             if start < position:
                 yield start, data[start:position]
-            start = position + PAGE_BYTES
+            start = position + MIN_HOLE_BYTES
     if start < len(data):
         yield start, data[start:]

@@ -257,7 +257,11 @@ def test_c_constants_match_python() -> None:
     kinds = {name.upper(): number for number, kind in wire._KINDS.items() for name in (kind.__name__,)}
     enumerators = ", ".join(f"{name} = {kinds[name]}" for name in ("WRITTEN", "FLUSH", "APPLIED", "FLUSHED"))
     assert f"enum frame_kind {{ {enumerators} }}" in text
-    constants = {"REGULAR_FILE": FILE_KIND, "TLS_RECORD": TLS_RECORD_BYTES, "MAX_BATCH": _REQUESTS_PER_ITERATION}
+    constants = {
+        "REGULAR_FILE": FILE_KIND,
+        "TLS_RECORD": TLS_RECORD_BYTES,
+        "REQUESTS_PER_ITERATION": _REQUESTS_PER_ITERATION,
+    }
     for name, value in constants.items():
         assert re.search(rf"#define {name} +{value}\b", text), name
     # Simulations change the constant at run time.
