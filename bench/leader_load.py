@@ -34,8 +34,8 @@ from hasys.api.client import Client, from_node_config, load_context
 from hasys.api.schema.protobuf_conversion import now as wall_clock
 from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
-from hasys.lease.effects import Effect, Revoke, SetBuckets
 from hasys.lease.holder import LeaseHolder
+from hasys.lease.holder_actions import Effect, Revoke, SetBuckets
 from hasys.lease.wire import (
     MAX_DATAGRAM_BYTES,
     DatagramRefused,

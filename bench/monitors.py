@@ -22,7 +22,7 @@ from hasys.linux.netlink import Link
 from hasys.monitors.base import CheckContext
 from hasys.monitors.check_factory import CheckFactory, check_schedule, evaluation_policy, with_defaults
 from hasys.monitors.command_runner import MonitorCommandRunner
-from hasys.monitors.evaluation import Verdict
+from hasys.monitors.monitor_state_machine import Verdict
 from hasys.monitors.task import MonitorCallbacks, MonitorTask
 from hasys.resources.application.cgroup import Cgroup, node_cgroup_path
 from hasys.v1 import monitors_pb2 as mpb

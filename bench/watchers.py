@@ -19,7 +19,7 @@ from contextlib import aclosing
 
 from hasys.api.client.caller_authentication import ADMIN, Caller
 from hasys.api.server.call_context import CallContext
-from hasys.api.server.status import StatusService
+from hasys.api.server.status_service import StatusService
 from hasys.api.server.stream_limits import StreamLimiter
 from hasys.store.leader.assignment_cache import AssignmentCache
 from hasys.store.leader.status import StatusBuilder

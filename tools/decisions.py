@@ -18,7 +18,7 @@ from hasys.model.cluster_view import (
     Resource,
     ResourceState,
 )
-from hasys.model.monitor_findings import Finding, MonitorAction
+from hasys.model.monitor_failures import Finding, MonitorAction
 from hasys.model.network_faults import LARGE_PACKETS_LOST, FaultLevel, InterfaceFault
 from hasys.model.placement_records import (
     Assignment,

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from hasys.api.server import agent_reports
-from hasys.monitors import evaluation, interface_health, network_monitor, threads
-from hasys.node import command_files, supervisor
-from hasys.placement import backoff, moves, redundancy, role_table_outcomes
-from hasys.reconciler import common_start, delegated_operations, monitor_manager, process_restart
+from hasys.monitors import interface_health, monitor_state_machine, network_monitor, threads
+from hasys.node import supervisor, trigger_file_watcher
+from hasys.placement import backoff, redundancy, role_table_outcomes, switchover_progress
+from hasys.reconciler import delegated_operations, monitor_manager, node_boot_hook, process_restart
 from hasys.resources import fence_agent
 from hasys.resources.application import output_files, supervision
 from hasys.resources.virtual_ip import announce
@@ -36,7 +36,7 @@ SECTIONS: dict[str, list[tuple[str, str]]] = {
         ("doubled each time, up to", format_seconds(backoff.MAX_RETRY_SECONDS)),
         (
             "a node that is cut off from clients gets this long for an orderly stop",
-            format_seconds(moves.CUT_OFF_STOP_SECONDS),
+            format_seconds(switchover_progress.CUT_OFF_STOP_SECONDS),
         ),
         ("`RedundancyLost` and `RedundancyBack` come when it has lasted", format_seconds(redundancy.STABLE_SECONDS)),
         (
@@ -77,15 +77,18 @@ SECTIONS: dict[str, list[tuple[str, str]]] = {
             "a program that prints more than this while the agent is away waits for the agent",
             format_bytes(output_files.PIPE_BYTES),
         ),
-        ("a common start that failed is tried again each", format_seconds(common_start.RETRY_SECONDS)),
+        ("a common start that failed is tried again each", format_seconds(node_boot_hook.RETRY_SECONDS)),
         ("a fence agent is tried so many times", str(fence_agent.MAX_ATTEMPTS)),
     ],
     "Monitors": [
         (
             "earlier restarts are forgotten after being well for (or for 10 x `startTime`, if longer)",
-            format_seconds(evaluation.MIN_STABLE_SECONDS),
+            format_seconds(monitor_state_machine.MIN_STABLE_SECONDS),
         ),
-        ("restarts that were used up are tried again after", format_seconds(evaluation.RETRY_RESTARTS_SECONDS)),
+        (
+            "restarts that were used up are tried again after",
+            format_seconds(monitor_state_machine.RETRY_RESTARTS_SECONDS),
+        ),
         ("checks that block, at once on a node", str(threads.MAX_THREADS)),
         ("live figures of a node are told each", format_seconds(monitor_manager.METRICS_INTERVAL_SECONDS)),
     ],
@@ -96,7 +99,7 @@ SECTIONS: dict[str, list[tuple[str, str]]] = {
         ),
         ("commands at once on a node", str(delegated_operations.MAX_CONCURRENT)),
         ("`hasys history` keeps of its output the last", format_bytes(agent_reports.MAX_OUTPUT_CHARS)),
-        ("`hasys command-files` looks each", format_seconds(command_files.POLL_SECONDS)),
+        ("`hasys command-files` looks each", format_seconds(trigger_file_watcher.POLL_SECONDS)),
         (
             "`hasys node restart-process`: a process that does not end is killed after",
             format_seconds(process_restart.KILL_GRACE_SECONDS),

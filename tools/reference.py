@@ -12,8 +12,8 @@ from hasys.api.schema.kinds import KINDS
 from hasys.api.schema.user_roles import Role
 from hasys.api.server.editor_permissions import EDITABLE_FIELDS
 from hasys.api.server.permissions import PERMISSION_TABLE as API_PERMISSIONS
-from hasys.lease.rights import EXTENSION_DESCRIPTIONS
-from hasys.lease.rights import RULES_BY_POLICY as RIGHTS
+from hasys.lease.group_hold_rules import EXTENSION_DESCRIPTIONS
+from hasys.lease.group_hold_rules import RULES_BY_POLICY as RIGHTS
 from hasys.model.event_catalog import CATALOG
 from hasys.node.telemetry.metrics import ALL_METRICS as METRICS
 from hasys.placement.role_table import ROLE_TABLE, Policy, Situation
@@ -74,7 +74,7 @@ def render_rights() -> str:
         "# By what right a node acts for a group",
         "",
         GENERATED_NOTICE,
-        "What the guard of a node and the leader's store go by (`hasys/lease/rights.py`). Policies are for two nodes without a witness",
+        "What the guard of a node and the leader's store go by (`hasys/lease/group_hold_rules.py`). Policies are for two nodes without a witness",
         "([two nodes](../two-nodes.md)); three voters or more need none. A *probe* is the answer of a leader that has not heard from everybody yet.",
         "",
         "| policy | right | who gives it | what extends it | when its time is over | a probe | another node may have the group when |",

@@ -8,8 +8,8 @@ import sys
 import click
 
 from hasys import __version__
-from hasys.cli.command_suggestions import COMMAND_SUGGESTIONS
 from hasys.cli.context import remember_context
+from hasys.cli.foreign_command_hints import COMMAND_SUGGESTIONS
 from hasys.cli.language import prompt_input
 from hasys.cli.lazy_group import LazyCommand, LazyGroup
 from hasys.cli.terminal_encoding import configure_stream

@@ -127,7 +127,7 @@ class Promote:
 class StoreReply:
     """The response to the :class:`StoreRequest` with this number.
 
-    The other fields correspond to those of :class:`hasys.directories.protocol.environment.StoreResponse`.
+    The other fields correspond to those of :class:`hasys.directories.protocol.environment_interfaces.StoreResponse`.
     """
 
     WIRE_NAME = "Answer"

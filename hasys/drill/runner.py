@@ -20,9 +20,9 @@ from hasys.model.errors import HasysError
 from hasys.model.failure_reason_extraction import best_error_line
 from hasys.monitors.agent_state import AgentState
 from hasys.monitors.base import CheckContext, CheckResult
+from hasys.monitors.check_dry_run import InterfaceSnapshot
 from hasys.monitors.check_factory import CheckFactory, with_defaults
 from hasys.monitors.command_runner import MonitorCommandRunner
-from hasys.monitors.single_check import InterfaceSnapshot
 from hasys.monitors.task import run_check
 from hasys.placement import start_order
 from hasys.placement.start_order import Progress

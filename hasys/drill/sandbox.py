@@ -16,7 +16,7 @@ from contextlib import suppress
 from pathlib import Path
 
 import hasys
-from hasys.directories.storage import standby_view
+from hasys.directories.storage import standby_read_only_mount
 from hasys.drill import namespaces
 from hasys.drill.clone import CLONE_SUBDIR
 from hasys.drill.namespaces import NODEV, NOEXEC, NOSUID, READONLY
@@ -41,7 +41,7 @@ def restrict_view(directories: Iterable[str], staging: str) -> None:
     namespaces.unshare_mounts()
     namespaces.mount("drill", staging, "tmpfs", NOSUID | NODEV, "size=1m,mode=755")
     for path in directories:
-        standby_view.unmount_in_namespace(path)
+        standby_read_only_mount.unmount_in_namespace(path)
         if os.path.isdir(path):
             os.makedirs(staging + path)
             namespaces.bind(path, staging + path)
@@ -75,7 +75,7 @@ def build(staging: str, directories: Iterable[str]) -> None:
         os.makedirs(root + path, exist_ok=True)
         namespaces.mount("drill", root + path, "overlay", NODEV | NOSUID, _read_only_options(path, staging))
     for path in directories:
-        standby_view.unmount_in_namespace(path)
+        standby_read_only_mount.unmount_in_namespace(path)
         os.makedirs(root + path, exist_ok=True)
         namespaces.bind(f"{path}/{CLONE_SUBDIR}", root + path, NODEV | NOSUID)
     _mount_dev(f"{root}/dev")

@@ -17,7 +17,7 @@ import struct
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass
 
-from hasys.guard import address_filter_ruleset, table_marker
+from hasys.guard import address_filter_ruleset, restored_ruleset_detection
 from hasys.guard.address_filter_ruleset import Permission, permitted_set
 from hasys.guard.nft import HANDLES, STATELESS, TERSE, Nft, NftError
 from hasys.guard.nft_elements import ElementOperation, NftElements
@@ -116,7 +116,7 @@ class AddressFilter:
         missing.
         """
         try:
-            self.found_restored = table_marker.is_restored(self._list_structure())
+            self.found_restored = restored_ruleset_detection.is_restored(self._list_structure())
             if self.found_restored:
                 return {}
             held_marks = address_filter_ruleset.parse_elements(self._list_set("held"))
@@ -211,7 +211,9 @@ class AddressFilter:
     def is_intact(self) -> bool:
         """Return whether the table, rules and filtered addresses are as installed, and no other address is live."""
         try:
-            if self._list_structure() != self._installed_listing or table_marker.is_restored(self._installed_listing):
+            if self._list_structure() != self._installed_listing or restored_ruleset_detection.is_restored(
+                self._installed_listing
+            ):
                 return False
             filtered = {
                 *address_filter_ruleset.parse_elements(self._list_set("gated4")),
@@ -407,7 +409,7 @@ class AddressFilter:
         """Record the table's origin, delete the chains of former interfaces, and remember the result."""
         try:
             listing = self._list_structure()
-            if record := table_marker.record_commands(self.table, listing):
+            if record := restored_ruleset_detection.record_commands(self.table, listing):
                 self._run(record)
             desired = {address_filter_ruleset.chain_suffix(i) for i in self.address_interfaces | self.other_interfaces}
             for suffix in sorted(address_filter_ruleset.chain_suffixes(listing) - desired):

@@ -6,7 +6,7 @@ from collections.abc import Collection, Mapping
 from contextlib import suppress
 
 from hasys.guard.clone_detection import AddressClaim
-from hasys.guard.plan_entries import Address
+from hasys.guard.fence_plan_entries import Address
 from hasys.linux.neighbor_discovery import ArpListener, NdpListener, NeighborListener
 from hasys.linux.netlink import Link, RouteNetlink
 

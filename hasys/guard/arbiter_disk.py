@@ -28,7 +28,7 @@ from hasys.guard.event_loop import EventLoop
 from hasys.guard.worker_thread import WorkerThread
 from hasys.lease.arbiter_locks import ROUNDS_PER_LIFETIME, ArbiterLocks
 from hasys.lease.disk_lock import ClaimBlock, DiskRound, LockClaim
-from hasys.lease.effects import Effect
+from hasys.lease.holder_actions import Effect
 from hasys.model.errors import Refused
 
 AREA_BYTES = 32 * 1024

@@ -23,12 +23,12 @@ from typing import Any, TypeAlias
 import anyio
 from anyio.streams.memory import MemoryObjectReceiveStream
 
-from hasys.guard import json_fields, protocol, report_journal
+from hasys.guard import json_fields, protocol, undelivered_reports
 from hasys.guard.protocol import PERMITTED, Plan
-from hasys.guard.report_journal import FenceReport as FenceReport
-from hasys.guard.report_journal import OverrideReport as OverrideReport
-from hasys.lease.effects import LeaseChanged as LeaseChanged
-from hasys.lease.effects import StaleEpoch as StaleEpoch
+from hasys.guard.undelivered_reports import FenceReport as FenceReport
+from hasys.guard.undelivered_reports import OverrideReport as OverrideReport
+from hasys.lease.holder_actions import LeaseChanged as LeaseChanged
+from hasys.lease.holder_actions import StaleEpoch as StaleEpoch
 from hasys.model.errors import Refused, TimedOut, Unavailable
 from hasys.model.network_faults import InterfaceFault
 
@@ -114,7 +114,8 @@ class GuardSnapshot:
     override_reports: tuple[OverrideReport, ...] = ()
     fence_reports: tuple[FenceReport, ...] = ()
     tokens: frozenset[str] = frozenset()
-    """The groups that this node held last and may hold even if no store answers (:mod:`hasys.lease.rights`)."""
+    """The groups that this node held last and may hold even if no store answers (:mod:`hasys.lease.group_hold_rules`).
+    """
     boot: str = ""
     """An ID that changes with each start of the guard, or "" if the guard's version does not report it."""
 
@@ -275,12 +276,12 @@ def _with_override_defaults(reply: dict[str, Any]) -> dict[str, Any]:
 
 def parse_override_reports(reply: dict[str, Any]) -> tuple[OverrideReport, ...]:
     """Return the quorum override reports in a hello or status reply."""
-    return report_journal.from_json(reply["reports"], OverrideReport)
+    return undelivered_reports.from_json(reply["reports"], OverrideReport)
 
 
 def parse_fence_reports(reply: dict[str, Any]) -> tuple[FenceReport, ...]:
     """Return the fence reports in a hello or status reply. An older guard sends none."""
-    return report_journal.from_json(reply.get("notes"), FenceReport)
+    return undelivered_reports.from_json(reply.get("notes"), FenceReport)
 
 
 def _check_reply(reply: dict[str, Any]) -> dict[str, Any]:

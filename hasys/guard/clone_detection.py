@@ -18,7 +18,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping
 from typing import NamedTuple, Protocol
 
-from hasys.guard.plan_entries import Address, AddressEntry, RelayEntry
+from hasys.guard.fence_plan_entries import Address, AddressEntry, RelayEntry
 from hasys.guard.state import GuardState
 from hasys.lease.holder import LeaseHolder
 

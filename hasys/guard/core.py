@@ -12,17 +12,17 @@ from collections.abc import Collection, Iterable
 from contextlib import suppress
 from dataclasses import replace
 
-from hasys.guard import clone_detection, report_journal, two_node_takeover
+from hasys.guard import clone_detection, two_node_takeover, undelivered_reports
 from hasys.guard.address_filter import FilterError
 from hasys.guard.arbiter_disk import Arbiter
 from hasys.guard.clone_detection import CloneDetector
 from hasys.guard.crash_log import CrashLog
 from hasys.guard.event_loop import Timer
 from hasys.guard.fence import FenceJob, describe_leftover, present_entries
+from hasys.guard.fence_plan_entries import Address, AnyAddress, RelayEntry
 from hasys.guard.fence_tracker import FenceTracker
 from hasys.guard.filter_controller import FilterController
 from hasys.guard.ownership_tokens import TokenStore
-from hasys.guard.plan_entries import Address, AnyAddress, RelayEntry
 from hasys.guard.protocol import Plan, StoreEndpoint
 from hasys.guard.quorum_override import OverrideManager
 from hasys.guard.state import GuardState
@@ -31,11 +31,11 @@ from hasys.guard.store_probe import StoreProber
 from hasys.guard.system_interfaces import GuardDependencies
 from hasys.guard.two_node_takeover import TwoNodeTakeover
 from hasys.guard.watchdog import WatchdogCallbacks
-from hasys.lease import effects as lease
+from hasys.lease import holder_actions as lease
 from hasys.lease.arbiter_locks import ArbiterLocks
 from hasys.lease.connectivity_probe import MAGIC, ProbeReply
 from hasys.lease.connectivity_probe import decode as decode_probe
-from hasys.lease.rights import MAJORITY
+from hasys.lease.group_hold_rules import MAJORITY
 from hasys.lease.wire import DISK_FAILURE_PREFIX, DatagramRefused, Grant, GuardHealth, LeaderHint, decode, encode
 from hasys.model import cluster_level, compat
 from hasys.model.errors import Refused
@@ -423,9 +423,9 @@ class Guard:
         self.takeover.suppressed.add(group)
         self.apply(effects)
 
-    def acknowledge_reports(self, kind: type[report_journal.Report], serial: int) -> None:
+    def acknowledge_reports(self, kind: type[undelivered_reports.Report], serial: int) -> None:
         """Discard the reports of this kind up to ``serial``, which the store has received. May raise ``Refused``."""
-        remaining = report_journal.drop_acknowledged(self.persistent.reports, kind, serial)
+        remaining = undelivered_reports.drop_acknowledged(self.persistent.reports, kind, serial)
         if remaining != self.persistent.reports:
             self.state.save_or_raise(self.persistent.with_reports(remaining))
 

@@ -14,13 +14,13 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from hasys.guard import report_journal
+from hasys.guard import undelivered_reports
 from hasys.guard.event_loop import EventLoop
 from hasys.guard.fence import FenceJob
 from hasys.guard.json_fields import is_number
-from hasys.guard.report_journal import FenceReport, OverrideReport
 from hasys.guard.state_file import PersistentState
 from hasys.guard.system_interfaces import CrashLogFile
+from hasys.guard.undelivered_reports import FenceReport, OverrideReport
 from hasys.guard.watchdog import WatchdogManager, read_sysfs_value
 
 RETRY_SECONDS = 1.0
@@ -71,13 +71,13 @@ class CrashLog:
             return persistent
         previous = self._file.previous
         fence_reports, override_reports = (
-            report_journal.from_json(previous.get("reports"), FenceReport),
-            report_journal.from_json(previous.get("oaths"), OverrideReport),
+            undelivered_reports.from_json(previous.get("reports"), FenceReport),
+            undelivered_reports.from_json(previous.get("oaths"), OverrideReport),
         )
-        reports = report_journal.merge([*persistent.reports, *fence_reports, *override_reports])
+        reports = undelivered_reports.merge([*persistent.reports, *fence_reports, *override_reports])
         if previous.get("boot") != self._file.boot:
             for report in self._reset_reports(previous, reset_by_watchdog=self._file.reset_by_watchdog):
-                reports = report_journal.append(reports, report)
+                reports = undelivered_reports.append(reports, report)
         return persistent.with_reports(reports)
 
     def update(self, persistent: PersistentState) -> None:
@@ -97,8 +97,8 @@ class CrashLog:
                 }
                 for job in self._fence_jobs
             ],
-            "reports": report_journal.to_json(persistent.reports, FenceReport),
-            "oaths": report_journal.to_json(persistent.reports, OverrideReport),
+            "reports": undelivered_reports.to_json(persistent.reports, FenceReport),
+            "oaths": undelivered_reports.to_json(persistent.reports, OverrideReport),
         }
         if content != self._written:
             self._written = content
@@ -140,9 +140,9 @@ class CrashLog:
             0,
             self._wall_clock(),
             reason,
-            report_journal.normalize_text(_format_groups(groups)),
+            undelivered_reports.normalize_text(_format_groups(groups)),
             epoch,
-            report_journal.normalize_text(cause),
+            undelivered_reports.normalize_text(cause),
         )
 
     def _on_written(self, error: OSError | None) -> None:

@@ -3,7 +3,7 @@
 Nothing else makes a hung unmount harmless. As soon as the disk responded again, the cached data would overwrite the
 data of the next node. The other nodes wait for the same moment on their own clocks, plus one second. That moment is the
 expiry of the last grant that this node may have received, plus the group's ``unmountTimeout``
-(hasys/api/schema/lease_overrun.py).
+(hasys/api/schema/post_lease_stop_time.py).
 
 If a watchdog is armed, it performs the reset instead. ``lastResort: none`` in node.yaml forbids the reset. The cluster
 then waits for an unreachable node until an operator confirms that it is powered off.

@@ -7,7 +7,7 @@
    directory.
 4.  Release the disks, once neither the agent nor the group can mount or write any more. Unmount them in every mount
    namespace, kill the processes that use them, and as a last step shut the file system down
-   (:mod:`hasys.linux.disks.release`).
+   (:mod:`hasys.linux.disks.forced_unmount`).
 
 A job is complete only when the kernel confirms that nothing is left. Anything that remains is reported by name, and
 only a reset of the machine can remove it.
@@ -22,7 +22,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from hasys.directories.fuse import mount as fuse
-from hasys.guard.plan_entries import (
+from hasys.guard.fence_plan_entries import (
     AddressEntry,
     CgroupEntry,
     FuseEntry,

@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection, Iterable
 from dataclasses import replace
 from typing import Any
 
-from hasys.guard import report_journal
+from hasys.guard import undelivered_reports
 from hasys.guard.crash_log import CrashLog
 from hasys.guard.emergency_reset import EmergencyReset
 from hasys.guard.fence import FenceJob
@@ -106,7 +106,7 @@ class FenceTracker:
             persistent = self._overrides.mark_released(persistent, stored.plan.group, stored.plan.epoch, job.reason)
         reports = self._crash_log.fence_reports(job)
         for report in reports:
-            persistent = persistent.with_reports(report_journal.append(persistent.reports, report))
+            persistent = persistent.with_reports(undelivered_reports.append(persistent.reports, report))
         self.jobs.remove(job)
         if not self._state.save(persistent):
             self.jobs.append(job)

@@ -12,7 +12,7 @@ from hasys.guard.address_filter import FilterError, FilterModified
 from hasys.guard.farm.bucket_controller import BucketController
 from hasys.guard.state import GuardState
 from hasys.guard.system_interfaces import GuardDependencies
-from hasys.lease.effects import Permit, Revoke
+from hasys.lease.holder_actions import Permit, Revoke
 from hasys.model.errors import Refused
 
 

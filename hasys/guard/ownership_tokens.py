@@ -5,7 +5,7 @@ disk may hang, so a separate thread writes the file while the guard continues. A
 before anything that it permits, and is removed from the disk before the guard reports it as gone. The file therefore
 never has a token that the persistent state lacks.
 
-The rules are in :mod:`hasys.lease.rights`, and the safety argument is in docs/decisions/0007.
+The rules are in :mod:`hasys.lease.group_hold_rules`, and the safety argument is in docs/decisions/0007.
 """
 
 from __future__ import annotations
@@ -19,8 +19,8 @@ from hasys.guard.event_loop import EventLoop
 from hasys.guard.json_fields import is_number
 from hasys.guard.state import GuardState
 from hasys.guard.worker_thread import FileWriter
-from hasys.lease.effects import TokenAcquired, TokenDropped
 from hasys.lease.holder import LeaseHolder
+from hasys.lease.holder_actions import TokenAcquired, TokenDropped
 from hasys.model.errors import Refused
 
 RETRY_SECONDS = 1.0

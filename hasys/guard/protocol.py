@@ -16,8 +16,8 @@ from dataclasses import asdict, dataclass
 from typing import Any, TypeAlias
 
 from hasys.guard import json_fields
+from hasys.guard.fence_plan_entries import Address, PlanEntry, entry_from_json, parse_address
 from hasys.guard.json_fields import BadMessage, is_number, parse_object
-from hasys.guard.plan_entries import Address, PlanEntry, entry_from_json, parse_address
 from hasys.model.cluster_level import BASE_LEVEL
 from hasys.model.network_faults import FaultLevel, InterfaceFault
 

@@ -13,8 +13,8 @@ from typing import Any
 
 from hasys.guard.state import GuardState
 from hasys.guard.state_file import PersistentState, StoredOverride
-from hasys.lease.effects import Effect
 from hasys.lease.holder import LeaseHolder
+from hasys.lease.holder_actions import Effect
 from hasys.model.errors import Refused
 
 

@@ -7,16 +7,16 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from hasys.guard import protocol, report_journal
+from hasys.guard import protocol, undelivered_reports
 from hasys.guard.core import Guard
-from hasys.guard.plan_entries import CgroupEntry
-from hasys.guard.report_journal import FenceReport, OverrideReport
+from hasys.guard.fence_plan_entries import CgroupEntry
 from hasys.guard.socket_server import Connection, RequestError
 from hasys.guard.state_file import AgentProcess
-from hasys.lease.effects import StaleEpoch
+from hasys.guard.undelivered_reports import FenceReport, OverrideReport
+from hasys.lease.holder_actions import StaleEpoch
 from hasys.linux import cgroup
 from hasys.linux.procfs import started_at
-from hasys.model import external_cgroups
+from hasys.model import cgroup_path_validation
 from hasys.model.buckets import to_hex
 from hasys.model.errors import Refused
 
@@ -150,8 +150,8 @@ class RequestHandler:
         reports = self._guard.persistent.reports
         return {
             "oaths": self._guard.overrides.to_json(),
-            "reports": report_journal.to_json(reports, OverrideReport),
-            "notes": report_journal.to_json(reports, FenceReport),
+            "reports": undelivered_reports.to_json(reports, OverrideReport),
+            "notes": undelivered_reports.to_json(reports, FenceReport),
         }
 
     def _is_permitted(self, group: str, epoch: int) -> bool:
@@ -172,7 +172,7 @@ class RequestHandler:
         if self._node_cgroup is None:
             return False
         root = f"{self._node_cgroup.parent}/"
-        return path.startswith(root) and not external_cgroups.path_error(path.removeprefix(root))
+        return path.startswith(root) and not cgroup_path_validation.path_error(path.removeprefix(root))
 
     def _check_below(self, path: str, part: str) -> None:
         if self._node_cgroup is None:

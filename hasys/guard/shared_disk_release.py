@@ -10,11 +10,11 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from hasys.guard.plan_entries import MountEntry
+from hasys.guard.fence_plan_entries import MountEntry
 from hasys.linux.disks import disk_operations
 from hasys.linux.disks.device import Disk
+from hasys.linux.disks.forced_unmount import FENCE, ReleaseResult
 from hasys.linux.disks.forked_worker import ForkedWorker, ProgressCallback
-from hasys.linux.disks.release import FENCE, ReleaseResult
 from hasys.model import mount_table
 
 PROBE_WAIT_SECONDS = 0.02

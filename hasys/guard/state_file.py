@@ -13,12 +13,20 @@ from functools import cached_property
 from pathlib import Path
 from typing import Any
 
-from hasys.guard import json_fields, protocol, report_journal
+from hasys.guard import json_fields, protocol, undelivered_reports
+from hasys.guard.fence_plan_entries import (
+    Address,
+    AnyAddress,
+    CgroupEntry,
+    FuseEntry,
+    MountEntry,
+    PlanEntry,
+    parse_address,
+)
 from hasys.guard.json_fields import BadMessage
-from hasys.guard.plan_entries import Address, AnyAddress, CgroupEntry, FuseEntry, MountEntry, PlanEntry, parse_address
 from hasys.guard.protocol import Plan
-from hasys.guard.report_journal import FenceReport, OverrideReport, Report
-from hasys.lease.effects import StaleEpoch
+from hasys.guard.undelivered_reports import FenceReport, OverrideReport, Report
+from hasys.lease.holder_actions import StaleEpoch
 from hasys.lease.holder_state import QuorumOverride, with_min_epoch
 from hasys.model.cluster_level import BASE_LEVEL
 from hasys.util.files import ensure_private_directory, replace_file
@@ -99,7 +107,7 @@ class PersistentState:
     reports: tuple[Report, ...] = ()
     """The reports that the store has not received yet."""
     tokens: Mapping[str, int] = field(default_factory=dict)
-    """The epoch at which this node holds each group, or held it last (:mod:`hasys.lease.rights`)."""
+    """The epoch at which this node holds each group, or held it last (:mod:`hasys.lease.group_hold_rules`)."""
     up_to_date: bool = False
     """Whether a leader has answered since this machine booted (two-node clusters only).
 
@@ -130,12 +138,12 @@ class PersistentState:
             group,
             subject.epoch,
             override is not None,
-            report_journal.normalize_text(cause),
+            undelivered_reports.normalize_text(cause),
             subject.since,
             subject.reason,
             adopted,
         )
-        return replace(state, reports=report_journal.append(self.reports, report))
+        return replace(state, reports=undelivered_reports.append(self.reports, report))
 
     def with_reports(self, reports: tuple[Report, ...]) -> PersistentState:
         """Return the state with these undelivered reports."""
@@ -257,8 +265,8 @@ def _to_json(state: PersistentState) -> dict[str, Any]:
             group: [o.epoch, o.not_before, o.self_renewing, o.leaving, o.by_policy, o.since, o.reason]
             for group, o in state.overrides.items()
         },
-        "reports": [list(r.values()) for r in report_journal.to_json(state.reports, OverrideReport)],
-        "notes": report_journal.to_json(state.reports, FenceReport),
+        "reports": [list(r.values()) for r in undelivered_reports.to_json(state.reports, OverrideReport)],
+        "notes": undelivered_reports.to_json(state.reports, FenceReport),
         "tokens": dict(state.tokens),
         "met": state.up_to_date,
         "level": state.level,
@@ -273,16 +281,16 @@ def _from_json(raw: Mapping[str, Any]) -> PersistentState:
         plans[plan.group] = StoredPlan(plan, leftovers, bool(p["permitted"]), bool(p.get("untouched", False)))
     agent = raw["agent"]
     raw_reports = [
-        dict(zip(report_journal.OVERRIDE_REPORT_FIELDS, values, strict=False)) for values in raw.get("reports", ())
+        dict(zip(undelivered_reports.OVERRIDE_REPORT_FIELDS, values, strict=False)) for values in raw.get("reports", ())
     ]
-    override_reports = report_journal.from_json(raw_reports, OverrideReport)
+    override_reports = undelivered_reports.from_json(raw_reports, OverrideReport)
     return PersistentState(
         plans,
         {str(g): int(e) for g, e in raw["floors"].items()},
         frozenset(parse_address(i, a) for i, a in raw["gate"]),
         None if agent is None else AgentProcess(int(agent[0]), int(agent[1]), str(agent[2])),
         {str(g): _override_from_json(*values) for g, values in raw.get("oaths", {}).items()},
-        report_journal.merge([*override_reports, *report_journal.from_json(raw.get("notes"), FenceReport)]),
+        undelivered_reports.merge([*override_reports, *undelivered_reports.from_json(raw.get("notes"), FenceReport)]),
         {str(g): int(e) for g, e in raw.get("tokens", {}).items()},
         bool(raw.get("met", False)),
         int(raw.get("level", BASE_LEVEL)),

@@ -12,8 +12,8 @@ from hasys.guard.clone_detection import AddressProber
 from hasys.guard.event_loop import EventLoop
 from hasys.guard.farm.filter_interface import FarmFilter
 from hasys.guard.fence import LinuxMachine
+from hasys.guard.fence_plan_entries import Address
 from hasys.guard.lease_sockets import LeaseSockets
-from hasys.guard.plan_entries import Address
 from hasys.guard.state_file import StateFile
 from hasys.guard.watchdog import WatchdogManager
 from hasys.guard.worker_thread import FileWriter

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
 from hasys.config import ALONE_ALLOWED
-from hasys.guard.plan_entries import Address
+from hasys.guard.fence_plan_entries import Address
 from hasys.guard.protocol import StandbyGroup
 from hasys.guard.state import GuardState
 from hasys.lease.arbiter_locks import ArbiterLocks

@@ -2,7 +2,7 @@
 
 It is a separate process because a hung disk blocks it. It runs in the agent's cgroup, so that it does not outlive a
 fenced agent. The guard does the same work in a forked process and may escalate further; see
-:mod:`hasys.linux.disks.release`.
+:mod:`hasys.linux.disks.forced_unmount`.
 """
 
 from __future__ import annotations
@@ -15,8 +15,8 @@ from contextlib import suppress
 from hasys.linux.disks import process_holders
 from hasys.linux.disks.device import Disk, disk_at
 from hasys.linux.disks.disk_operations import LinuxDiskOperations
+from hasys.linux.disks.forced_unmount import KILL, UNMOUNT_ONLY, ReleaseResult, release
 from hasys.linux.disks.process_holders import HolderCriteria, HolderProcess
-from hasys.linux.disks.release import KILL, UNMOUNT_ONLY, ReleaseResult, release
 from hasys.model.mount_table import PROCESSES_LINE
 
 KILL_WAIT_SECONDS = 1.0

@@ -3,9 +3,9 @@
 The Active has a lock for each of its groups. It acquires the lock while a grant names the group, and the lock lets it
 continue without grants. The peer takes a lock over when the Active's block stops changing.
 
-The disk protocol is in :mod:`hasys.lease.disk_lock`, the rights that a lock confers are in :mod:`hasys.lease.rights`,
-and the design is in docs/decisions/0012. This module does no I/O: the caller passes the time, and reads and writes the
-disk.
+The disk protocol is in :mod:`hasys.lease.disk_lock`, the rights that a lock confers are in
+:mod:`hasys.lease.group_hold_rules`, and the design is in docs/decisions/0012. This module does no I/O: the caller
+passes the time, and reads and writes the disk.
 """
 
 from __future__ import annotations
@@ -13,9 +13,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from hasys.lease.disk_lock import ClaimBlock, DiskRound
-from hasys.lease.effects import Effect
+from hasys.lease.group_hold_rules import ExtendedBy, Right
 from hasys.lease.holder import LeaseHolder
-from hasys.lease.rights import ExtendedBy, Right
+from hasys.lease.holder_actions import Effect
 from hasys.model.farm_names import farm_of, instance_name, is_instance
 
 ROUNDS_PER_LIFETIME = 8

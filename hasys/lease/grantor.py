@@ -5,7 +5,7 @@ hold a group") and in docs/decisions/0002. The simulation in tests/sim/grants ru
 
 The rules use three times. ``t_q`` is the send time of the heartbeat round that proves a grant. After ``silent_since``,
 the voters of this leader answered no earlier leader (both are in
-:class:`~hasys.lease.guard_observations.LeadershipProof`). ``over(ttl)`` is how long the local clock must run until a
+:class:`~hasys.lease.leader_view_of_guards.LeadershipProof`). ``over(ttl)`` is how long the local clock must run until a
 TTL has elapsed on every other clock.
 
 A grant to a node names a group at epoch E only if all of the following rules hold. :meth:`Grantor._verdict` first
@@ -41,7 +41,9 @@ from dataclasses import dataclass, field
 
 from hasys.lease.assignments import Assignments, GroupAssignment
 from hasys.lease.farm_grants import FarmGrantor
-from hasys.lease.guard_observations import (
+from hasys.lease.group_hold_rules import LOCK_LIFETIME_TTLS, MAJORITY, RULES_BY_POLICY, FreedBy, Right, policy_wire_name
+from hasys.lease.heartbeat_alignment import aligned_period
+from hasys.lease.leader_view_of_guards import (
     LeadershipProof,
     NodeFacts,
     draining_instances,
@@ -49,8 +51,6 @@ from hasys.lease.guard_observations import (
     has_relevant_change,
     ready_instances,
 )
-from hasys.lease.heartbeat_alignment import aligned_period
-from hasys.lease.rights import LOCK_LIFETIME_TTLS, MAJORITY, RULES_BY_POLICY, FreedBy, Right, policy_wire_name
 from hasys.lease.wire import UNKNOWN_HEALTH, DatagramRefused, Grant, GroupEpoch, KeepAlive
 from hasys.model.timing import Timing, with_drift
 
@@ -219,8 +219,8 @@ class GrantRecord:
 class PossibleHolders:
     """Tracks the nodes that may hold each group, from this leader's grants, earlier grants and guard reports.
 
-    This class implements rules 2 to 5. The table in :mod:`hasys.lease.rights` says whether the expiry of a grant frees
-    a group or only a report from the other guard does.
+    This class implements rules 2 to 5. The table in :mod:`hasys.lease.group_hold_rules` says whether the expiry of a
+    grant frees a group or only a report from the other guard does.
     """
 
     def __init__(self, members: Sequence[str], timing: Timing, ttl_max: float, policy: str, seed_ttl: float) -> None:

@@ -8,8 +8,8 @@ Every method that can extend a right first gives up whatever has expired, so a p
 what it believed before the pause. The way that lease time is counted comes from Gray and Cheriton, "Leases" (SOSP
 1989).
 
-A group is held by exactly one :class:`~hasys.lease.rights.Right`. The table in that module says what extends and what
-ends each right.
+A group is held by exactly one :class:`~hasys.lease.group_hold_rules.Right`. The table in that module says what extends
+and what ends each right.
 """
 
 from __future__ import annotations
@@ -18,7 +18,18 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 
 from hasys.lease.disk_lock import ClaimTable
-from hasys.lease.effects import Effect, Extend, GrantIgnored, OverrideBounded, Permit, Revoke
+from hasys.lease.group_hold_rules import (
+    LOCK_LIFETIME_TTLS,
+    MAJORITY,
+    RULES_BY_POLICY,
+    ExtendedBy,
+    OnExpiry,
+    OnProbe,
+    Right,
+    policy_wire_name,
+)
+from hasys.lease.holder_actions import Effect, Extend, GrantIgnored, OverrideBounded, Permit, Revoke
+from hasys.lease.holder_farm_buckets import FarmInstances
 from hasys.lease.holder_state import (
     EpochTracker,
     HeldGroup,
@@ -30,17 +41,6 @@ from hasys.lease.holder_state import (
     restore_held_groups,
 )
 from hasys.lease.keepalive_schedule import KeepAliveSchedule
-from hasys.lease.open_buckets import FarmInstances
-from hasys.lease.rights import (
-    LOCK_LIFETIME_TTLS,
-    MAJORITY,
-    RULES_BY_POLICY,
-    ExtendedBy,
-    OnExpiry,
-    OnProbe,
-    Right,
-    policy_wire_name,
-)
 from hasys.lease.wire import UNKNOWN_HEALTH, Grant, GuardHealth, KeepAlive
 from hasys.model.errors import Refused
 from hasys.model.timing import Timing, format_seconds, with_drift

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 
-from hasys.lease.effects import Effect, LeaseChanged, StaleEpoch, TokenAcquired, TokenDropped
-from hasys.lease.rights import Right
+from hasys.lease.group_hold_rules import Right
+from hasys.lease.holder_actions import Effect, LeaseChanged, StaleEpoch, TokenAcquired, TokenDropped
 
 _DISTANT_PAST = float("-inf")
 _MAX_MIN_EPOCHS = 512

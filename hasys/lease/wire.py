@@ -129,7 +129,8 @@ class KeepAlive:
     retained: tuple[GroupEpoch, ...] | None = None
     """Every group, with its epoch, that this node may still act for or may restart by itself.
 
-    It is set only if the policy uses ownership tokens (``hasys.lease.rights``), and is None if leases alone decide.
+    It is set only if the policy uses ownership tokens (``hasys.lease.group_hold_rules``), and is None if leases alone
+    decide.
     """
     policy: str = ""
     """The two-node policy that this guard follows, if ``retained`` is set. An empty string means ``safe``."""

@@ -17,7 +17,7 @@ from hasys.api.schema.kinds import RESOURCE_KINDS
 from hasys.api.schema.user_roles import Permissions
 from hasys.manager.auth.accounts import User
 from hasys.manager.cluster_state import ClusterState
-from hasys.manager.outages.no_quorum_status import merge_responses, probe_servers
+from hasys.manager.outages.no_quorum_polling import merge_responses, probe_servers
 from hasys.manager.outages.tracker import STALE_STATUS_SECONDS, OutageTracker, Reachability
 from hasys.model.errors import HasysError, NotFound, Refused, Unavailable, Unknown
 from hasys.util.files import read_or_empty

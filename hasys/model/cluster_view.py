@@ -11,7 +11,7 @@ from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
 from hasys.model.in_sync_set import ReplicaMetadata
-from hasys.model.monitor_findings import Finding, MonitorAction
+from hasys.model.monitor_failures import Finding, MonitorAction
 from hasys.model.network_faults import InterfaceFault, LostNetworks
 from hasys.model.operation_requests import Operation as Operation
 from hasys.model.operation_requests import OperationType as OperationType

@@ -260,7 +260,7 @@ class GroupRecord:
     The group then stays on its node, because it could not start on another one.
     """
     destination: str = ""
-    """The target node of an upcoming planned move (:mod:`hasys.placement.destination_sync`), or empty."""
+    """The target node of an upcoming planned move (:mod:`hasys.placement.pre_switchover_sync`), or empty."""
     destination_until: int = 0
     """The time at which the destination expires, in seconds since 1970."""
 

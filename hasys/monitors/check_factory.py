@@ -27,7 +27,7 @@ from hasys.monitors import (
     volume_replication,
 )
 from hasys.monitors.base import Check, CheckContext
-from hasys.monitors.evaluation import EvaluationPolicy, FailureAction, RestartPolicy
+from hasys.monitors.monitor_state_machine import EvaluationPolicy, FailureAction, RestartPolicy
 from hasys.monitors.name_resolution import HostResolver
 from hasys.monitors.process_table import ProcessTable
 from hasys.monitors.task import CheckSchedule

@@ -14,7 +14,7 @@ import anyio
 
 from hasys.model.errors import HasysError
 from hasys.monitors.base import Check, CheckResult
-from hasys.monitors.evaluation import EvaluationPolicy, Evaluator, MonitorState, Verdict
+from hasys.monitors.monitor_state_machine import EvaluationPolicy, Evaluator, MonitorState, Verdict
 
 log = logging.getLogger(__name__)
 

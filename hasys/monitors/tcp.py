@@ -12,7 +12,7 @@ from anyio.abc import SocketAttribute
 
 from hasys.monitors.base import Check, CheckResult
 from hasys.monitors.name_resolution import HostResolver, ResolutionError
-from hasys.monitors.self_connection import reject_self_connection
+from hasys.monitors.tcp_self_connect_detection import reject_self_connection
 from hasys.v1 import monitors_pb2 as mpb
 
 MAX_RESPONSE_BYTES = 64 * 1024

@@ -47,7 +47,7 @@ def write_monitor_result(config: Path) -> None:
     """
     import anyio
 
-    from hasys.monitors.single_check import try_monitor
+    from hasys.monitors.check_dry_run import try_monitor
     from hasys.v1 import api_pb2 as api
 
     monitor, *related = api.ListResponse.FromString(sys.stdin.buffer.read()).objects

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from hasys.directories.storage import standby_view
+from hasys.directories.storage import standby_read_only_mount
 from hasys.drill import namespaces
 from hasys.model.errors import Refused
 from hasys.model.rates import format_bytes
@@ -41,7 +41,7 @@ def access_data(entry: QuarantineEntry) -> Iterator[Path]:
 
     def uncover() -> None:
         namespaces.unshare_mounts()
-        standby_view.unmount_in_namespace(entry.covered_by)
+        standby_read_only_mount.unmount_in_namespace(entry.covered_by)
         os.chdir(entry.covered_by if os.path.isdir(entry.covered_by) else "/proc")
 
     try:

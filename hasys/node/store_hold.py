@@ -13,8 +13,8 @@ from pathlib import Path
 from hasys.config import NodeConfig
 from hasys.model.errors import Refused
 from hasys.store.backup_restore import encode_backup
+from hasys.store.migration_backup import read_local_state
 from hasys.store.raft.journal import JOURNAL_FILE
-from hasys.store.store_hold_backup import read_local_state
 from hasys.util.files import replace_file
 from hasys.util.role_lock import AlreadyRunning, RoleLock
 from hasys.workflows.progress import ProgressCallback
@@ -36,7 +36,7 @@ def hold_store(config: NodeConfig, file: Path, stop_event: threading.Event, on_h
     if config.etcd is None or (config.data_dir / JOURNAL_FILE).exists():  # The state has not moved to etcd yet.
         backup = read_local_state(config)
     else:
-        from hasys.store.etcd.initial_state import read_last_state
+        from hasys.store.etcd.state_import import read_last_state
 
         backup = asyncio.run(read_last_state(config))
     try:

@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, TypeVar
 import hasys
 from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
-from hasys.guard.restart_fencer import BACK, READY
+from hasys.guard.guard_restart_watchdog import BACK, READY
 from hasys.model.cluster_level import BASE_LEVEL
 from hasys.model.errors import ConfigRefused, HasysError, Refused, TimedOut
 from hasys.node import paths as node_paths

@@ -5,8 +5,8 @@ The entry point is :func:`hasys.placement.decide.decide`. The modules, in a good
 - :mod:`hasys.placement.role_table`: the role table, which maps a situation and a policy to an outcome.
 - :mod:`hasys.placement.role_table_outcomes`: one function for each outcome.
 - :mod:`hasys.placement.group_decisions`: the reconcile pass for one group.
-- :mod:`hasys.placement.moves`: planned moves in progress.
-- :mod:`hasys.placement.previous_holders`: other nodes that may still hold a group.
+- :mod:`hasys.placement.switchover_progress`: planned moves in progress.
+- :mod:`hasys.placement.previous_holder_wait`: other nodes that may still hold a group.
 - :mod:`hasys.placement.group_dependencies`: groups that start after other groups.
 - :mod:`hasys.placement.operations`: validating, starting and finishing operators' commands.
 - :mod:`hasys.placement.node_decisions`: the recorded state of nodes.

@@ -6,7 +6,7 @@ node of higher priority once both have been stable for the configured time.
 
 from __future__ import annotations
 
-from hasys.model.monitor_findings import MonitorAction
+from hasys.model.monitor_failures import MonitorAction
 from hasys.model.placement_records import Phase
 from hasys.model.timing import format_seconds
 from hasys.placement import network_fault_failover, node_selection

@@ -11,7 +11,7 @@ from dataclasses import replace
 
 from hasys.model.cluster_view import ClusterView, Group, Operation, OperationType, ResourceState
 from hasys.model.farm_names import instance_name
-from hasys.model.monitor_findings import MonitorAction
+from hasys.model.monitor_failures import MonitorAction
 from hasys.model.placement_records import NodeState, Phase
 from hasys.model.timing import format_seconds
 from hasys.placement import network_fault_failover

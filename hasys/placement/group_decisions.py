@@ -2,7 +2,7 @@
 
 The pass continues any move in progress, applies the role table (see :mod:`hasys.placement.role_table` and
 :mod:`hasys.placement.role_table_outcomes`), waits for other nodes that may hold the group (see
-:mod:`hasys.placement.previous_holders`), and records the resulting phase.
+:mod:`hasys.placement.previous_holder_wait`), and records the resulting phase.
 """
 
 from __future__ import annotations
@@ -12,18 +12,18 @@ from dataclasses import replace
 
 from hasys.model.placement_records import Assignment, Phase
 from hasys.placement import (
-    destination_sync,
     directory_replica_eligibility,
     failover_limits,
     farm_relays,
     farms,
     group_dependencies,
-    moves,
     network_fault_failover,
-    previous_holders,
-    reboots,
+    post_failover_reboot,
+    pre_switchover_sync,
+    previous_holder_wait,
     role_table_outcomes,
     scheduled_operations,
+    switchover_progress,
 )
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.node_conditions import lost_at
@@ -42,12 +42,12 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
     if reason := _explain_remote_takeover(builder, name):
         _record_phase(builder, name, (Phase.BLOCKED, reason))
         return
-    if previous_holders.adopt_override(builder, name):
+    if previous_holder_wait.adopt_override(builder, name):
         _record_phase(builder, name, None)
         _schedule_holder_checks(builder, name)
         return
-    moves.reconcile(builder, name)
-    destination_sync.reconcile(builder, name)
+    switchover_progress.reconcile(builder, name)
+    pre_switchover_sync.reconcile(builder, name)
     directory_replica_eligibility.reconcile(builder, name)
     if wait_reason := directory_replica_eligibility.await_first_reports(builder, name):
         _record_phase(builder, name, (Phase.STOPPED, wait_reason))
@@ -61,7 +61,7 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
     outcome = ROLE_TABLE[situation, policy_of(group, builder.view)]
     lost_record = builder.nodes[group.assignment.node].record if situation is Situation.LOST else None
     if lost_record is not None and builder.view.uses_tokens and not lost_record.fence_confirmed:
-        phase_override = previous_holders.require_fence_confirm(builder, name, cause)
+        phase_override = previous_holder_wait.require_fence_confirm(builder, name, cause)
     else:
         phase_override = role_table_outcomes.apply_outcome(builder, name, situation, outcome, cause)
     if name in builder.groups:
@@ -71,7 +71,7 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
         phase_override = (
             phase_override
             or group_dependencies.check_waiting(builder, name)
-            or previous_holders.check_blocked(builder, name)
+            or previous_holder_wait.check_blocked(builder, name)
         )
         _record_phase(
             builder,
@@ -124,7 +124,7 @@ def _record_failover(builder: DecisionBuilder, name: str, situation: Situation, 
         failovers = failover_limits.count_failover(group, builder.view)
         if failovers != group.record.failovers:
             builder.set_group(name, replace(group.record, failovers=failovers))
-        reboots.request(builder, name, before)
+        post_failover_reboot.request(builder, name, before)
     expiry = failover_limits.limit_expiry(builder.groups[name], builder.view)
     if expiry is not None:
         builder.check_deadline(expiry)

@@ -7,7 +7,7 @@ from dataclasses import replace
 from hasys.model.cluster_view import Group
 from hasys.model.network_faults import FaultLevel, LostTraffic, PathFault
 from hasys.model.placement_records import NodeState
-from hasys.placement import moves, network_fault_failover, reboots
+from hasys.placement import network_fault_failover, post_failover_reboot, switchover_progress
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.node_conditions import NO_AGENT, NOT_SEEN_YET, is_in_contact, lost_at
 
@@ -35,7 +35,7 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
         builder.set_node(name, replace(builder.nodes[name].record, watchdog=seen.watchdog, stays_up=seen.stays_up))
     if is_reachable and seen.agent_alive:
         _record_interfaces(builder, name)
-    reboots.reconcile(builder, name)
+    post_failover_reboot.reconcile(builder, name)
     condition = builder.condition(name)
     if node.runs_groups:
         builder.check_deadline(lost_at(builder.nodes[name], builder.view))
@@ -61,7 +61,7 @@ def _has_handed_over(name: str, group: Group) -> bool:
     """
     assignment = group.assignment
     is_out = name != assignment.previous_node or name not in group.seen.may_hold
-    return name != assignment.node and (is_out or not moves.unstopped_resources(group))
+    return name != assignment.node and (is_out or not switchover_progress.unstopped_resources(group))
 
 
 def _record_network_paths(builder: DecisionBuilder, name: str, cut: tuple[str, ...]) -> None:

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from hasys.model.cluster_view import ClusterView, Group
-from hasys.model.monitor_findings import MonitorAction
+from hasys.model.monitor_failures import MonitorAction
 from hasys.model.network_faults import FaultLevel
 from hasys.model.placement_records import Phase
 from hasys.placement import directory_replica_eligibility, farms, network_fault_failover

@@ -14,13 +14,13 @@ from datetime import UTC, datetime
 from hasys.model.cluster_view import Group, Operation, OperationType
 from hasys.model.placement_records import NodeState, Phase
 from hasys.placement import (
-    destination_sync,
     directory_replica_eligibility,
     drains,
     fencing,
     group_dependencies,
     network_fault_failover,
     node_selection,
+    pre_switchover_sync,
     rolling_restart,
     scheduled_operations,
 )
@@ -157,7 +157,7 @@ def _switchover(builder: DecisionBuilder, op: Operation) -> str:
         if group.candidate(op.node) is None:
             return f"{op.node} is not one of the nodes of {op.group}: {', '.join(group.ranked_nodes)}"
         reason = node_selection.find_obstacle(
-            op.node, destination_sync.assume_prepared(group, op.node, builder.view), builder.view
+            op.node, pre_switchover_sync.assume_prepared(group, op.node, builder.view), builder.view
         )
         if reason:
             return f"{op.node} cannot take {op.group}: {reason}"
@@ -176,7 +176,7 @@ def _switchover(builder: DecisionBuilder, op: Operation) -> str:
             f"or hasys failover {op.group} --force --to {target}"
         )
     if group.outdated_reason(target):
-        return destination_sync.prepare(builder, op) or _KEEP_PENDING
+        return pre_switchover_sync.prepare(builder, op) or _KEEP_PENDING
     return (
         _KEEP_PENDING
         if not is_lost and _must_keep_serving(builder, [group])

@@ -10,7 +10,7 @@ import math
 from enum import StrEnum
 
 from hasys.model.cluster_view import ClusterView, Group, ResourceState
-from hasys.model.monitor_findings import MonitorAction
+from hasys.model.monitor_failures import MonitorAction
 from hasys.model.network_faults import SEVERE_LEVEL
 from hasys.model.placement_records import NodeState, Phase
 from hasys.placement import failover_limits, network_fault_failover, node_selection

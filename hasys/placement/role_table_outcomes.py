@@ -163,7 +163,7 @@ def _move_urgently(builder: DecisionBuilder, name: str, cause: str) -> PhaseOver
     """Move a group off a node on which it cannot serve any client.
 
     This is done as a planned move, because the guard is reachable and its release comes sooner than the end of its
-    lease. The stop gets less time than usual (see :func:`hasys.placement.moves.reconcile`).
+    lease. The stop gets less time than usual (see :func:`hasys.placement.switchover_progress.reconcile`).
     """
     group = builder.groups[name]
     holder = group.assignment.node

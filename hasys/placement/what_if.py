@@ -11,8 +11,8 @@ from dataclasses import dataclass, replace
 from hasys.model.cluster_view import ClusterView, Group, Node, Operation, OperationType
 from hasys.model.network_faults import FaultLevel, InterfaceFault
 from hasys.model.placement_records import OperationRecord, OperationState, Phase
-from hasys.placement import destination_sync, node_selection
 from hasys.placement import group_dependencies as dependencies
+from hasys.placement import node_selection, pre_switchover_sync
 from hasys.placement.decide import evaluate
 from hasys.placement.decision import RecordWrite
 from hasys.placement.decision_builder import DecisionBuilder
@@ -50,7 +50,7 @@ def predict_operation(operation: Operation, view: ClusterView) -> tuple[Operatio
     node that is being drained.
     """
     if operation.type is OperationType.SWITCHOVER and operation.group in view.groups:
-        prepared = destination_sync.assume_prepared(view.groups[operation.group], operation.node, view)
+        prepared = pre_switchover_sync.assume_prepared(view.groups[operation.group], operation.node, view)
         view = replace(view, groups={**view.groups, operation.group: prepared})
     long_ago = min(view.silent_since, view.now - 2 * view.timing.ttl)  # A new leader would merely begin it later.
     builder = evaluate(replace(view, operations=(*view.operations, operation), silent_since=long_ago))

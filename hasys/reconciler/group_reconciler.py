@@ -15,8 +15,8 @@ import anyio
 from anyio.abc import TaskGroup
 
 from hasys.api.schema.kinds import Ref, Resource
-from hasys.api.schema.lease_overrun import max_unmount_timeout
-from hasys.guard.plan_entries import AnyAddress
+from hasys.api.schema.post_lease_stop_time import max_unmount_timeout
+from hasys.guard.fence_plan_entries import AnyAddress
 from hasys.guard.protocol import DEFAULT_UNMOUNT_SECONDS, Plan
 from hasys.model.errors import HasysError
 from hasys.model.farm_names import is_instance
@@ -25,9 +25,7 @@ from hasys.placement import start_order
 from hasys.placement.start_order import Step
 from hasys.reconciler.desired_role import DesiredRole, DesiredState, compute_desired_state
 from hasys.reconciler.farm_readiness import FarmReadiness
-from hasys.reconciler.group_reporter import GroupReporter
-from hasys.reconciler.node_context import NodeContext
-from hasys.reconciler.plan_builder import (
+from hasys.reconciler.fence_plan_builder import (
     abandon_stuck_disks,
     can_take_over,
     is_recreated,
@@ -40,7 +38,9 @@ from hasys.reconciler.plan_builder import (
     to_plan_entry,
     to_step,
 )
-from hasys.reconciler.release import GroupReleaser
+from hasys.reconciler.group_reporter import GroupReporter
+from hasys.reconciler.group_teardown import GroupReleaser
+from hasys.reconciler.node_context import NodeContext
 from hasys.reconciler.resource_runner import ResourceRunner
 from hasys.reconciler.work_queue import FORGET
 from hasys.resources.driver import Driver, DriverContext, ResourceInstance, State, TemporaryError

@@ -10,8 +10,8 @@ from hasys.model import cluster_level
 from hasys.model.placement_records import Phase, boot_hash
 from hasys.placement import start_order
 from hasys.placement.start_order import Progress, Step
+from hasys.reconciler.fence_plan_builder import ref_of
 from hasys.reconciler.node_context import NodeContext
-from hasys.reconciler.plan_builder import ref_of
 from hasys.reconciler.resource_runner import ResourceRunner
 from hasys.resources.driver import ResourceCondition, State
 from hasys.v1 import objects_pb2 as pb

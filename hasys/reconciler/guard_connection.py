@@ -27,7 +27,7 @@ from hasys.guard.client import (
     parse_fence_reports,
     parse_override_reports,
 )
-from hasys.guard.plan_entries import Address
+from hasys.guard.fence_plan_entries import Address
 from hasys.guard.protocol import Plan, StandbyGroup, StoreEndpoint
 from hasys.model.errors import HasysError
 from hasys.model.network_faults import InterfaceFault

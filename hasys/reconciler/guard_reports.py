@@ -15,9 +15,9 @@ from google.protobuf.timestamp_pb2 import Timestamp
 from hasys.api.schema.kinds import Ref
 from hasys.guard.client import FenceReport, OverrideReport
 from hasys.model import compat, event_catalog
-from hasys.reconciler.change_sender import ChangeSender
 from hasys.reconciler.guard_connection import GuardConnection
 from hasys.reconciler.split_brain_record import SplitBrainRecorder
+from hasys.reconciler.state_sender_base import ChangeSender
 from hasys.reconciler.store_client import AgentReport
 from hasys.v1 import objects_pb2 as pb
 

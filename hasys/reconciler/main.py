@@ -27,29 +27,29 @@ from hasys.model.log_format import log_to_stderr
 from hasys.monitors.agent_state import AgentState
 from hasys.monitors.hasys_processes import list_own_processes
 from hasys.monitors.load_balancer_checks import BackendChecker
-from hasys.reconciler import common_start, persistent_object_cache
-from hasys.reconciler.address_registration import AddressRegistrar, NetworkWatcher
+from hasys.reconciler import node_boot_hook, persistent_object_cache
+from hasys.reconciler.address_filter_registration import AddressRegistrar, NetworkWatcher
 from hasys.reconciler.cache import ObjectCache
-from hasys.reconciler.common_start import run_common_start
 from hasys.reconciler.delegated_operations import CommandExecutor
 from hasys.reconciler.dns_targets import find_dns_target
 from hasys.reconciler.drill_scheduler import DrillScheduler
 from hasys.reconciler.drills import DrillCoordinator
 from hasys.reconciler.farm_address_info import find_farm
+from hasys.reconciler.fence_plan_builder import ref_of
 from hasys.reconciler.group_reconciler import GroupReconciler
 from hasys.reconciler.guard_connection import GuardConnection
 from hasys.reconciler.guard_reports import GuardReporter
 from hasys.reconciler.membership_sender import MemberSender
 from hasys.reconciler.monitor_manager import MonitorDependencies, MonitorManager
+from hasys.reconciler.node_boot_hook import run_common_start
 from hasys.reconciler.node_context import NodeContext
 from hasys.reconciler.persistent_object_cache import DiskCache
-from hasys.reconciler.plan_builder import ref_of
 from hasys.reconciler.process_restart import ProcessRestarter
 from hasys.reconciler.quarantine_events import QuarantineReporter
 from hasys.reconciler.reboot import RebootHandler
 from hasys.reconciler.replicas import postgresql as postgres_replicas
-from hasys.reconciler.replicas.directory.conversion import MIN_PEER_TIMEOUT_SECONDS, DirectoryContext, LocalNode
 from hasys.reconciler.replicas.directory.manager import DirectoryReplicaManager
+from hasys.reconciler.replicas.directory.message_conversion import MIN_PEER_TIMEOUT_SECONDS, DirectoryContext, LocalNode
 from hasys.reconciler.replicas.interfaces import CompositeReplicaManager
 from hasys.reconciler.replicas.postgresql import PostgresReplicaManager, make_replica_factory
 from hasys.reconciler.replicas.replica_record import ReplicaRecordClient
@@ -57,7 +57,7 @@ from hasys.reconciler.reporter import Reporter
 from hasys.reconciler.split_brain_record import SplitBrainRecorder
 from hasys.reconciler.standby_readiness import StandbyReadiness
 from hasys.reconciler.store_client import StoreClient, merge_initial_listing
-from hasys.reconciler.two_node_standby import StandbySender
+from hasys.reconciler.two_node_takeover_list import StandbySender
 from hasys.reconciler.virtual_ip_index import AddressIndex
 from hasys.reconciler.work_queue import FORGET, WorkQueue
 from hasys.resources.adoption_records import RuntimeRecords
@@ -298,7 +298,7 @@ class Agent:
     async def _run_reboot(self, spec: NodeCommand) -> str:
         """Run the reboot command outside all fenced cgroups, so that the shutdown of hasys cannot interrupt it."""
         cgroup = Cgroup(self._base_cgroup.path / "common")
-        return await common_start.run_node_command(spec.command, spec.timeout, cgroup, self._outputs, "reboot")
+        return await node_boot_hook.run_node_command(spec.command, spec.timeout, cgroup, self._outputs, "reboot")
 
     async def start(self) -> None:
         """Start all components. The local addresses are read first, because the other components rely on them."""

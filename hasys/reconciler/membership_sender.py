@@ -16,8 +16,8 @@ from hasys.config.member_conversion import member_from
 from hasys.guard.protocol import StoreEndpoint
 from hasys.model.errors import Refused
 from hasys.reconciler.cache import ObjectCache
-from hasys.reconciler.change_sender import ChangeSender
 from hasys.reconciler.guard_connection import GuardConnection
+from hasys.reconciler.state_sender_base import ChangeSender
 
 log = logging.getLogger(__name__)
 

@@ -14,7 +14,7 @@ import anyio
 from anyio.abc import TaskGroup
 
 from hasys.api.schema.kinds import Ref
-from hasys.api.schema.monitor_rules import monitor_type
+from hasys.api.schema.monitor_validation import monitor_type
 from hasys.api.schema.protobuf_conversion import seconds
 from hasys.model.errors import HasysError
 from hasys.model.farm_names import farm_of
@@ -22,8 +22,8 @@ from hasys.monitors.agent_state import AgentState
 from hasys.monitors.base import CheckContext
 from hasys.monitors.check_factory import CheckFactory, check_schedule, evaluation_policy, with_defaults
 from hasys.monitors.command_runner import MonitorCommandRunner
-from hasys.monitors.evaluation import MonitorState, Verdict
 from hasys.monitors.host_metrics import HostMetrics
+from hasys.monitors.monitor_state_machine import MonitorState, Verdict
 from hasys.monitors.task import MonitorCallbacks, MonitorTask
 from hasys.reconciler.cache import ObjectCache
 from hasys.reconciler.reporter import Reporter

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from anyio.abc import TaskGroup
 
 from hasys.api.schema.kinds import Resource
-from hasys.reconciler.address_registration import AddressRegistrar
+from hasys.reconciler.address_filter_registration import AddressRegistrar
 from hasys.reconciler.cache import ObjectCache
 from hasys.reconciler.guard_connection import GuardConnection
 from hasys.reconciler.replicas.interfaces import ReplicaManager

@@ -17,7 +17,7 @@ from google.protobuf.message import DecodeError
 from hasys.api.schema import kinds
 from hasys.config import NodeConfig
 from hasys.reconciler.cache import ObjectCache
-from hasys.reconciler.change_sender import ChangeSender
+from hasys.reconciler.state_sender_base import ChangeSender
 from hasys.reconciler.store_client import WatchBatch
 from hasys.util.files import replace_file
 from hasys.v1 import api_pb2

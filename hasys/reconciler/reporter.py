@@ -14,7 +14,7 @@ from hasys.api.schema.kinds import Ref
 from hasys.api.schema.protobuf_conversion import duration
 from hasys.model import event_catalog
 from hasys.model.errors import HasysError, Refused
-from hasys.reconciler.change_sender import ChangeSender
+from hasys.reconciler.state_sender_base import ChangeSender
 from hasys.reconciler.store_client import AgentReport, StoreClient
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb

@@ -60,7 +60,7 @@ class FuseTarget:
 class SharedAddressTarget:
     """A farm address that the resource may add to ``lo``, to serve a share of the clients on an interface.
 
-    The fields are those of :class:`hasys.guard.plan_entries.SharedEntry`.
+    The fields are those of :class:`hasys.guard.fence_plan_entries.SharedEntry`.
     """
 
     interface: str
@@ -74,7 +74,7 @@ class SharedAddressTarget:
 class RelayTarget:
     """A farm address that the resource may add to an interface and answer for there.
 
-    The fields are those of :class:`hasys.guard.plan_entries.RelayEntry`.
+    The fields are those of :class:`hasys.guard.fence_plan_entries.RelayEntry`.
     """
 
     interface: str

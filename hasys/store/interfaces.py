@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from typing import Protocol
 
 from hasys.config import Member, NodeConfig
-from hasys.lease.guard_observations import LeadershipProof as LeadershipProof
+from hasys.lease.leader_view_of_guards import LeadershipProof as LeadershipProof
 
 
 class StateMachine(Protocol):

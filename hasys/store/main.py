@@ -20,7 +20,7 @@ from hasys.api.schema import supported_level
 from hasys.api.server import ApiServer
 from hasys.api.server.call_context import CommandWriter, RpcMethod, service_methods
 from hasys.api.server.maintenance_service import MaintenanceService
-from hasys.api.server.what_if import WhatIfService
+from hasys.api.server.what_if_service import WhatIfService
 from hasys.config import NodeConfig
 from hasys.lease.wire import DISK_FAILURE_PREFIX
 from hasys.linux import memory_lock
@@ -28,18 +28,18 @@ from hasys.linux.sd_notify import Notifier
 from hasys.model.errors import HasysError
 from hasys.model.log_format import log_to_stderr
 from hasys.model.timing import Timing, format_seconds
-from hasys.store import bootstrap
+from hasys.store import cluster_object_sync
 from hasys.store.etcd.engine import EtcdEngine
 from hasys.store.interfaces import EngineCallbacks
 from hasys.store.leader.assignment_cache import AssignmentCache
 from hasys.store.leader.controllers import Controllers
-from hasys.store.leader.leader_preference import is_stranded
+from hasys.store.leader.guard_reachability import ReachabilityMonitor
 from hasys.store.leader.lease_server import LeaseServer
-from hasys.store.leader.reachability import ReachabilityMonitor
+from hasys.store.leader.link_down_leader_check import is_stranded
 from hasys.store.leader.status import StatusBuilder
 from hasys.store.log.file_operations import LogDirectory
 from hasys.store.log.shutdown_reasons import DiskFailed, TakeOverAsSite, YieldToSite
-from hasys.store.member_discovery import MemberDirectory
+from hasys.store.member_list_resolution import MemberDirectory
 from hasys.store.metrics import StoreMetrics
 from hasys.store.raft.engine import RaftEngine
 from hasys.store.sites import generations
@@ -69,7 +69,7 @@ class Store:
     def __init__(self, config: NodeConfig) -> None:
         self.config = config
         self.machine = ClusterStateMachine()
-        self._timing, _ = bootstrap.current_timing(config, self.machine)
+        self._timing, _ = cluster_object_sync.current_timing(config, self.machine)
         self.engine = _create_engine(config, self._timing, self.machine, self._engine_callbacks())
         self.assigned = AssignmentCache(self.machine, self._watchdog_timeout, self.engine.awaited_remote_members)
         self.leases = LeaseServer(config, self.engine, self.assigned, self._timing)
@@ -167,7 +167,7 @@ class Store:
         supported_level.check_supported(self.machine.level)
         if self.machine.successor == self.config.name:
             self._is_successor.set()
-        timing, ttl_max = bootstrap.current_timing(self.config, self.machine)
+        timing, ttl_max = cluster_object_sync.current_timing(self.config, self.machine)
         if timing != self._timing:
             log.info(
                 "timing changed: ttl %s, heartbeat %s", format_seconds(timing.ttl), format_seconds(timing.heartbeat)

@@ -15,8 +15,8 @@ from hasys.modules.definition import Module, is_condition_met
 from hasys.modules.site_addresses import add_site_addresses
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.apply import apply_manifests
-from hasys.workflows.group_addresses import GroupAddresses, parse_virtual_address, resolve_addresses
 from hasys.workflows.manifest_warnings import find_warnings
+from hasys.workflows.per_site_virtual_ips import GroupAddresses, parse_virtual_address, resolve_addresses
 from hasys.workflows.progress import ProgressCallback, ignore_progress
 from hasys.workflows.server_selection import check_servers, eligible_nodes
 from hasys.workflows.volumes import module_volume_setup

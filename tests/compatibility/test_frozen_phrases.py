@@ -30,8 +30,8 @@ from hasys.api.server.resources_service import _unknown_kind
 from hasys.cli.commands.check import find_problems
 from hasys.directories.control_protocol import Event
 from hasys.directories.protocol.replica_set import ReplicaEvent, ReplicaSet
-from hasys.guard import report_journal, state_file, unmount
-from hasys.guard.report_journal import OverrideReport
+from hasys.guard import state_file, undelivered_reports, unmount
+from hasys.guard.undelivered_reports import OverrideReport
 from hasys.linux.disks import process_holders
 from hasys.linux.disks.device import Disk
 from hasys.linux.disks.disk_operations import LinuxDiskOperations
@@ -175,8 +175,8 @@ async def test_older_agent_sees_processes_in_last_line(
     assert ('{"processes": true}' in output) == has_processes
 
 
-# 4. An adopted quorum override. The three tests are in tests/unit/reconciler/test_two_node_standby.py (the reader)
-# and in tests/unit/guard/test_quorum_override.py (the writer).
+# 4. An adopted quorum override. The three tests are in tests/unit/reconciler/test_two_node_takeover_list.py (the
+# reader) and in tests/unit/guard/test_quorum_override.py (the writer).
 
 OLD_REPORT_FIELDS = ("serial", "time", "group", "epoch", "begun", "cause", "since", "why")
 ADOPTED = OverrideReport(8, 2.5, "web", 5, False, "the leader took it over as epoch 6", 1.5, "fire", adopted=True)
@@ -185,7 +185,7 @@ ADOPTED = OverrideReport(8, 2.5, "web", 5, False, "the leader took it over as ep
 def test_older_guard_reads_reports_in_state_file() -> None:
     (values,) = state_file._to_json(state_file.PersistentState(reports=(ADOPTED,)))["reports"]
     assert dict(zip(OLD_REPORT_FIELDS, values, strict=False)) | {"adopted": True} == asdict(ADOPTED)
-    assert report_journal.OVERRIDE_REPORT_FIELDS[: len(OLD_REPORT_FIELDS)] == list(OLD_REPORT_FIELDS)
+    assert undelivered_reports.OVERRIDE_REPORT_FIELDS[: len(OLD_REPORT_FIELDS)] == list(OLD_REPORT_FIELDS)
 
 
 def test_state_file_is_read_with_and_without_adopted_flag() -> None:

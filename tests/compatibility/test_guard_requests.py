@@ -9,7 +9,15 @@ from __future__ import annotations
 from typing import get_args
 
 from hasys.guard import json_fields, protocol
-from hasys.guard.plan_entries import Address, AddressEntry, CgroupEntry, FuseEntry, MountEntry, RelayEntry, SharedEntry
+from hasys.guard.fence_plan_entries import (
+    Address,
+    AddressEntry,
+    CgroupEntry,
+    FuseEntry,
+    MountEntry,
+    RelayEntry,
+    SharedEntry,
+)
 from hasys.model.network_faults import FaultLevel, InterfaceFault
 from tests import ROOT
 

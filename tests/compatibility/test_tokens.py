@@ -17,19 +17,19 @@ from hasys.api.schema.errors import NO_ROLE, REASON
 from hasys.cli.lazy_group import _exit
 from hasys.directories.protocol.resync_queue import BACKED_UP_REASON
 from hasys.directories.storage.object_store import DISK_ERROR_PREFIX
-from hasys.guard import table_marker
+from hasys.guard import restored_ruleset_detection
 from hasys.guard.watchdog import WatchdogManager
 from hasys.lease.wire import DISK_FAILURE_PREFIX, GuardHealth
-from hasys.manager.history.interruptions import _is_user_action
-from hasys.manager.notifications.advice import fill_placeholders
+from hasys.manager.history.availability_calculation import _is_user_action
 from hasys.manager.notifications.outbox import SILENCED
+from hasys.manager.notifications.recommended_actions import fill_placeholders
 from hasys.manager.outages.tracker import NOT_OBSERVED
-from hasys.model import compat, message_codes, volume_plan
+from hasys.model import compat, drbd_volume_config, message_codes
 from hasys.model.in_sync_set import RESYNCING
 from hasys.model.mount_table import PROCESSES_LINE
 from hasys.model.network_faults import LARGE_PACKETS_LOST, LostTraffic, PathFault
 from hasys.node import unit_files
-from hasys.node.shutdown_handover import DRAIN_REASON
+from hasys.node.shutdown_drain import DRAIN_REASON
 from hasys.placement.decision import Event
 from hasys.placement.operations import DRILL_COMMAND_PREFIX
 from hasys.resources.dns_name import nameserver
@@ -54,8 +54,8 @@ from hasys.v1 import objects_pb2 as pb
         (SILENCED, "silenced"),
         (compat.NO_MAJORITY, "no majority: "),
         (control_data.PLACEHOLDER_REASON, "not used here"),
-        (volume_plan._PLAN_PREFIX, "# plan: "),
-        (volume_plan.SPLIT_BRAIN, "split brain"),
+        (drbd_volume_config._PLAN_PREFIX, "# plan: "),
+        (drbd_volume_config.SPLIT_BRAIN, "split brain"),
         (settings._START_CONF_MARKER, "# hasys starts and stops this cluster"),
         (settings._WAS_MANUAL, "# previous mode: manual\n"),
         (slots._COMMENT_PREFIX, "hasys slots: "),
@@ -127,4 +127,4 @@ def test_placeholders_in_advice_are_unchanged() -> None:
 def test_markers_in_other_systems_are_still_recognized() -> None:
     assert unit_files._HEADER.match("# Written by hasys (0a1b2c), anew at each upgrade\n")
     assert nameserver._STAMP.fullmatch("hasys: history=1 epoch=2 node=n1")
-    assert table_marker._RECORD.search('comment "hasys origin boot 7"')
+    assert restored_ruleset_detection._RECORD.search('comment "hasys origin boot 7"')

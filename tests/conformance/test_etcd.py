@@ -32,7 +32,7 @@ from hasys.store.etcd.keys import (
     unpack_commands,
 )
 from hasys.store.etcd.keys import put as put_key
-from hasys.store.etcd.retired_log import retire_local_log
+from hasys.store.etcd.raft_log_retirement import retire_local_log
 from hasys.store.etcd.v3 import rpc_pb2 as pb
 from hasys.store.raft.journal import JOURNAL_FILE
 from hasys.v1.store_pb2 import Mutation, Outcome

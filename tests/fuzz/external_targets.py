@@ -18,15 +18,15 @@ from hasys.api.schema import manifest
 from hasys.api.schema.errors import Denied, decode_faults
 from hasys.guard import arbiter_disk, crash_log
 from hasys.guard.client import parse_fence_reports
-from hasys.guard.report_journal import FenceReport
 from hasys.guard.system_interfaces import CrashLogFile
+from hasys.guard.undelivered_reports import FenceReport
 from hasys.importing import hasys_v5, keepalived
 from hasys.lease.disk_lock import ClaimBlock, ClaimTable, DiskRound, LockClaim
 from hasys.lease.wire import parse_secret
 from hasys.model import drbd_status as model_drbd_status
 from hasys.model import mount_table
 from hasys.model.errors import ConfigRefused, Refused
-from hasys.node import command_files
+from hasys.node import trigger_file_watcher
 from hasys.node.init_validation import parse_member
 from hasys.node.telemetry.endpoint import MetricsEndpoint
 from hasys.reconciler.guard_reports import note_to_event
@@ -170,8 +170,8 @@ def _command_file(data: bytes) -> None:
     path.write_bytes(data)
     status = api_pb2.StatusResponse()
     status.groups.add(name="web", mode="Mirror", active="n1", nodes={"n1": "Active", "n2": "Standby"})
-    for name, groups in command_files.consume_command_files(path.parent):
-        for spec in command_files.build_operations(name, groups, "n1", status):
+    for name, groups in trigger_file_watcher.consume_command_files(path.parent):
+        for spec in trigger_file_watcher.build_operations(name, groups, "n1", status):
             spec.SerializeToString()
     assert not path.exists()
 

@@ -14,13 +14,13 @@ from hasys.api.schema import supported_level
 from hasys.api.server.authorization import Authorizer
 from hasys.api.server.call_context import CallContext, CommandWriter, RpcMethod, service_methods
 from hasys.api.server.maintenance_service import MaintenanceService
-from hasys.api.server.operations import OperationsService
+from hasys.api.server.operations_service import OperationsService
 from hasys.api.server.resources_service import ResourcesService
 from hasys.api.server.stream_limits import StreamLimiter
 from hasys.config import Member, NodeConfig
 from hasys.model.errors import HasysError
 from hasys.store.log.membership import Membership
-from hasys.store.member_discovery import MemberDirectory
+from hasys.store.member_list_resolution import MemberDirectory
 from hasys.store.metrics import StoreMetrics
 from hasys.store.node_watches import NodeWatches
 from hasys.store.state_machine import ClusterStateMachine

@@ -11,12 +11,12 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, fields, replace
 
-from hasys.api.schema.lease_overrun import watchdog_deadline
+from hasys.api.schema.post_lease_stop_time import watchdog_deadline
 from hasys.lease.assignments import Assignments, GroupAssignment
-from hasys.lease.effects import Permit, Revoke, SetBuckets, TokenAcquired, TokenDropped
 from hasys.lease.grantor import Grantor
-from hasys.lease.guard_observations import NodeFacts
 from hasys.lease.holder import LeaseHolder
+from hasys.lease.holder_actions import Permit, Revoke, SetBuckets, TokenAcquired, TokenDropped
+from hasys.lease.leader_view_of_guards import NodeFacts
 from hasys.lease.wire import GuardHealth
 from hasys.model import event_catalog
 from hasys.model.cluster_view import (

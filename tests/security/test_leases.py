@@ -6,8 +6,8 @@ import itertools
 import random
 import secrets
 
-from hasys.lease.effects import Extend, GrantIgnored, Permit
 from hasys.lease.holder import LeaseHolder
+from hasys.lease.holder_actions import Extend, GrantIgnored, Permit
 from hasys.lease.wire import Grant, decode, derive_key, encode
 from hasys.model.timing import PROFILES
 from tests.proofs import proves

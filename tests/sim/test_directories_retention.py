@@ -8,9 +8,9 @@ from stat import S_IFREG
 
 import pytest
 
-from hasys.directories.protocol import mismatches, object_ids
+from hasys.directories.protocol import object_ids, verification_mismatches
 from hasys.directories.protocol.changes import ROOT, STAGING, Renamed
-from hasys.directories.protocol.environment import Callback, IntentRecord
+from hasys.directories.protocol.environment_interfaces import Callback, IntentRecord
 from hasys.directories.protocol.messages import StartResync
 from hasys.directories.protocol.receiver_session import ReceiverSession
 from hasys.directories.protocol.replica_set import MISMATCH_REASON
@@ -120,7 +120,7 @@ def test_checkpoint_during_a_comparison_does_not_erase_the_difference(
 ) -> None:
     """The replica gets a checkpoint that is newer than the primary's records before the primary disconnects it."""
     if not replica_records_it:  # Behave like an earlier release.
-        monkeypatch.setattr(mismatches, "records_for_listing", lambda *_: [])
+        monkeypatch.setattr(verification_mismatches, "records_for_listing", lambda *_: [])
     world = _cluster()
     _corrupt(world, "n2")
     primary = world.app().primary

@@ -8,11 +8,11 @@ from dataclasses import replace
 
 import pytest
 
-from hasys.lease.effects import Effect
 from hasys.lease.grantor import Grantor
-from hasys.lease.guard_observations import LeadershipProof
 from hasys.lease.holder import LeaseHolder
+from hasys.lease.holder_actions import Effect
 from hasys.lease.holder_state import QuorumOverride
+from hasys.lease.leader_view_of_guards import LeadershipProof
 from hasys.lease.wire import KeepAlive
 from tests.proofs import proves
 from tests.sim.grants.overrides import CleanReturnSimulation, OverrideSimulation, UnjustifiedOverrideSimulation

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
+from hasys.lease.group_hold_rules import RULES_BY_POLICY, ExtendedBy, OnExpiry, OnProbe, Right
 from hasys.lease.holder import LeaseHolder
-from hasys.lease.rights import RULES_BY_POLICY, ExtendedBy, OnExpiry, OnProbe, Right
 from tests.proofs import proves
 from tests.sim.grants.arbiter import ArbiterSimulation, FastArbiterHolder
 from tests.sim.grants.overrides import OverrideSimulation

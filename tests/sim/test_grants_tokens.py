@@ -8,10 +8,10 @@ from typing import Any
 
 import pytest
 
-from hasys.lease.effects import Effect, TokenDropped
 from hasys.lease.grantor import Grantor, GrantRecord
+from hasys.lease.group_hold_rules import FreedBy
 from hasys.lease.holder import LeaseHolder
-from hasys.lease.rights import FreedBy
+from hasys.lease.holder_actions import Effect, TokenDropped
 from hasys.lease.wire import Grant
 from tests.proofs import proves
 from tests.sim.grants.simulation import Components

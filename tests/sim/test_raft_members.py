@@ -14,7 +14,7 @@ from hasys.config import Member, NodeConfig
 from hasys.model.errors import NotFound, Refused, Unavailable
 from hasys.store.interfaces import ReconfigurableEngine
 from hasys.store.log.membership import Membership, pack_snapshot, unpack_snapshot
-from hasys.store.member_discovery import MemberDirectory
+from hasys.store.member_list_resolution import MemberDirectory
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import api_pb2
 from tests.proofs import proves

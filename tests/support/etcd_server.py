@@ -15,8 +15,8 @@ from pathlib import Path
 import grpc
 
 from hasys.config import EtcdConfig
-from hasys.store.etcd.initial_state import create_client
 from hasys.store.etcd.keys import delete, prefix_end
+from hasys.store.etcd.state_import import create_client
 from hasys.store.etcd.v3 import rpc_pb2 as pb
 from tests.support import waiting
 from tests.support.certs import CertificateFiles, issue, make_ca

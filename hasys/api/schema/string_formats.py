@@ -11,7 +11,7 @@ import re
 import signal
 from collections.abc import Callable, Mapping
 
-from hasys.model import external_cgroups
+from hasys.model import cgroup_path_validation
 from hasys.model.rates import parse_rate
 from hasys.v1 import rules_pb2
 
@@ -205,7 +205,7 @@ def check_postgresql(text: str) -> str:
 
 def check_cgroup(text: str) -> str:
     """Control group of one program, relative to the root of the hierarchy."""
-    error = external_cgroups.path_error(text)
+    error = cgroup_path_validation.path_error(text)
     return f"{_quote(text)} {error}" if error else ""
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
 
-from hasys.api.schema import farm_expansion, field_rules, group_dependencies, monitor_rules, user_roles
+from hasys.api.schema import farm_expansion, field_rules, group_dependencies, monitor_validation, user_roles
 from hasys.api.schema.cycle_detection import find_cycle
 from hasys.api.schema.errors import Fault
 from hasys.api.schema.kinds import (
@@ -25,7 +25,7 @@ from hasys.api.schema.kinds import (
     spec_of,
     unwrap,
 )
-from hasys.api.schema.post_apply_state import PendingState
+from hasys.api.schema.pending_apply_state import PendingState
 from hasys.api.schema.protobuf_conversion import requested_timing
 from hasys.api.schema.resource_claims import (
     StateReader,
@@ -72,7 +72,7 @@ def check_object(obj: pb.Object) -> list[Fault]:
 def _cross_field_problems(message: ObjectMessage) -> Iterator[field_rules.Problem]:
     """Yield the contradictions between fields that are individually valid."""
     if isinstance(message, pb.Monitor):
-        yield from monitor_rules.check(message.spec)
+        yield from monitor_validation.check(message.spec)
     elif isinstance(message, pb.Cluster):
         try:
             requested_timing(message.spec)
@@ -212,7 +212,7 @@ class _Validator:
     def _check_monitor(self, ref: Ref, monitor: pb.Monitor) -> Iterator[Fault]:
         yield from self._check_member(ref)
         resources = {member.name: member.kind for member in self._state.resources(ref.group)}
-        for field, message in monitor_rules.check_references(monitor.spec, resources):
+        for field, message in monitor_validation.check_references(monitor.spec, resources):
             yield Fault(ref, field, message)
         for field, other in (("group.name", monitor.spec.group.name), ("copy.group", monitor.spec.copy.group)):
             if other and self._state.group(other) is None:

@@ -21,8 +21,8 @@ from hasys.api.schema.kinds import KINDS, Ref, copy_object, kind_of, ref_of, unw
 from hasys.api.schema.operation_validation import drilled_groups
 from hasys.api.schema.protobuf_conversion import now
 from hasys.api.schema.user_roles import Permissions, Role
-from hasys.api.server.access_index import AccessIndex
 from hasys.api.server.call_context import CallContext, CommandWriter, RpcMethod
+from hasys.api.server.caller_permission_lookup import AccessIndex
 from hasys.api.server.editor_permissions import editor_faults
 from hasys.api.server.node_diagnostics_service import requested_monitor
 from hasys.api.server.permissions import DRILL, FORCED, UNSTORED_MONITOR, PermissionRule, Scope, rule_of

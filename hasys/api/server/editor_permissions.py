@@ -14,7 +14,7 @@ from hasys.api.schema.errors import Fault
 from hasys.api.schema.kinds import RESOURCES, Ref, ref_of
 from hasys.api.schema.render import to_json
 from hasys.api.schema.user_roles import Permissions
-from hasys.api.server.change_events import flatten
+from hasys.api.server.config_audit_events import flatten
 from hasys.model import compat
 from hasys.model.message_codes import Code
 from hasys.v1 import objects_pb2 as pb

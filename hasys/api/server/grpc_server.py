@@ -40,11 +40,11 @@ from hasys.api.server.linearizable_reads import (
     is_metrics_only_report,
     parse_stale_request,
 )
-from hasys.api.server.no_quorum_groups import LocalGroups
+from hasys.api.server.local_status_without_quorum import LocalGroups
 from hasys.api.server.node_diagnostics_service import NodesRouter, NodesService
-from hasys.api.server.operations import OperationsService
+from hasys.api.server.operations_service import OperationsService
 from hasys.api.server.resources_service import ResourcesService
-from hasys.api.server.status import StatusBuilder, StatusService
+from hasys.api.server.status_service import StatusBuilder, StatusService
 from hasys.api.server.stream_limits import StreamLimiter
 from hasys.config import Member, NodeConfig
 from hasys.model.errors import HasysError, Refused, Unavailable

@@ -17,7 +17,7 @@ from hasys.model import cluster_level
 from hasys.model.cluster_view import ClusterView
 from hasys.model.errors import NotFound, Refused, Unavailable
 from hasys.store.interfaces import ReconfigurableEngine
-from hasys.store.member_discovery import MemberDirectory
+from hasys.store.member_list_resolution import MemberDirectory
 from hasys.store.sites import switchover
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import api_pb2, store_pb2

@@ -13,13 +13,13 @@ from hasys.api.schema.event_filter import compile_filter
 from hasys.api.schema.field_rules import fill_defaults
 from hasys.api.schema.kinds import KINDS, Ref, has_labels, ref_of, resource_in, resource_kind, unwrap
 from hasys.api.schema.protobuf_conversion import expand_timing, seconds
-from hasys.api.schema.quorum_rules import check_etcd, check_voters
+from hasys.api.schema.quorum_mode_restrictions import check_etcd, check_voters
 from hasys.api.schema.resource_claims import find_blockers, find_replaced, without_waiting
 from hasys.api.schema.validation import check_objects
 from hasys.api.server.address_conflicts import check_address_conflicts, infer_interfaces, unreported_nodes
 from hasys.api.server.agent_reports import MAX_AGE_SECONDS, Receipt, plan_report
 from hasys.api.server.call_context import CallContext, CommandWriter, check_outcome
-from hasys.api.server.change_events import change_events, has_same_spec
+from hasys.api.server.config_audit_events import change_events, has_same_spec
 from hasys.api.server.config_file_edits import keep_stored_content, with_edited_content
 from hasys.api.server.event_list import count_missed, select_events
 from hasys.api.server.in_sync_updates import plan_set_change

@@ -69,14 +69,14 @@ def restore(files: Sequence[Path], path: Path) -> None:
     """
     from hasys.store.backup_restore import decode_backup, list_managers
     from hasys.store.backup_restore import restore as fill
-    from hasys.store.store_hold_backup import select_newest
+    from hasys.store.migration_backup import select_newest
 
     config = load(path)
     try:
         snapshot = select_newest([decode_backup(file.read_bytes()) for file in files])
         others = () if config.etcd is not None else fill(config, snapshot)
         if config.etcd is not None:
-            from hasys.store.etcd.initial_state import restore as fill_etcd
+            from hasys.store.etcd.state_import import restore as fill_etcd
 
             fill_etcd(config, snapshot)
     except OSError as e:

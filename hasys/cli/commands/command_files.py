@@ -8,7 +8,7 @@ import click
 
 from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.context import context_option
-from hasys.node.command_files import (
+from hasys.node.trigger_file_watcher import (
     watch_directory,
 )
 

@@ -15,15 +15,15 @@ from hasys.cli.output.printing import output_option, print_all, print_json, prin
 from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
 from hasys.guard.arbiter_disk import slot_from_config
-from hasys.lease.rights import LOCK_LIFETIME_TTLS
+from hasys.lease.group_hold_rules import LOCK_LIFETIME_TTLS
 from hasys.model.errors import ConfigRefused, Refused
 from hasys.node import paths as node_paths
 from hasys.node.doctor import host_checks
+from hasys.node.doctor.async_replica_free_space import check_batch_space
 from hasys.node.doctor.connectivity import check_connectivity
 from hasys.node.doctor.dns import check_dns_names
 from hasys.node.doctor.firewall import check_firewall
 from hasys.node.doctor.host_checks import BAD, GOOD, WARN, Finding
-from hasys.node.doctor.remote_site_space import check_batch_space
 from hasys.node.doctor.replication_ports import replication_ports
 from hasys.node.doctor.saved_nftables_rules import check_saved_rulesets
 from hasys.node.doctor.uid_gid_consistency import check_file_owners

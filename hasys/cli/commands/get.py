@@ -24,6 +24,7 @@ from hasys.cli.object_selection import (
     raise_if_not_found,
 )
 from hasys.cli.output.columns import build_table
+from hasys.cli.output.lost_node_state_masking import mask_stale_states
 from hasys.cli.output.printing import (
     RowPrinter,
     TimeFormatter,
@@ -34,7 +35,6 @@ from hasys.cli.output.printing import (
     print_table,
     print_wrapped,
 )
-from hasys.cli.output.stale_status import mask_stale_states
 from hasys.cli.output.status import EVENT_COLUMNS, EVENT_OPTIONAL_COLUMNS, PROCESS_COLUMNS, event_row, process_row
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb

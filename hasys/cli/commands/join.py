@@ -16,7 +16,7 @@ from hasys.node.installer import install_service
 from hasys.node.join import (
     JoinAttempt,
 )
-from hasys.node.join_status import wait_for_cluster
+from hasys.node.post_join_cluster_summary import wait_for_cluster
 
 
 @click.command()

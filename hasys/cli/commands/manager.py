@@ -7,7 +7,7 @@ from pathlib import Path
 
 import click
 
-from hasys.cli.commands import manager_enrollment, manager_service, notifier
+from hasys.cli.commands import manager_enrollment, manager_install_and_link, notifier
 from hasys.cli.optional_dependencies import requires_extra
 from hasys.model.log_format import log_to_stderr
 
@@ -26,8 +26,8 @@ for _command in (
     manager_enrollment.join,
     manager_enrollment.list_,
     manager_enrollment.revoke,
-    manager_service.install,
-    manager_service.link,
+    manager_install_and_link.install,
+    manager_install_and_link.link,
     notifier.notifier,
 ):
     manager.add_command(_command)

@@ -24,10 +24,10 @@ from hasys.model.errors import Refused, Unavailable
 from hasys.node import paths as node_paths
 from hasys.node.init_validation import check_label, parse_member
 from hasys.node.join_server_launcher import invite_members, load_local_member
-from hasys.node.join_status import probe_raft_port
 from hasys.node.machine_identity import load_local_members
 from hasys.node.member_directories import start_command
 from hasys.node.new_member import NewMember, create_member_dir
+from hasys.node.post_join_cluster_summary import probe_raft_port
 from hasys.util.role_lock import RoleLock
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb

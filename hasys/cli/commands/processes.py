@@ -118,7 +118,7 @@ def node_inventory(name: str, paths: Sequence[str], output: str) -> None:
     Lists its networks, disks, file systems, services and users. With PATH arguments, shows what exists at each path on
     that node.
     """
-    from hasys.cli.commands.inventory import print_inventory
+    from hasys.cli.commands.node_inventory_output import print_inventory
 
     print_inventory(name, paths, output)
 
@@ -137,7 +137,7 @@ def witness_run(path: Path) -> int:
 @_CONFIG_OPTION
 def node_hand_over(path: Path) -> None:
     """Move this node's groups to other nodes before it stops. 'hasys node run' and systemd run this command."""
-    from hasys.node.shutdown_handover import hand_over
+    from hasys.node.shutdown_drain import hand_over
 
     hand_over(load(path), lambda line: click.echo(line, err=True))
 
@@ -147,7 +147,7 @@ def node_hand_over(path: Path) -> None:
 @click.argument("arguments")
 def node_volume(step: str, arguments: str) -> None:
     """Run one step of 'hasys volume' on this node. That command invokes this one on each node."""
-    from hasys.node.volumes.steps import run_step
+    from hasys.node.volumes.step_command import run_step
 
     click.echo(run_step(step, arguments))
 
@@ -200,7 +200,7 @@ def guard_run(path: Path) -> None:
 @_CONFIG_OPTION
 def guard_stand_in(path: Path) -> None:
     """Fence in place of the guard if it is not back before its lease expires. 'hasys renew' runs this command."""
-    from hasys.guard.restart_fencer import run
+    from hasys.guard.guard_restart_watchdog import run
 
     run(load(path))
 

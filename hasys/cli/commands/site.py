@@ -66,7 +66,7 @@ def recover(path: Path | None, others_are_off: bool, yes: bool, timeout: float) 
     The command is refused while any reachable member is in contact with a leader, and until the other sites have been
     unreachable for 10 minutes.
     """
-    from hasys.cli.output.site_data_loss import forecast_takeover
+    from hasys.cli.output.site_takeover_forecast import forecast_takeover
 
     config = load_recovering_member(path)
     context_path = require_context_path()

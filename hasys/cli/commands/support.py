@@ -8,7 +8,7 @@ from pathlib import Path
 import click
 
 from hasys.cli.cluster_connection import run_with_client
-from hasys.cli.commands.inventory import format_size
+from hasys.cli.commands.node_inventory_output import format_size
 from hasys.cli.context import context_option
 from hasys.cli.language import translate
 from hasys.cli.output.printing import print_message

@@ -11,7 +11,7 @@ from rich.text import Text
 
 from hasys.api.schema.json_output import pick_fields
 from hasys.api.schema.manifest import load
-from hasys.api.schema.monitor_rules import monitored_nodes
+from hasys.api.schema.monitor_validation import monitored_nodes
 from hasys.api.schema.protobuf_conversion import format_duration, format_elapsed
 from hasys.cli import exit_codes
 from hasys.cli.cluster_connection import ClusterClient, run_with_client

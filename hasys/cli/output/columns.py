@@ -9,7 +9,7 @@ from google.protobuf.timestamp_pb2 import Timestamp
 
 from hasys.api.schema.kinds import RESOURCES
 from hasys.api.schema.kinds.base import Column
-from hasys.api.schema.monitor_rules import monitor_type
+from hasys.api.schema.monitor_validation import monitor_type
 from hasys.api.schema.protobuf_conversion import format_duration, format_elapsed, format_time
 from hasys.cli.output.printing import TimeFormatter
 from hasys.v1 import monitors_pb2 as mpb

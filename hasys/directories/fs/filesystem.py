@@ -9,8 +9,8 @@ from functools import partial
 from hasys.directories import native
 from hasys.directories.fs import syscalls as fs_syscalls
 from hasys.directories.fs.attributes import AttributeHandlers
-from hasys.directories.fs.cache_limit import CacheLimiter
 from hasys.directories.fs.file_io import FileHandlers
+from hasys.directories.fs.inode_cache_limiter import CacheLimiter
 from hasys.directories.fs.inode_numbers import LocalInodeNumbers, StableInodeNumbers
 from hasys.directories.fs.namespace_requests import NamespaceHandlers
 from hasys.directories.fs.request_context import RequestContext

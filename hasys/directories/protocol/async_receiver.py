@@ -13,7 +13,7 @@ from dataclasses import replace
 from functools import partial
 
 from hasys.directories.protocol.batch_apply import BatchApplier
-from hasys.directories.protocol.environment import Callback, LocalReplica, Spool
+from hasys.directories.protocol.environment_interfaces import Callback, LocalReplica, Spool
 from hasys.directories.protocol.messages import CommitBatch, Located, ToReceiver
 from hasys.directories.protocol.resync_receiver import LocatedObjects, ResyncReceiver
 from hasys.directories.protocol.storage_interfaces import ApplyError, ObjectMissingError

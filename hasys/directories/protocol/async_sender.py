@@ -20,7 +20,7 @@ from hasys.directories.protocol.batch_builder import BatchBuilder
 from hasys.directories.protocol.changes import ROOT, Change, ObjectId, Renamed, Written
 from hasys.directories.protocol.dirty_set import ENTRY_BYTES, DirtySet
 from hasys.directories.protocol.dirty_set_recovery import DirtySetRecovery
-from hasys.directories.protocol.environment import Checkpoint, IntentRecord, LocalReplica, Spool
+from hasys.directories.protocol.environment_interfaces import Checkpoint, IntentRecord, LocalReplica, Spool
 from hasys.directories.protocol.messages import (
     BatchProgress,
     BeginBatch,

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 
 from hasys.directories.protocol import object_diff
 from hasys.directories.protocol.changes import ROOT, Allocated, AttributesChanged, ObjectId, Written
-from hasys.directories.protocol.environment import Spool
+from hasys.directories.protocol.environment_interfaces import Spool
 from hasys.directories.protocol.messages import AbsentNames, FullListing, Located, PutObject
 from hasys.directories.protocol.resync_receiver import LocatedObjects, ResyncReceiver
 from hasys.directories.protocol.storage_interfaces import ApplyError, ObjectMissingError, ObjectStore

@@ -11,7 +11,7 @@ from collections.abc import Set as AbstractSet
 from functools import partial
 
 from hasys.directories.protocol.changes import ObjectId
-from hasys.directories.protocol.environment import Checkpoint, LocalReplica
+from hasys.directories.protocol.environment_interfaces import Checkpoint, LocalReplica
 from hasys.directories.protocol.intent_cache import IntentCache
 from hasys.directories.protocol.messages import MergeSegment, StartCheckpoint, TruncateLog
 from hasys.directories.protocol.peer import ReplicationLimits

@@ -11,7 +11,7 @@ from stat import S_ISDIR, S_ISREG
 
 from hasys.directories.protocol.changes import ROOT, Attributes, AttributesChanged, ObjectId, Renamed
 from hasys.directories.protocol.dirty_set import DirtySet
-from hasys.directories.protocol.environment import Checkpoint, IntentRecord
+from hasys.directories.protocol.environment_interfaces import Checkpoint, IntentRecord
 from hasys.directories.protocol.resync_queue import ALL_EXTENTS, ResyncPlan, extent_ranges
 from hasys.directories.protocol.storage_interfaces import ApplyError, DirEntry, ObjectStore
 

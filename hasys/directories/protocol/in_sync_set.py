@@ -6,7 +6,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 
-from hasys.directories.protocol.environment import Callback, InSyncStore, LocalReplica, StoreResponse
+from hasys.directories.protocol.environment_interfaces import Callback, InSyncStore, LocalReplica, StoreResponse
 from hasys.model.errors import Refused
 from hasys.model.in_sync_set import Add, Begin, Change, CopySet, Drop, Report, Settle, apply_offline
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Container, Sequence
 
 from hasys.directories.protocol.changes import ROOT, ObjectId
-from hasys.directories.protocol.environment import IntentRecord
+from hasys.directories.protocol.environment_interfaces import IntentRecord
 from hasys.directories.protocol.storage_interfaces import (
     EXTENT_BYTES,
     Location,

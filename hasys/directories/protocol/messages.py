@@ -17,7 +17,7 @@ from enum import IntEnum
 from typing import TypeAlias
 
 from hasys.directories.protocol.changes import Change, ObjectId
-from hasys.directories.protocol.environment import Checkpoint, IntentRecord
+from hasys.directories.protocol.environment_interfaces import Checkpoint, IntentRecord
 from hasys.directories.protocol.storage_interfaces import DigestDepth, ObjectState
 from hasys.model.in_sync_set import CopySet
 

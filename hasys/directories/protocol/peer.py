@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from enum import IntEnum
 from typing import TYPE_CHECKING
 
-from hasys.directories.protocol.environment import Checkpoint, IntentRecord, Link, WriteIntentLog
+from hasys.directories.protocol.environment_interfaces import Checkpoint, IntentRecord, Link, WriteIntentLog
 from hasys.directories.protocol.replica_stall_detector import StallMeter
 from hasys.directories.protocol.resync_sender import ResyncSender
 

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from math import inf
 
-from hasys.directories.protocol.environment import Callback
+from hasys.directories.protocol.environment_interfaces import Callback
 from hasys.directories.protocol.peer import Peer, ReplicationLimits
 
 

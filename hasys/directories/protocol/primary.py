@@ -15,7 +15,7 @@ from hasys.directories.protocol import intent_cache
 from hasys.directories.protocol.async_sender import AsyncSender, SenderContext
 from hasys.directories.protocol.change_stream import ChangeStream
 from hasys.directories.protocol.changes import Attributes, AttributesChanged, Change, ObjectId, Written
-from hasys.directories.protocol.environment import Callback, InSyncStore, Link, LocalReplica, Spool
+from hasys.directories.protocol.environment_interfaces import Callback, InSyncStore, Link, LocalReplica, Spool
 from hasys.directories.protocol.in_sync_set import InSyncSet
 from hasys.directories.protocol.messages import Applied, Flush, Flushed, IntentRecords, PutObject, ToPrimary
 from hasys.directories.protocol.peer import Peer, PeerState, ReplicationLimits

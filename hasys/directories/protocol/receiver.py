@@ -7,7 +7,7 @@ from contextlib import suppress
 
 from hasys.directories.protocol.async_receiver import AsyncReceiver
 from hasys.directories.protocol.changes import STAGING
-from hasys.directories.protocol.environment import Link, LocalReplica, Spool
+from hasys.directories.protocol.environment_interfaces import Link, LocalReplica, Spool
 from hasys.directories.protocol.messages import ReplicaFailed, ToReceiver
 from hasys.directories.protocol.receiver_session import ReceiverSession
 from hasys.directories.protocol.resync_receiver import LocatedObjects, ResyncReceiver

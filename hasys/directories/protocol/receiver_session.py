@@ -14,11 +14,11 @@ from dataclasses import replace
 from functools import partial
 from typing import Protocol, cast, get_args
 
-from hasys.directories.protocol import mismatches
+from hasys.directories.protocol import verification_mismatches
 from hasys.directories.protocol.async_receiver import AsyncReceiver
 from hasys.directories.protocol.changes import Allocated, AttributesChanged, Change, Created, Written
-from hasys.directories.protocol.environment import Callback, IntentRecord, Link, LocalReplica
-from hasys.directories.protocol.failed_changes import affected_records, extent_record
+from hasys.directories.protocol.environment_interfaces import Callback, IntentRecord, Link, LocalReplica
+from hasys.directories.protocol.failed_change_dirty_records import affected_records, extent_record
 from hasys.directories.protocol.messages import (
     AbsentNames,
     Alive,
@@ -222,7 +222,9 @@ class ReceiverSession:
             if isinstance(error, IdMismatchError):  # no write explains this on an in-sync replica
                 for record in records:
                     with suppress(ApplyError):
-                        self._replica.log.add((mismatches.record_for(self._objects, record.id),), lambda: None)
+                        self._replica.log.add(
+                            (verification_mismatches.record_for(self._objects, record.id),), lambda: None
+                        )
             self.close(str(error))  # later messages may depend on this one
         elif isinstance(error, NoSpaceError) and (
             backups := self._resync.free_space(self._replica.metadata_store.metadata.line)
@@ -262,7 +264,7 @@ class ReceiverSession:
                 self._located.forget(id)
             case IntentRecords(records):
                 if resync is not None:
-                    resync.add_mismatches(mismatches.mismatched_ids(records))
+                    resync.add_mismatches(verification_mismatches.mismatched_ids(records))
                 log.add(records, self._pause())
             case Flush(id, data_only):
                 sync = partial(self._objects.fsync, id, data_only, partial(self.flushed, number))
@@ -380,7 +382,7 @@ class ReceiverSession:
             reply = resync.handle_listing(message)
             if message.step == ListingStep.VERIFY:
                 self._verifying = True
-                differences = mismatches.records_for_listing(self._objects, message, reply)
+                differences = verification_mismatches.records_for_listing(self._objects, message, reply)
         except ApplyError as e:
             missing = tuple(name for name, _, _ in message.entries) if message.step == ListingStep.CLEAR else ()
             reply = ListingReply(message.directory, missing, (b"",) if message.step == ListingStep.VERIFY else ())
@@ -408,7 +410,7 @@ class ReceiverSession:
                 same = same or (size <= BLOCK_BYTES and not self._objects.read(id, offset, size).lstrip(b"\0"))
             # A longer range is a hole on the primary, which goes on to compare it block by block.
             if not same and self._verifying and self._resync is None and size <= BLOCK_BYTES:
-                differences = (mismatches.record_for(self._objects, id),)
+                differences = (verification_mismatches.record_for(self._objects, id),)
         except ApplyError as e:
             same = self._resync is not None  # in a resync, the data is sent later with the object
             if same:

@@ -15,7 +15,7 @@ from hasys.directories.protocol import messages
 from hasys.directories.protocol.async_sender import UNKNOWN_CHECKPOINT, AsyncSender
 from hasys.directories.protocol.change_stream import ChangeStream
 from hasys.directories.protocol.checkpoints import CheckpointManager
-from hasys.directories.protocol.environment import Checkpoint, IntentRecord, Link, LocalReplica
+from hasys.directories.protocol.environment_interfaces import Checkpoint, IntentRecord, Link, LocalReplica
 from hasys.directories.protocol.in_sync_set import InSyncSet
 from hasys.directories.protocol.object_ids import IdGenerator
 from hasys.directories.protocol.peer import Peer, PeerState, ReplicationLimits

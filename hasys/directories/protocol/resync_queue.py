@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from stat import S_ISDIR
 
 from hasys.directories.protocol.changes import ROOT, ObjectId
-from hasys.directories.protocol.environment import IntentRecord
+from hasys.directories.protocol.environment_interfaces import IntentRecord
 from hasys.directories.protocol.storage_interfaces import (
     EXTENT_BYTES,
     SMALL_FILE_BYTES,

@@ -7,7 +7,8 @@ A resync deletes or overwrites an object only if the write-intent log explains t
 then superseded that version or never acknowledged it. Every other version is preserved for the administrator:
 
 * all of them, if the replica has diverged from the primary or shares no checkpoint with it;
-* mismatched files, and the entries of mismatched directories (see :mod:`hasys.directories.protocol.mismatches`);
+* mismatched files, and the entries of mismatched directories (see
+  :mod:`hasys.directories.protocol.verification_mismatches`);
 * objects without an ID, because replication did not create them.
 
 A preserved file is never written to. It is moved to the staging directory, and the primary sends its own version as a

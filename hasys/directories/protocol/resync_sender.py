@@ -16,8 +16,8 @@ from stat import S_ISDIR, S_ISREG
 from hasys.directories.protocol import intent_cache
 from hasys.directories.protocol.block_resync import BlockResync
 from hasys.directories.protocol.changes import ROOT, Attributes, AttributesChanged, ObjectId, Renamed, Written
-from hasys.directories.protocol.environment import Checkpoint, IntentRecord
-from hasys.directories.protocol.failed_changes import affected_records
+from hasys.directories.protocol.environment_interfaces import Checkpoint, IntentRecord
+from hasys.directories.protocol.failed_change_dirty_records import affected_records
 from hasys.directories.protocol.messages import (
     CompareReply,
     Listing,
@@ -27,7 +27,7 @@ from hasys.directories.protocol.messages import (
     ToReceiver,
     chunk_records,
 )
-from hasys.directories.protocol.object_locations import ObjectLocations
+from hasys.directories.protocol.resync_located_objects import ObjectLocations
 from hasys.directories.protocol.resync_queue import (
     ALL_EXTENTS,
     BACKED_UP_REASON,

@@ -11,7 +11,7 @@ from stat import S_ISDIR, S_ISREG
 
 from hasys.directories.protocol import intent_cache
 from hasys.directories.protocol.changes import ObjectId, Renamed
-from hasys.directories.protocol.environment import IntentRecord
+from hasys.directories.protocol.environment_interfaces import IntentRecord
 from hasys.directories.protocol.messages import CompareReply, ListingReply, ListingStep, ToReceiver
 from hasys.directories.protocol.resync_queue import ALL_EXTENTS, EntryChunk, ObjectWork
 from hasys.directories.protocol.resync_sender import ResyncSender

@@ -18,7 +18,7 @@ from typing import Any, Final, TypeAlias, Union, get_args, get_origin, get_type_
 
 from hasys.directories.protocol import changes, messages
 from hasys.directories.protocol.changes import Written
-from hasys.directories.protocol.environment import Buffer
+from hasys.directories.protocol.environment_interfaces import Buffer
 from hasys.directories.protocol.messages import Message
 from hasys.model.errors import HasysError
 

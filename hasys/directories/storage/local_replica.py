@@ -17,14 +17,14 @@ from hasys.directories.fs import syscalls as fs_syscalls
 from hasys.directories.fs.tree import Tree
 from hasys.directories.fs.virtual_root import VirtualRoot, root_id
 from hasys.directories.fuse.event_loop import EventLoop
-from hasys.directories.protocol.environment import LocalReplica
-from hasys.directories.storage import sole_writer_tracking, standby_view
+from hasys.directories.protocol.environment_interfaces import LocalReplica
+from hasys.directories.storage import sole_writer_tracking, standby_read_only_mount
 from hasys.directories.storage.disk_stall_detector import DiskStallDetector
-from hasys.directories.storage.external_changes import Finding
 from hasys.directories.storage.incarnation import Incarnation, birth_time
 from hasys.directories.storage.metadata_file import METADATA_DIR, MetadataFile
 from hasys.directories.storage.metadata_writer import MetadataWriter
 from hasys.directories.storage.object_store import DiskStore
+from hasys.directories.storage.offline_change_scan import Finding
 from hasys.directories.storage.spool_file import SpoolFile
 from hasys.directories.storage.write_intent_log import IntentLogFile
 from hasys.model.errors import Refused
@@ -115,8 +115,8 @@ class OpenReplica:
         if not directories:
             raise Refused("the group has no directory")
         for directory in directories:
-            standby_view.unmount(directory.path, fail_if_busy=True, keep_view=True)
-            standby_view.check_replicable(directory.path)
+            standby_read_only_mount.unmount(directory.path, fail_if_busy=True, keep_view=True)
+            standby_read_only_mount.check_replicable(directory.path)
         self._marker_file = marker_file(Path(settings.data_dir), settings.group)
         marker = _read_marker(self._marker_file)
         directories.sort(
@@ -135,7 +135,9 @@ class OpenReplica:
         self._mount_ids: dict[str, int] = {}
         with ExitStack() as undo:  # a descriptor left open would prevent unmounting the disk
             for entry in directories:
-                self._roots[entry.name], self._mount_ids[entry.name] = standby_view.open_past_view(entry.path)
+                self._roots[entry.name], self._mount_ids[entry.name] = standby_read_only_mount.open_past_view(
+                    entry.path
+                )
                 undo.callback(os.close, self._roots[entry.name])
             if marker is not None and not os.path.exists(f"{self._metadata_path}/{METADATA_DIR}/notes"):
                 self._migrate_metadata(marker.path or self._metadata_path, self._roots[directories[0].name])
@@ -314,7 +316,7 @@ class OpenReplica:
         metadata_dir = Path(f"/proc/self/fd/{target_fd}", METADATA_DIR)
         ensure_private_directory(metadata_dir)
         replace_file(metadata_dir / "notes", metadata)
-        standby_view.unmount(path, fail_if_busy=True)
+        standby_read_only_mount.unmount(path, fail_if_busy=True)
         self._old_metadata_path = path
 
     def write_marker(self) -> None:

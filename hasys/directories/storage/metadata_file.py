@@ -15,7 +15,7 @@ from struct import Struct
 from zlib import crc32
 
 from hasys.directories.fs.syscalls import write_all
-from hasys.directories.protocol.environment import Callback
+from hasys.directories.protocol.environment_interfaces import Callback
 from hasys.directories.storage.metadata_writer import MetadataWriter
 from hasys.model.errors import Refused
 from hasys.model.in_sync_set import ReplicaMetadata
@@ -30,7 +30,7 @@ _HEADER = Struct(">IIQ")
 
 
 class MetadataFile:
-    """Implements :class:`hasys.directories.protocol.environment.MetadataStore`."""
+    """Implements :class:`hasys.directories.protocol.environment_interfaces.MetadataStore`."""
 
     def __init__(self, dir_fd: int, writer: MetadataWriter) -> None:
         """Open and lock the file in the replica's ``.hasys`` directory, ``dir_fd``.

@@ -14,10 +14,10 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from hasys.directories.control_protocol import Directory
-from hasys.directories.storage import bypass_detection, ctime_watermark, standby_view
+from hasys.directories.storage import bypass_detection, ctime_watermark, standby_read_only_mount
 from hasys.directories.storage.ctime_watermark import Heartbeat, Watermark
-from hasys.directories.storage.external_changes import IDLE_LAG_NS, Finding, compute_cutoff, inspect
 from hasys.directories.storage.metadata_file import METADATA_DIR
+from hasys.directories.storage.offline_change_scan import IDLE_LAG_NS, Finding, compute_cutoff, inspect
 from hasys.model.errors import Refused
 from hasys.util.files import ensure_private_directory
 
@@ -57,7 +57,7 @@ class WriteTracker:
                     directory,
                     roots[directory.name],
                     metadata,
-                    standby_view.file_system_type(directory.path) in _ORDERED_FILE_SYSTEMS,
+                    standby_read_only_mount.file_system_type(directory.path) in _ORDERED_FILE_SYSTEMS,
                 )
             )
         self._heartbeat = Heartbeat(tracked.metadata for tracked in self._directories)
@@ -78,7 +78,7 @@ class WriteTracker:
             if tracked.directory.name not in replicated:
                 ctime_watermark.advance(tracked.metadata, boot)
                 continue
-            if not standby_view.is_protected(tracked.directory.path):
+            if not standby_read_only_mount.is_protected(tracked.directory.path):
                 self._create_flag_file()
             if ctime_watermark.read(tracked.metadata) is None:  # An earlier release wrote this replica.
                 ctime_watermark.write(tracked.metadata, Watermark(last_record, last_record))
@@ -146,8 +146,8 @@ def release(run_dir: Path, group: str, paths: Iterable[str]) -> None:
         return
     for path in paths:
         with suppress(OSError), ExitStack() as opened:
-            if standby_view.is_protected(path):
-                root, _ = standby_view.open_past_view(path)
+            if standby_read_only_mount.is_protected(path):
+                root, _ = standby_read_only_mount.open_past_view(path)
                 opened.callback(os.close, root)
                 metadata = os.open(METADATA_DIR, _OPEN_FLAGS, dir_fd=root)
                 opened.callback(os.close, metadata)

@@ -8,7 +8,7 @@ from contextlib import suppress
 from functools import partial
 from typing import cast
 
-from hasys.directories.protocol.environment import Callback
+from hasys.directories.protocol.environment_interfaces import Callback
 from hasys.directories.protocol.messages import ToReceiver
 from hasys.directories.protocol.wire import FrameDecoder, pack
 from hasys.directories.storage.metadata_writer import MetadataWriter
@@ -18,8 +18,8 @@ _CHUNK_BYTES = 1 << 20
 
 
 class SpoolFile:
-    """Implements :class:`hasys.directories.protocol.environment.Spool`. The file has a temporary name until it is
-    sealed.
+    """Implements :class:`hasys.directories.protocol.environment_interfaces.Spool`. The file has a temporary name until
+    it is sealed.
     """
 
     def __init__(self, dir_fd: int, name: str, writer: MetadataWriter, share: float, max_bytes: int) -> None:

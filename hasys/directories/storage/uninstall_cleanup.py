@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
 
-from hasys.directories.storage import sole_writer_tracking, standby_view
+from hasys.directories.storage import sole_writer_tracking, standby_read_only_mount
 from hasys.util import dataclass_json
 from hasys.util.files import ensure_private_directory, replace_file
 
@@ -37,4 +37,4 @@ def unmount_all(run_dir: Path) -> None:
         sole_writer_tracking.release(run_dir, group, paths)
         for path in paths:
             with suppress(OSError):
-                standby_view.unmount(path)
+                standby_read_only_mount.unmount(path)

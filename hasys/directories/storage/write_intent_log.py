@@ -17,7 +17,7 @@ from struct import Struct
 from zlib import crc32
 
 from hasys.directories.fs.syscalls import write_all
-from hasys.directories.protocol.environment import Callback, Checkpoint, IntentRecord
+from hasys.directories.protocol.environment_interfaces import Callback, Checkpoint, IntentRecord
 from hasys.directories.storage.metadata_writer import MetadataWriter
 
 _NAME, _TEMP_NAME = "lists", "lists.new"
@@ -41,7 +41,7 @@ class _Segment:
 
 
 class IntentLogFile:
-    """Implements :class:`hasys.directories.protocol.environment.WriteIntentLog`."""
+    """Implements :class:`hasys.directories.protocol.environment_interfaces.WriteIntentLog`."""
 
     def __init__(self, dir_fd: int, writer: MetadataWriter) -> None:
         """Open and load the log. ``dir_fd`` is the replica's ``.hasys`` directory. Raises ``OSError``."""

@@ -16,7 +16,7 @@ from pathlib import Path
 from hasys.directories import control_protocol
 from hasys.directories.control_protocol import MessageDecoder, ToAgent, ToWorker, encode_line
 from hasys.directories.fuse.event_loop import READABLE, WRITABLE, EventLoop
-from hasys.directories.protocol.environment import StoreResponse
+from hasys.directories.protocol.environment_interfaces import StoreResponse
 from hasys.model.in_sync_set import Change
 from hasys.util.dataclass_json import DecodeError
 
@@ -29,7 +29,7 @@ _MAX_UNSENT_BYTES = 8 << 20
 class AgentChannel:
     """The connection to the agent. Only the newest connection is used, and there may be none.
 
-    Implements :class:`hasys.directories.protocol.environment.InSyncStore`.
+    Implements :class:`hasys.directories.protocol.environment_interfaces.InSyncStore`.
     """
 
     def __init__(self, loop: EventLoop, path: Path, on_message: Callable[[ToWorker], None]) -> None:

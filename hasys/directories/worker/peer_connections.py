@@ -18,7 +18,7 @@ from typing import Any
 from hasys.directories import native
 from hasys.directories.control_protocol import Settings, greeting
 from hasys.directories.fuse.event_loop import READABLE, WRITABLE, EventLoop
-from hasys.directories.protocol.environment import Buffer
+from hasys.directories.protocol.environment_interfaces import Buffer
 from hasys.directories.protocol.messages import Alive
 from hasys.directories.protocol.wire import FrameDecoder, pack
 from hasys.directories.storage.disk_stall_detector import DiskStallDetector
@@ -92,7 +92,7 @@ def _start_tls(sock: socket.socket, settings: Settings, *nodes: str, server: boo
 
 
 class TlsLink:
-    """Implements :class:`hasys.directories.protocol.environment.Link` over TLS.
+    """Implements :class:`hasys.directories.protocol.environment_interfaces.Link` over TLS.
 
     The native fast path accesses ``open``, ``pipe``, ``is_idle``, :meth:`send`, :meth:`push`, :meth:`fail`,
     :meth:`ready` and :meth:`on_native_read` by name.

@@ -17,7 +17,7 @@ from hasys.directories.protocol.messages import ToPrimary
 from hasys.directories.protocol.peer import PeerState, ReplicationLimits
 from hasys.directories.protocol.primary import Primary
 from hasys.directories.protocol.replica_set import ReplicaEvent
-from hasys.directories.storage import standby_view
+from hasys.directories.storage import standby_read_only_mount
 from hasys.directories.storage.local_replica import OpenReplica
 from hasys.directories.storage.object_store import DISK_ERROR_PREFIX
 from hasys.directories.storage.spool_file import SpoolFile
@@ -116,7 +116,7 @@ class PrimaryRole:
         try:
             opened.write_marker()
             for directory in self.settings.directories:
-                standby_view.unmount(directory.path, keep_view=True)
+                standby_read_only_mount.unmount(directory.path, keep_view=True)
                 self._file_systems.append(
                     FuseFileSystem(
                         directory.path,

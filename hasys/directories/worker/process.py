@@ -20,11 +20,11 @@ from hasys.directories import control_protocol, native
 from hasys.directories.control_protocol import Role, Settings, State, ToWorker, control_socket, handoff_socket
 from hasys.directories.fuse.event_loop import EventLoop
 from hasys.directories.protocol.receiver import Receiver
-from hasys.directories.storage import quarantine_index, standby_view
-from hasys.directories.storage.external_changes import Finding
+from hasys.directories.storage import resync_backup_registration, standby_read_only_mount
 from hasys.directories.storage.local_replica import OpenReplica
 from hasys.directories.storage.mount_watcher import MountWatcher
 from hasys.directories.storage.object_store import DISK_FAILURE_ERRNOS
+from hasys.directories.storage.offline_change_scan import Finding
 from hasys.directories.worker.agent_channel import AgentChannel, bind_private_socket
 from hasys.directories.worker.peer_connections import ConnectError, KeepaliveSender, TlsLink, accept
 from hasys.directories.worker.primary_role import PrimaryRole
@@ -218,7 +218,7 @@ class Worker:
                     settings, self._loop, self._run_dir, self._on_disk_failed, self._on_layout_mismatch
                 )
             for directory in settings.directories:
-                standby_view.mount_view(directory.path, directory.hidden)
+                standby_read_only_mount.mount_view(directory.path, directory.hidden)
         except (Refused, OSError) as e:
             self._retry_open(e)
             return
@@ -284,7 +284,7 @@ class Worker:
 
     def _register_backups(self) -> None:
         if self._opened is not None:
-            register = partial(quarantine_index.register_backups, self._opened.settings, self._opened.roots)
+            register = partial(resync_backup_registration.register_backups, self._opened.settings, self._opened.roots)
             self._loop.run_in_thread(register, self._on_registered)
 
     def _on_registered(self, error: str) -> None:
@@ -308,12 +308,14 @@ class Worker:
             return
         directories = self._opened.settings.directories
         if broken := [
-            directory for directory in directories if not standby_view.is_view_intact(directory.path, directory.hidden)
+            directory
+            for directory in directories
+            if not standby_read_only_mount.is_view_intact(directory.path, directory.hidden)
         ]:
             self._opened.mark_untrusted()
             for directory in broken:
                 with suppress(OSError):  # the next worker reports the problem
-                    standby_view.restore_view(directory.path, directory.hidden)
+                    standby_read_only_mount.restore_view(directory.path, directory.hidden)
             paths = " and ".join(directory.path for directory in broken)
             reason = f"{paths} was unmounted or made writable, and others may have changed it: all files are compared"
             if self._receiver is not None:

@@ -19,7 +19,7 @@ from hasys.directories.fs.tree import Node
 from hasys.directories.fuse.async_fsync import AsyncFsync
 from hasys.directories.protocol import wire
 from hasys.directories.protocol.changes import ObjectId
-from hasys.directories.protocol.environment import Buffer
+from hasys.directories.protocol.environment_interfaces import Buffer
 from hasys.directories.protocol.pending_writes import PendingWrites
 from hasys.directories.worker.rate_limiter import RateLimiter
 from hasys.util.tls import node_name, tls_context

@@ -8,11 +8,11 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 
 from hasys.guard.address_filter import FilterError
-from hasys.guard.plan_entries import FarmEntry
+from hasys.guard.fence_plan_entries import FarmEntry
 from hasys.guard.state import GuardState
 from hasys.guard.system_interfaces import GuardDependencies
-from hasys.lease.effects import Revoke, SetBuckets
-from hasys.lease.rights import Right
+from hasys.lease.group_hold_rules import Right
+from hasys.lease.holder_actions import Revoke, SetBuckets
 from hasys.model.errors import Refused
 from hasys.model.farm_names import farm_of, instance_name, is_instance
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from typing import Protocol
 
-from hasys.guard.plan_entries import FarmEntry
+from hasys.guard.fence_plan_entries import FarmEntry
 
 
 class FarmFilter(Protocol):

@@ -12,9 +12,9 @@ from hasys.guard.address_filter import FilterError
 from hasys.guard.farm import ruleset
 from hasys.guard.farm.network_interface_setup import FarmInterfaces
 from hasys.guard.farm.ruleset import BucketSets
+from hasys.guard.fence_plan_entries import FarmEntry
 from hasys.guard.nft import HANDLES, STATELESS, TERSE, Nft, NftError
 from hasys.guard.nft_elements import ElementOperation, NftElements
-from hasys.guard.plan_entries import FarmEntry
 from hasys.linux.netlink import ETHERNET, RouteNetlink
 from hasys.model.buckets import BUCKET_COUNT
 

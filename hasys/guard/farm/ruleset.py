@@ -21,7 +21,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 from hasys.guard.address_filter_ruleset import chain_suffix, format_element
-from hasys.guard.plan_entries import FarmEntry, RelayEntry, SharedEntry
+from hasys.guard.fence_plan_entries import FarmEntry, RelayEntry, SharedEntry
 from hasys.model.buckets import BUCKET_COUNT
 from hasys.model.farm_names import MULTICAST_PROBE_PROTOCOL, multicast_mac
 

@@ -1,4 +1,4 @@
-"""The Linux implementation of :class:`hasys.linux.disks.release.DiskOperations` for one disk."""
+"""The Linux implementation of :class:`hasys.linux.disks.forced_unmount.DiskOperations` for one disk."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
-from hasys.linux.disks import device, kernel_holders, mount_namespaces, process_holders
+from hasys.linux.disks import device, mount_namespaces, non_process_holders, process_holders
 from hasys.linux.disks.device import Disk
+from hasys.linux.disks.forced_unmount import ReleasePolicy, ReleaseResult, release
 from hasys.linux.disks.forked_worker import ProgressCallback, run_with_timeout
 from hasys.linux.disks.process_holders import HolderCriteria, HolderProcess
 from hasys.linux.disks.related_mounts import find_related_mounts
-from hasys.linux.disks.release import ReleasePolicy, ReleaseResult, release
 from hasys.model.mount_table import Mount
 
 EXT4_SYSFS = Path("/sys/fs/ext4")
@@ -35,7 +35,7 @@ The delay spares programs that open devices only briefly.
 def release_disk(
     disk: Disk, point: str, policy: ReleasePolicy, report: ProgressCallback = lambda _: None
 ) -> tuple[ReleaseResult, str]:
-    """Run :func:`hasys.linux.disks.release.release` for a disk of this machine."""
+    """Run :func:`hasys.linux.disks.forced_unmount.release` for a disk of this machine."""
     return release(LinuxDiskOperations(disk, point), policy, report)
 
 
@@ -153,10 +153,10 @@ class LinuxDiskOperations:
 
     def _kernel_holders(self) -> Iterator[str]:
         for number in sorted(self._numbers):
-            yield from kernel_holders.loop_devices(number, self._points)
-            yield from kernel_holders.swap_files(number, self._points)
-            yield from kernel_holders.stacked_devices(number)
-        yield from kernel_holders.nfs_exports(self._points)
+            yield from non_process_holders.loop_devices(number, self._points)
+            yield from non_process_holders.swap_files(number, self._points)
+            yield from non_process_holders.stacked_devices(number)
+        yield from non_process_holders.nfs_exports(self._points)
 
     def _mapping_holders(self) -> list[HolderProcess]:
         """Find the processes that map a file on the disk. This forks, because a hung process can block the search."""
@@ -173,7 +173,7 @@ class LinuxDiskOperations:
 
         XFS still writes when it is unmounted, and btrfs has no such call. Writes to a swap file bypass the file system.
         """
-        if any(True for number in self._numbers for _ in kernel_holders.swap_files(number, self._points)):
+        if any(True for number in self._numbers for _ in non_process_holders.swap_files(number, self._points)):
             return False
         claimed = {number for number in self._numbers if device.is_claimed(number)}
         return all(

@@ -65,7 +65,9 @@ EVENTS = sa.Table(
     sa.Column("grade", sa.SmallInteger, nullable=False),
     sa.Column("gap", sa.BigInteger),  # if events are missing before this one, the start of the gap
     sa.Column("event", sa.LargeBinary, nullable=False),  # serialized hasys.v1.Event
-    sa.Column("story", sa.Text),  # the group, if this is a lifecycle event (hasys/manager/history/moves.py)
+    sa.Column(
+        "story", sa.Text
+    ),  # the group, if this is a lifecycle event (hasys/manager/history/failover_timelines.py)
     sa.Index("events_of_story", "cluster", "story", "id"),
     sa.Index("events_by_time", "cluster", "id"),
     sa.Index(

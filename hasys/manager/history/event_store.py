@@ -15,7 +15,7 @@ import sqlalchemy as sa
 
 from hasys.manager.database import Database
 from hasys.manager.database.tables import EVENT_TERMS, EVENT_WATERMARKS, EVENTS
-from hasys.manager.history.moves import lifecycle_group
+from hasys.manager.history.failover_timelines import lifecycle_group
 from hasys.manager.history.search_terms import SearchQuery, SearchTerm, field_term, index_terms
 from hasys.model.errors import Unavailable
 from hasys.model.event_catalog import Severity

@@ -14,9 +14,7 @@ from hasys.api.schema.failover_timeline import (
     build_timeline,
     related_events,
 )
-from hasys.manager.history.event_store import EventStore, StoredEvent, TimeSpan
-from hasys.manager.history.interruption_events import CONTEXTUAL_REASONS
-from hasys.manager.history.interruptions import (
+from hasys.manager.history.availability_calculation import (
     NODE_DOWN_REASONS,
     NODE_UP_REASON,
     TRANSITION_REASONS,
@@ -25,7 +23,9 @@ from hasys.manager.history.interruptions import (
     compute_absences,
     compute_availability,
 )
-from hasys.manager.history.moves import is_move_start
+from hasys.manager.history.event_store import EventStore, StoredEvent, TimeSpan
+from hasys.manager.history.failover_timelines import is_move_start
+from hasys.manager.history.interruption_events import CONTEXTUAL_REASONS
 from hasys.manager.history.outage_correction import MAX_REPORT_LAG_MICROS
 from hasys.manager.history.search_terms import SearchQuery, SearchTerm, event_group, field_term
 from hasys.manager.outages.outage_store import OutageLog

@@ -5,9 +5,9 @@ from __future__ import annotations
 from google.protobuf.duration_pb2 import Duration
 from google.protobuf.timestamp_pb2 import Timestamp
 
+from hasys.manager.history.availability_calculation import AvailabilityRecord, Interval
+from hasys.manager.history.failover_timelines import end_reason, outage_range
 from hasys.manager.history.group_history import MoveRecord
-from hasys.manager.history.interruptions import AvailabilityRecord, Interval
-from hasys.manager.history.moves import end_reason, outage_range
 from hasys.manager.v1 import manager_pb2 as pb
 
 

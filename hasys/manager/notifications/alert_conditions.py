@@ -12,7 +12,7 @@ from dataclasses import dataclass
 
 from hasys.manager.cluster_registry import WatchedCluster
 from hasys.manager.notifications import manager_event_reasons
-from hasys.manager.outages.no_quorum_status import describe_held
+from hasys.manager.outages.no_quorum_polling import describe_held
 from hasys.manager.outages.tracker import NO_MAJORITY, UNREACHABLE, GroupState, Reachability, TrackedGroup, is_serving
 from hasys.model.event_catalog import Severity
 from hasys.model.placement_records import NodeState, Phase

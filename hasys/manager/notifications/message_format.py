@@ -11,8 +11,8 @@ from datetime import datetime
 from urllib.parse import quote
 
 from hasys.manager.notifications import manager_event_reasons
-from hasys.manager.notifications.advice import advice_for, fill_placeholders
 from hasys.manager.notifications.incidents import completed_failover, leading_event, severity_rank
+from hasys.manager.notifications.recommended_actions import advice_for, fill_placeholders
 from hasys.manager.notifications.rules import get_time_zone
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.event_catalog import Severity

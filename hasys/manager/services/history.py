@@ -20,7 +20,7 @@ from hasys.manager.history.retention import RetentionPolicy
 from hasys.manager.history.search_query import parse_query
 from hasys.manager.history.search_terms import PUBLIC_REASONS, SearchQuery, SearchTerm, field_term
 from hasys.manager.live_updates import GroupFilter
-from hasys.manager.notifications.advice import advice_for
+from hasys.manager.notifications.recommended_actions import advice_for
 from hasys.manager.notifications.rules import check_time_zone, get_time_zone
 from hasys.manager.outages.outage_store import OutageLog
 from hasys.manager.outages.tracker import SERVING_PHASES

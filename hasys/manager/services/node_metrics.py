@@ -7,9 +7,9 @@ from collections.abc import Callable, Iterable
 from hasys.api.schema.user_roles import Role
 from hasys.manager.cluster_registry import WatchedCluster
 from hasys.manager.history import node_metrics
+from hasys.manager.history.availability_calculation import Interval
 from hasys.manager.history.event_store import EventStore, TimeSpan
 from hasys.manager.history.group_history import GroupHistory, MoveRecord, group_terms
-from hasys.manager.history.interruptions import Interval
 from hasys.manager.history.protobuf_conversion import (
     duration_from_micros,
     interruption_message,

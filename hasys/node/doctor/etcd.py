@@ -9,8 +9,8 @@ import time
 from hasys.config import EtcdConfig
 from hasys.model.errors import HasysError
 from hasys.node.doctor.host_checks import BAD, GOOD, WARN, Finding
-from hasys.store.etcd.initial_state import create_client
 from hasys.store.etcd.keys import get
+from hasys.store.etcd.state_import import create_client
 from hasys.store.etcd.v3 import rpc_pb2 as pb
 
 TIMEOUT_SECONDS = 2.0

@@ -12,7 +12,7 @@ from hasys.linux.procfs import read_value
 from hasys.model.errors import HasysError
 from hasys.node.volumes.host import DRBD_CONFIG_DIR
 from hasys.reconciler import persistent_object_cache
-from hasys.resources.postgresql import cluster_discovery
+from hasys.resources.postgresql import local_instance_discovery
 from hasys.v1 import objects_pb2 as pb
 
 _DRBD_ADDRESS = re.compile(r"^\s*address\s[^;#]*:(\d+)\s*;", re.MULTILINE)
@@ -35,7 +35,7 @@ def resource_ports(objects: Iterable[pb.Object], node: str, drbd_directory: Path
     for obj in all_objects:
         if obj.HasField("postgresql") and obj.postgresql.metadata.group in groups:
             with suppress(HasysError):  # Not installed here; the group's status reports that.
-                yield cluster_discovery.find_cluster(obj.postgresql.spec.cluster).port
+                yield local_instance_discovery.find_cluster(obj.postgresql.spec.cluster).port
         elif obj.HasField("replicated_volume") and obj.replicated_volume.metadata.group in groups:
             settings = read_value(drbd_directory / f"{obj.replicated_volume.spec.drbd_resource}.res")
             yield from map(int, _DRBD_ADDRESS.findall(settings))

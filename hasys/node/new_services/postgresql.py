@@ -13,7 +13,7 @@ from hasys.node.new_services.empty_disk import new_file_system
 from hasys.node.new_services.programs import run_command
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql import adoption
-from hasys.resources.postgresql import cluster_discovery as clusters
+from hasys.resources.postgresql import local_instance_discovery as clusters
 from hasys.resources.postgresql.settings import scram_verifier
 from hasys.util.files import replace_file
 

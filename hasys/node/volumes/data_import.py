@@ -8,8 +8,8 @@ import tempfile
 from pathlib import Path
 
 from hasys.model import mount_table
+from hasys.model.drbd_volume_config import VolumePlan
 from hasys.model.errors import Refused
-from hasys.model.volume_plan import VolumePlan
 from hasys.node.volumes import host as volumes_host
 from hasys.node.volumes import provisioning
 from hasys.util.files import sync_directory

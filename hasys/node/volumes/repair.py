@@ -13,8 +13,8 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from hasys.model.drbd_status import STAND_ALONE, Volume
+from hasys.model.drbd_volume_config import SPLIT_BRAIN
 from hasys.model.errors import Refused
-from hasys.model.volume_plan import SPLIT_BRAIN
 from hasys.node.volumes import host as volumes_host
 from hasys.node.volumes.provisioning import find_mount_point
 from hasys.util.files import sync_directory

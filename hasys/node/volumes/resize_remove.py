@@ -6,8 +6,8 @@ import json
 from pathlib import Path
 
 from hasys.linux.disks.stable_names import EMPTY_PREFIX_BYTES
+from hasys.model.drbd_volume_config import ReplicaPlan, VolumePlan, format_size, unit_name
 from hasys.model.errors import Refused
-from hasys.model.volume_plan import ReplicaPlan, VolumePlan, format_size, unit_name
 from hasys.node import systemd
 from hasys.node.volumes import host as volumes_host
 from hasys.node.volumes import provisioning

@@ -21,8 +21,8 @@ from hasys.api.schema.kinds import Ref
 from hasys.lease.wire import parse_secret
 from hasys.model.errors import HasysError, Refused
 from hasys.reconciler.cache import ObjectCache
-from hasys.reconciler.plan_builder import ref_of
-from hasys.reconciler.replicas.directory.conversion import find_async_nodes
+from hasys.reconciler.fence_plan_builder import ref_of
+from hasys.reconciler.replicas.directory.message_conversion import find_async_nodes
 from hasys.reconciler.replicas.replica_record import ReplicaRecordClient
 from hasys.reconciler.reporter import Reporter
 from hasys.reconciler.store_client import StoreClient
@@ -31,8 +31,8 @@ from hasys.resources.application.cgroup import AGENT_DIR, HUNG_AFTER_SECONDS, RE
 from hasys.resources.application.output_files import OutputFiles
 from hasys.resources.application.service_interface import ServicePaths
 from hasys.resources.driver import PermanentError, ResourceInstance
-from hasys.resources.postgresql.cluster_discovery import find_cluster
 from hasys.resources.postgresql.interfaces import Peer, ReplicaState, ReplicaStatus
+from hasys.resources.postgresql.local_instance_discovery import find_cluster
 from hasys.resources.postgresql.replica import REPLICA_GROUP_PREFIX, PostgresReplica
 from hasys.resources.postgresql.threads import DiskThreadPool
 from hasys.util.quarantine import Quarantine

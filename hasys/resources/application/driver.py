@@ -15,7 +15,7 @@ from dataclasses import replace
 from hasys.api.schema.protobuf_conversion import seconds_of
 from hasys.resources.application import postmaster_pid
 from hasys.resources.application.foreground import ForegroundService
-from hasys.resources.application.scripted import ScriptConfig, ScriptedService
+from hasys.resources.application.script_controlled_service import ScriptConfig, ScriptedService
 from hasys.resources.application.service_interface import ServicePaths
 from hasys.resources.application.supervision import SupervisedDriver, command_fingerprint
 from hasys.resources.driver import DriverContext

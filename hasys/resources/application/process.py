@@ -21,8 +21,8 @@ from anyio import to_thread
 
 from hasys.linux import syscalls
 from hasys.linux.procfs import started_at, stat
-from hasys.resources.application.accounts import Account, AccountCache
 from hasys.resources.application.cgroup import HUNG_AFTER_SECONDS, Cgroup
+from hasys.resources.application.os_user_lookup import Account, AccountCache
 from hasys.resources.driver import PermanentError, TemporaryError
 
 DEFAULT_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"

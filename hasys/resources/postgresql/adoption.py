@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql import control_data
-from hasys.resources.postgresql.cluster_discovery import PostgresCluster
+from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.resources.postgresql.server import find_postmasters
 
 

@@ -11,9 +11,9 @@ from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
 from hasys.model.errors import Refused
-from hasys.resources.postgresql.cluster_discovery import PostgresCluster
+from hasys.resources.postgresql.atomic_file_io import write_file
 from hasys.resources.postgresql.interfaces import ReplicaState, ReplicaStatus
-from hasys.resources.postgresql.managed_files import write_file
+from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.resources.postgresql.sql_session import QueryFailed, Session
 
 COPY_LAST = ("global/pg_control", "pg_wal")

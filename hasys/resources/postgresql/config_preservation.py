@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 from hasys.util.files import sync_directory, write_new
 
 if TYPE_CHECKING:
-    from hasys.resources.postgresql.cluster_discovery import PostgresCluster
+    from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 
 _PATTERNS = ("PG_VERSION", "*.conf", "conf.d", "conf.d/*", "*.crt", "*.key", "*.pem")
 _REPLACED = ("postgresql.auto.conf", "zz-hasys.conf")

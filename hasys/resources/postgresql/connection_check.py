@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import anyio
 
-from hasys.resources.postgresql.cluster_discovery import PostgresCluster
+from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.resources.postgresql.sql_session import QueryFailed, Session
 
 CHECK_SECONDS = 10.0

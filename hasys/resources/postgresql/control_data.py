@@ -16,8 +16,8 @@ from enum import StrEnum
 from pathlib import Path
 
 from hasys.resources.driver import PermanentError
-from hasys.resources.postgresql.cluster_discovery import PostgresCluster
-from hasys.resources.postgresql.managed_files import copy_file, write_file
+from hasys.resources.postgresql.atomic_file_io import copy_file, write_file
+from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.util.files import sync_directory
 
 PLACEHOLDER_REASON = "not used here"

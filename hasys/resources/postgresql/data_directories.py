@@ -10,7 +10,7 @@ from pathlib import Path
 
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql import control_data
-from hasys.resources.postgresql.cluster_discovery import PostgresCluster
+from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 
 MIN_FREE_BYTES = 1 << 25
 """The free space below which a server soon fails: two WAL segments."""

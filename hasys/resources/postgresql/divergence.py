@@ -15,8 +15,8 @@ from enum import StrEnum
 
 from hasys.model.database_replica_record import ReplicaRecord
 from hasys.resources.postgresql import control_data
-from hasys.resources.postgresql.cluster_discovery import PostgresCluster
 from hasys.resources.postgresql.control_data import ControlData, MarkerKind, ReplicaMarker
+from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.resources.postgresql.upstream import Upstream
 
 _SEGMENT = re.compile(r"([0-9A-F]{8})([0-9A-F]{8})([0-9A-F]{8})")

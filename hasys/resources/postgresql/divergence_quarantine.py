@@ -13,10 +13,10 @@ from pathlib import Path
 
 from hasys.model.database_replica_record import ReplicaRecord
 from hasys.resources.postgresql import config_preservation, control_data, divergence, standby_parameters
-from hasys.resources.postgresql.cluster_discovery import PostgresCluster, read_setting, start_setting_query
 from hasys.resources.postgresql.control_data import FIRST_USER_OID, ControlData, MarkerKind, ReplicaMarker
 from hasys.resources.postgresql.decisions import was_opened_without_hasys
 from hasys.resources.postgresql.divergence import Preserve, WalSpan
+from hasys.resources.postgresql.local_instance_discovery import PostgresCluster, read_setting, start_setting_query
 from hasys.resources.postgresql.quarantine_writer import QuarantineWriter
 from hasys.resources.postgresql.upstream import Upstream
 

@@ -8,8 +8,8 @@ import anyio
 
 from hasys.resources.application.service_interface import Service, ServiceExit, ServicePaths
 from hasys.resources.postgresql import control_data
-from hasys.resources.postgresql.cluster_discovery import PostgresCluster, find_cluster
-from hasys.resources.postgresql.managed_files import write_file
+from hasys.resources.postgresql.atomic_file_io import write_file
+from hasys.resources.postgresql.local_instance_discovery import PostgresCluster, find_cluster
 from hasys.resources.postgresql.server import PostgresServer
 from hasys.resources.postgresql.settings import ManagedConfig
 from hasys.resources.postgresql.threads import DiskThreadPool

@@ -19,7 +19,7 @@ from hasys.resources.postgresql import adoption, control_data, unlogged
 from hasys.resources.postgresql.config_maintenance import bypass_config_errors, maintain_primary, restore_precedence
 from hasys.resources.postgresql.connection_check import wait_until_unreachable
 from hasys.resources.postgresql.control_data import MarkerKind, parse_history
-from hasys.resources.postgresql.database_role import ensure_login, repair_access
+from hasys.resources.postgresql.hasys_login_role import ensure_login, repair_access
 from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, ReplicaState, apply_with_retry
 from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.settings import ROLE, scram_verifier

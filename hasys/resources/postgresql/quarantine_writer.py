@@ -13,8 +13,8 @@ from pathlib import Path
 
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql import data_directories, standalone_copy
-from hasys.resources.postgresql.cluster_discovery import PostgresCluster
-from hasys.resources.postgresql.managed_files import write_file
+from hasys.resources.postgresql.atomic_file_io import write_file
+from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.util.quarantine import NoSpace, Origin, Quarantine, copy_tree, disk_usage
 
 

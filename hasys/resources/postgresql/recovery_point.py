@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 from anyio import to_thread
 
 from hasys.resources.postgresql import control_data
-from hasys.resources.postgresql.cluster_discovery import PostgresCluster
+from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.resources.postgresql.sql_session import QueryFailed, Session
 
 _LAST_REPLAYED_QUERY = """

@@ -11,11 +11,11 @@ from anyio import to_thread
 from hasys.model.errors import HasysError
 from hasys.resources.application.service_interface import ServiceExit, ServicePaths, StartFailed
 from hasys.resources.driver import PermanentError, TemporaryError
-from hasys.resources.postgresql import control_data, data_directories, rebuild, unlogged
+from hasys.resources.postgresql import control_data, data_directories, rewind_and_clone, unlogged
 from hasys.resources.postgresql.backup_mode import BaseBackup
-from hasys.resources.postgresql.cluster_discovery import PostgresCluster
 from hasys.resources.postgresql.control_data import MarkerKind
 from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, ReplicaState, ReplicaStatus
+from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.resources.postgresql.promotion import PrimaryRole
 from hasys.resources.postgresql.quarantine_writer import QuarantineWriter
 from hasys.resources.postgresql.replica_context import ReplicaContext
@@ -167,7 +167,7 @@ class PostgresReplica:
         administrator may promote.
         """
         context = self._context
-        await context.cluster.threads.run(rebuild.restore_local_files, context.cluster)
+        await context.cluster.threads.run(rewind_and_clone.restore_local_files, context.cluster)
         await context.cluster.threads.run(unlogged.restore_init_forks, context.cluster)
         is_restore = await context.cluster.threads.run((context.cluster.data / "recovery.signal").exists)
         if was_primary and not is_restore:  # Opening a restore would end its recovery early.

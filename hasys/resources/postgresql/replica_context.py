@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from hasys.resources.postgresql.cluster_discovery import PostgresCluster
 from hasys.resources.postgresql.interfaces import ReplicaState, ReplicaStatus
+from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.resources.postgresql.quarantine_writer import QuarantineWriter
 from hasys.resources.postgresql.server import PostgresServer
 from hasys.resources.postgresql.settings import ManagedConfig

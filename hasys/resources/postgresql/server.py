@@ -24,11 +24,11 @@ from hasys.resources.application.cgroup import HUNG_AFTER_SECONDS
 from hasys.resources.application.process import CommandSpec, Process
 from hasys.resources.application.service_interface import ServiceExit, ServicePaths, StartFailed
 from hasys.resources.driver import TemporaryError
-from hasys.resources.postgresql.cluster_discovery import PostgresCluster
 from hasys.resources.postgresql.control_data import read_control_fields
+from hasys.resources.postgresql.fast_shutdown_blockers import ShutdownTracker
+from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.resources.postgresql.server_log import CollectorLog
 from hasys.resources.postgresql.settings import FALLBACK_DATABASE
-from hasys.resources.postgresql.shutdown_tracker import ShutdownTracker
 from hasys.resources.postgresql.sql_session import SESSION_SETTINGS, QueryFailed, Session
 from hasys.resources.postgresql.standby_parameters import insufficient_limits
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from hasys.linux.procfs import read_value
 from hasys.resources.application import output_files
-from hasys.resources.postgresql.cluster_discovery import PostgresCluster
+from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 
 
 class CollectorLog:

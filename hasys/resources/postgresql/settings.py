@@ -22,14 +22,14 @@ from pathlib import Path
 from hasys.linux import procfs
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql import wal_retention
-from hasys.resources.postgresql.cluster_discovery import MANAGED_CONFIG_NAME, PostgresCluster
-from hasys.resources.postgresql.managed_files import (
+from hasys.resources.postgresql.atomic_file_io import (
     edit_file,
     read_file,
     with_managed_blocks,
     without_managed_blocks,
     write_file,
 )
+from hasys.resources.postgresql.local_instance_discovery import MANAGED_CONFIG_NAME, PostgresCluster
 
 ROLE = "hasys"
 """The database role that hasys uses for the local server, and that standbys use for their primary."""

@@ -12,7 +12,7 @@ from typing import Any
 import anyio
 
 from hasys.model.errors import HasysError
-from hasys.resources.postgresql.cluster_discovery import PostgresCluster
+from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.resources.postgresql.settings import DATABASE, FALLBACK_DATABASE, ROLE
 
 QUERY_TIMEOUT_SECONDS = 5.0

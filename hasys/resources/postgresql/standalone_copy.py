@@ -10,8 +10,8 @@ import os
 from pathlib import Path
 
 from hasys.resources.postgresql import control_data, data_directories, standby_parameters
-from hasys.resources.postgresql.cluster_discovery import PostgresCluster
-from hasys.resources.postgresql.managed_files import write_file
+from hasys.resources.postgresql.atomic_file_io import write_file
+from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.util.quarantine import copy_tree, disk_usage
 
 PORT = 55432

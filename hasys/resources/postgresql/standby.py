@@ -18,7 +18,7 @@ from hasys.resources.postgresql import (
     control_data,
     data_directories,
     divergence_quarantine,
-    rebuild,
+    rewind_and_clone,
     unlogged,
     upstream,
     wal_archive_catchup,
@@ -152,7 +152,7 @@ class StandbyRole:
         await context.cluster.threads.run(self._protect_foreign_server, peer)
         await context.server.ensure_stopped()
         await context.cluster.threads.run(unlogged.restore_init_forks, context.cluster)
-        await context.cluster.threads.run(rebuild.restore_local_files, context.cluster)
+        await context.cluster.threads.run(rewind_and_clone.restore_local_files, context.cluster)
         control = await context.cluster.threads.run(control_data.read_control, context.cluster)
         marker = await context.cluster.threads.run(control_data.read_marker, context.cluster)
         try:
@@ -253,7 +253,7 @@ class StandbyRole:
         cluster = self._context.cluster
         if control.system_id == system_id and not (control.was_primary and self._is_unmanaged(marker)):
             return False
-        if user_object := rebuild.find_user_object(cluster):
+        if user_object := rewind_and_clone.find_user_object(cluster):
             raise PermanentError(
                 f"{cluster.data} is no copy of the cluster on {peer.name}, and holds {user_object}: "
                 "move the directory away if nobody needs it"
@@ -291,14 +291,14 @@ class StandbyRole:
         """Preserve diverged data, rewind or clone the replica, and start it. A failed rewind falls back to a clone."""
         context = self._context
         verdict = await self._preserve(peer, primary, marker, rewrites=True)
-        error = await rebuild.rewind(context, peer, primary) if method is RejoinMethod.REWIND else clone_reason
+        error = await rewind_and_clone.rewind(context, peer, primary) if method is RejoinMethod.REWIND else clone_reason
         new_marker = await context.cluster.threads.run(control_data.read_marker, context.cluster)
         if error and method is RejoinMethod.REWIND and new_marker.note is MarkerKind.PRIMARY:
             latest = await upstream.query_state(context.cluster, peer, context.node, context.password)
             if latest.timeline != primary.timeline:
                 return  # The primary went down, which is no reason to discard this data.
         if error:
-            error = await rebuild.clone(context, peer, primary, error)
+            error = await rewind_and_clone.clone(context, peer, primary, error)
         if error:
             context.set_state(ReplicaState.COPYING, f"{error}: from the start")
             await anyio.sleep(RECHECK_SECONDS)

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import subprocess
 
-from hasys.resources.postgresql.cluster_discovery import PostgresCluster, read_setting, start_setting_query
 from hasys.resources.postgresql.control_data import read_control_fields
+from hasys.resources.postgresql.local_instance_discovery import PostgresCluster, read_setting, start_setting_query
 
 _CONTROL_FIELDS = {
     "max_connections": "max_connections setting",

@@ -15,7 +15,6 @@ import anyio
 from hasys.model.database_replica_record import Pair
 from hasys.model.errors import Refused
 from hasys.resources.postgresql.config_maintenance import bypass_config_errors, restore_precedence
-from hasys.resources.postgresql.database_role import ACCESS_DENIED_SQLSTATES, repair_access
 from hasys.resources.postgresql.decisions import (
     MAX_LAG_SECONDS,
     AckStall,
@@ -25,6 +24,7 @@ from hasys.resources.postgresql.decisions import (
     track_stall,
     unacknowledged_commits,
 )
+from hasys.resources.postgresql.hasys_login_role import ACCESS_DENIED_SQLSTATES, repair_access
 from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, ReplicaState, apply_with_retry
 from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.settings import BLOCK_COMMITS

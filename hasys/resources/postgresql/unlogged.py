@@ -18,8 +18,8 @@ from pathlib import Path
 import anyio
 
 from hasys.resources.postgresql import control_data
-from hasys.resources.postgresql.cluster_discovery import PostgresCluster
-from hasys.resources.postgresql.managed_files import write_file
+from hasys.resources.postgresql.atomic_file_io import write_file
+from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.resources.postgresql.server import PostgresServer
 from hasys.util.files import sync_directory
 

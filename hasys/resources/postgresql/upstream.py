@@ -16,9 +16,9 @@ from typing import Any
 from anyio import to_thread
 
 from hasys.model.errors import HasysError
-from hasys.resources.postgresql.cluster_discovery import PostgresCluster
 from hasys.resources.postgresql.control_data import parse_history
 from hasys.resources.postgresql.interfaces import Peer
+from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.resources.postgresql.settings import ROLE
 from hasys.resources.postgresql.sql_session import SESSION_SETTINGS
 

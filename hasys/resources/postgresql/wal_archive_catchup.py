@@ -13,9 +13,9 @@ from pathlib import Path
 import anyio
 
 from hasys.resources.postgresql import control_data, divergence
-from hasys.resources.postgresql.cluster_discovery import PostgresCluster, read_setting, start_setting_query
+from hasys.resources.postgresql.atomic_file_io import write_file
 from hasys.resources.postgresql.interfaces import ReplicaState
-from hasys.resources.postgresql.managed_files import write_file
+from hasys.resources.postgresql.local_instance_discovery import PostgresCluster, read_setting, start_setting_query
 from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.upstream import Upstream
 

@@ -15,7 +15,7 @@ from anyio import to_thread
 
 from hasys.linux.disks.device import SYS
 from hasys.linux.procfs import read_value
-from hasys.resources.postgresql.cluster_discovery import PostgresCluster
+from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.resources.system_commands import CommandHung, CommandRunner
 
 PROBE_SECONDS = 5.0

@@ -14,7 +14,7 @@ from itertools import islice
 from pathlib import Path
 
 from hasys.directories.fuse import mount
-from hasys.directories.storage import bypass_detection, standby_view
+from hasys.directories.storage import bypass_detection, standby_read_only_mount
 from hasys.linux.disks import process_holders
 from hasys.linux.disks.process_holders import HolderCriteria
 from hasys.model import mount_table
@@ -67,7 +67,7 @@ def uncover(paths: Collection[str]) -> None:
     """Turn ``paths`` back into ordinary directories."""
     for path in paths:
         with suppress(OSError):
-            standby_view.unmount(path)
+            standby_read_only_mount.unmount(path)
 
 
 def has_files(paths: Mapping[str, Collection[str]]) -> bool:

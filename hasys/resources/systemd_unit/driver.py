@@ -30,7 +30,7 @@ from hasys.resources.application.graceful_stop import DEFAULT_GRACE_SECONDS, ter
 from hasys.resources.application.service_interface import Service, ServiceExit, ServicePaths, ServiceStatus, StartFailed
 from hasys.resources.application.supervision import SupervisedDriver, command_fingerprint
 from hasys.resources.driver import DriverContext, PermanentError, TemporaryError
-from hasys.resources.systemd_unit import unit_rules
+from hasys.resources.systemd_unit import unit_checks_and_drop_in
 from hasys.resources.systemd_unit.systemctl import RELOAD_TIMEOUT_SECONDS, Systemctl, UnitStatus
 from hasys.v1 import objects_pb2
 
@@ -114,14 +114,14 @@ class SystemdService(Service):
             raise PermanentError(refusal)
         status = await self._query_unit()
         self._needs_reload |= not any(
-            path.endswith(f".d/{unit_rules.DROP_IN_NAME}") for path in status.get_list("DropInPaths")
+            path.endswith(f".d/{unit_checks_and_drop_in.DROP_IN_NAME}") for path in status.get_list("DropInPaths")
         )
         if await self._install_drop_in(status):
             status = await self._query_unit()
         await self._update_cgroup(status)
         await self._context.wait_for_permit()  # The guard now knows the unit's cgroup.
         self._triggers = await self._triggers_of(status)
-        enabled_triggers = [trigger["Id"] for trigger in self._triggers if unit_rules.is_enabled(trigger)]
+        enabled_triggers = [trigger["Id"] for trigger in self._triggers if unit_checks_and_drop_in.is_enabled(trigger)]
         self._save_record(status)
         if status.is_exiting:
             await self._expedite_exit()
@@ -169,9 +169,13 @@ class SystemdService(Service):
     async def _install_drop_in(self, status: UnitStatus) -> bool:
         """Write the drop-in and its link, and reload systemd if needed. Return whether systemd was reloaded."""
         directory = self._systemctl.runtime_dir / f"{status['Id'] or self._unit}.d"
-        file, legacy, link = directory / unit_rules.DROP_IN_NAME, directory / LEGACY_DROP_IN, directory / START_LINK
+        file, legacy, link = (
+            directory / unit_checks_and_drop_in.DROP_IN_NAME,
+            directory / LEGACY_DROP_IN,
+            directory / START_LINK,
+        )
         node_unit = self._systemctl.node_unit
-        text = unit_rules.render_drop_in(
+        text = unit_checks_and_drop_in.render_drop_in(
             self.paths.instance.group, f"{directory.name}/{START_LINK}", node_unit, self._timeouts
         )
         try:
@@ -253,7 +257,9 @@ class SystemdService(Service):
             status = await self._query_unit()
         self._triggers = self._triggers or await self._triggers_of(status)
         risks = "; ".join(
-            filter(None, (await self._check_cgroup(status), *unit_rules.find_risks(status, self._triggers)))
+            filter(
+                None, (await self._check_cgroup(status), *unit_checks_and_drop_in.find_risks(status, self._triggers))
+            )
         )
         self._set_message(risks)
         if risks not in ("", self._risks):
@@ -349,7 +355,7 @@ async def preflight_error(unit: str, systemctl: Systemctl) -> str:
     if error := systemctl.availability_error():
         return error
     status = (await systemctl.show(unit))[0]
-    return unit_rules.find_obstacle(unit, status, _generator_link(unit, status, systemctl))
+    return unit_checks_and_drop_in.find_obstacle(unit, status, _generator_link(unit, status, systemctl))
 
 
 def _generator_link(unit: str, status: UnitStatus, systemctl: Systemctl) -> Path | None:

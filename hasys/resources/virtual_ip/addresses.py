@@ -26,7 +26,7 @@ from anyio import to_thread
 from hasys.linux import netlink
 from hasys.linux.netlink import InterfaceAddress, Link, RouteNetlink
 from hasys.resources.driver import PermanentError, TemporaryError
-from hasys.resources.virtual_ip import source_addresses, tcp_reset
+from hasys.resources.virtual_ip import source_address_avoidance, tcp_reset
 from hasys.resources.virtual_ip.netlink_listener import POLL_SECONDS, POLLS_PER_WAIT, NetlinkListener
 from hasys.resources.virtual_ip.network_interfaces import list_interfaces, preload
 from hasys.resources.virtual_ip.route_restoration import RouteTracker
@@ -286,7 +286,7 @@ class AddressTable:
                     if assigned not in self._managed
                 }
             )
-            self._native_ipv6_links = source_addresses.links_with_native_ipv6(dump)
+            self._native_ipv6_links = source_address_avoidance.links_with_native_ipv6(dump)
             self._update_addresses(frozenset(current))
 
     def _update_native(self, native: dict[str, tuple[str, float]]) -> None:
@@ -298,7 +298,7 @@ class AddressTable:
     def _dump_addresses(self, rtnetlink: RouteNetlink) -> list[InterfaceAddress]:
         """Return all addresses, after making sure that no virtual IP is preferred as the source address."""
         dump = rtnetlink.addresses()
-        if corrections := source_addresses.reordering_requests(dump):
+        if corrections := source_address_avoidance.reordering_requests(dump):
             rtnetlink.change(corrections)
         with suppress(OSError):
             self._routes.refresh(rtnetlink, dump)

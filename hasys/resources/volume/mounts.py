@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from hasys.linux import procfs
 from hasys.linux.disks import device as devices
-from hasys.linux.disks import kernel_holders
+from hasys.linux.disks import non_process_holders
 from hasys.linux.disks.device import Disk
 from hasys.linux.disks.related_mounts import is_mount_of
 from hasys.model import compat, mount_table
@@ -87,7 +87,7 @@ class MountManager:
         number = devices.number_of(device)
         aliases = map(devices.node_path, devices.aliases(number))
         for path in await self._claimed_devices({device, *aliases}):
-            upper = kernel_holders.claiming_device(devices.number_of(path))
+            upper = non_process_holders.claiming_device(devices.number_of(path))
             if upper:
                 return f"it belongs to {upper}: name that one as spec.device"
             points = [m.point for m in self.table() if is_mount_of(m, {devices.number_of(path)}, devices.number_of)]
@@ -174,13 +174,13 @@ class MountManager:
         """Return the obstacles to an unmount that killing processes cannot remove: loop devices and swap files."""
         points = [m.point for m in self._mounts_of(disk)] or [point]
         return [
-            *kernel_holders.loop_devices(disk.current_number, points),
-            *kernel_holders.swap_files(disk.current_number, points),
+            *non_process_holders.loop_devices(disk.current_number, points),
+            *non_process_holders.swap_files(disk.current_number, points),
         ]
 
     def mounted_by_others(self, disk: Disk, point: str) -> Collection[str]:
         """Describe everything else on this machine that mounts the disk automatically."""
-        return list(kernel_holders.automatic_mounts(disk.current_number, point, self.table()))
+        return list(non_process_holders.automatic_mounts(disk.current_number, point, self.table()))
 
     def rename_warning(self, disk: Disk) -> str:
         """Return a warning if the path of a mounted disk now refers to another disk, which the next start would use."""

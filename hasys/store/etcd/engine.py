@@ -30,7 +30,7 @@ from hasys.store.etcd.log_follower import TXN_TIMEOUT_SECONDS, EtcdLog, LogCallb
 from hasys.store.etcd.maintenance_warnings import MaintenanceMonitor
 from hasys.store.etcd.membership import EtcdMembership
 from hasys.store.etcd.peer_monitor import PeerMonitor, quorum_critical_members, server_errors
-from hasys.store.etcd.retired_log import retire_local_log
+from hasys.store.etcd.raft_log_retirement import retire_local_log
 from hasys.store.etcd.v3 import rpc_pb2 as pb
 from hasys.store.interfaces import (
     NO_CALLBACKS,
@@ -40,7 +40,7 @@ from hasys.store.interfaces import (
     LeadershipProof,
     StateMachine,
 )
-from hasys.store.leader.reachability import merge_faults
+from hasys.store.leader.guard_reachability import merge_faults
 from hasys.store.log.event_callbacks import Listeners
 from hasys.store.log.membership import Membership
 from hasys.store.log.proposals import ProposalQueue

@@ -10,7 +10,7 @@ from typing import cast
 from hasys.api.schema import kinds
 from hasys.api.schema.farm_expansion import runs_directly
 from hasys.api.schema.kinds import Ref
-from hasys.api.schema.lease_overrun import TIMED_KINDS, can_outlive_lease, unmount_deadline, watchdog_deadline
+from hasys.api.schema.post_lease_stop_time import TIMED_KINDS, can_outlive_lease, unmount_deadline, watchdog_deadline
 from hasys.api.schema.protobuf_conversion import seconds, timing_of
 from hasys.lease.assignments import Assignments, GroupAssignment
 from hasys.model.buckets import from_hex
@@ -21,7 +21,7 @@ from hasys.v1.api_pb2 import WatchResponse
 
 @dataclass(frozen=True, slots=True)
 class LeaseOverrun:
-    """How a group's resources can stay active on a lost node; see hasys/api/schema/lease_overrun.py."""
+    """How a group's resources can stay active on a lost node; see hasys/api/schema/post_lease_stop_time.py."""
 
     unmounted_after: float | None
     outlives_lease: bool

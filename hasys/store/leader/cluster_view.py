@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 
 from hasys.api.schema.kinds import Ref
 from hasys.config.member_conversion import member_from
-from hasys.lease.guard_observations import NodeFacts
+from hasys.lease.leader_view_of_guards import NodeFacts
 from hasys.model import cluster_view as model
 from hasys.model.timing import Timing
 from hasys.store.interfaces import ConsensusEngine, EngineStatus

@@ -20,12 +20,12 @@ from hasys.config import Member, NodeConfig
 from hasys.lease import connectivity_probe, wire
 from hasys.lease.assignments import Assignments
 from hasys.lease.grantor import Grantor
-from hasys.lease.guard_observations import NodeFacts
+from hasys.lease.leader_view_of_guards import NodeFacts
 from hasys.model.timing import Timing
 from hasys.store.interfaces import ConsensusEngine
 from hasys.store.leader.duplicate_members import DuplicateDetector
+from hasys.store.leader.guard_reachability import ProbeTracker
 from hasys.store.leader.lease_sockets import DatagramSockets, Route
-from hasys.store.leader.reachability import ProbeTracker
 
 log = logging.getLogger(__name__)
 

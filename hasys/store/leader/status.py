@@ -11,11 +11,11 @@ from google.protobuf.timestamp_pb2 import Timestamp
 
 from hasys.api.schema import protobuf_conversion
 from hasys.api.schema.kinds import RESOURCE_KINDS, kind_name, resource_in
-from hasys.api.schema.monitor_rules import monitor_type
+from hasys.api.schema.monitor_validation import monitor_type
 from hasys.api.schema.protobuf_conversion import seconds
 from hasys.api.schema.virtual_ip_interfaces import applies_to_node
 from hasys.config import NodeConfig
-from hasys.lease.guard_observations import NodeFacts
+from hasys.lease.leader_view_of_guards import NodeFacts
 from hasys.model import compat
 from hasys.model.cluster_view import ClusterView, Group, Node, Operation
 from hasys.model.farm_names import node_of

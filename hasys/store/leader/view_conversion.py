@@ -10,11 +10,11 @@ from hasys.api.schema.field_rules import fill_defaults
 from hasys.api.schema.kinds import RESOURCE_KINDS, Ref, resource_in, resource_kind
 from hasys.api.schema.protobuf_conversion import seconds, seconds_of
 from hasys.api.schema.virtual_ip_interfaces import interface_on as interface_on
-from hasys.lease.guard_observations import NodeFacts
+from hasys.lease.leader_view_of_guards import NodeFacts
 from hasys.model import cluster_view as model
 from hasys.model import compat
 from hasys.model.log_format import one_line
-from hasys.model.monitor_findings import Finding, MonitorAction
+from hasys.model.monitor_failures import Finding, MonitorAction
 from hasys.model.network_faults import LostNetworks
 from hasys.store.leader import preconditions
 from hasys.store.record_conversion import (

@@ -19,6 +19,7 @@ from hasys.store.interfaces import ApplyResult, LeadershipProof, StateMachine
 from hasys.store.log.membership import Membership
 from hasys.store.raft.competing_sites import CompetingSites
 from hasys.store.raft.elections import Elections
+from hasys.store.raft.empty_log_vote_check import Admission
 from hasys.store.raft.follower import Follower, ProposalForwarder
 from hasys.store.raft.journal import FIRST_INDEX, OpenedJournal, WriteJob
 from hasys.store.raft.leader import ConfirmCallback, Heartbeats, LeadershipTransfer, LogReplicator
@@ -34,7 +35,6 @@ from hasys.store.raft.log import (
 from hasys.store.raft.membership_changes import MembershipChanger
 from hasys.store.raft.progress import Progress, ProgressTracker
 from hasys.store.raft.state import RaftState
-from hasys.store.raft.voting_admission import Admission
 from hasys.v1 import raft_pb2 as pb
 
 

@@ -26,7 +26,7 @@ from hasys.store.interfaces import (
     LeadershipProof,
     StateMachine,
 )
-from hasys.store.leader.reachability import merge_faults
+from hasys.store.leader.guard_reachability import merge_faults
 from hasys.store.log.connections import TlsContexts
 from hasys.store.log.event_callbacks import Listeners, wait_for_call
 from hasys.store.log.file_operations import LogDirectory

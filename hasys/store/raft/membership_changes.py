@@ -1,8 +1,8 @@
 """Membership changes on the leader: one voter at a time, and never a change that would lose the live majority.
 
 A new member starts as a learner, which replicates the log but does not count. Once it has caught up and its journal is
-admitted (see :mod:`hasys.store.raft.voting_admission`), the leader promotes it to a voter with a second entry. Adding a
-member therefore costs no redundancy while the member catches up.
+admitted (see :mod:`hasys.store.raft.empty_log_vote_check`), the leader promotes it to a voter with a second entry.
+Adding a member therefore costs no redundancy while the member catches up.
 """
 
 from __future__ import annotations

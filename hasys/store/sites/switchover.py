@@ -14,7 +14,7 @@ from hasys.api.schema.kinds import Ref, copy_object, wrap
 from hasys.api.schema.protobuf_conversion import now
 from hasys.model import event_catalog
 from hasys.model.cluster_view import ClusterView, Group
-from hasys.placement import destination_sync, directory_replica_eligibility, node_selection
+from hasys.placement import directory_replica_eligibility, node_selection, pre_switchover_sync
 from hasys.placement.decision import Event
 from hasys.placement.node_conditions import condition_of
 from hasys.store.leader.decision_writer import build_event
@@ -52,7 +52,7 @@ def _find_obstacle(node: str, group: Group, view: ClusterView, *, prepared: bool
     """
     prepared = prepared and view.prepares_moves
     if reason := node_selection.find_obstacle(
-        node, destination_sync.assume_prepared(group, node, view) if prepared else group, view
+        node, pre_switchover_sync.assume_prepared(group, node, view) if prepared else group, view
     ):
         return reason
     if (
@@ -135,7 +135,7 @@ def prepare_destinations(machine: ClusterStateMachine, site: str, view: ClusterV
         if stored is None or not group.has_data or group.assignment.node in ("", node):
             continue
         before = group_record(stored.group.status)
-        after = destination_sync.with_destination(before, node, view.wall_time)
+        after = pre_switchover_sync.with_destination(before, node, view.wall_time)
         if after is not before:
             obj = copy_object(stored)
             write_record(after, obj, now())

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from hasys.config import ALONE_ALLOWED
-from hasys.workflows.group_addresses import GroupAddresses
+from hasys.workflows.per_site_virtual_ips import GroupAddresses
 from hasys.workflows.server_selection import check_servers, format_priorities
 
 if TYPE_CHECKING:

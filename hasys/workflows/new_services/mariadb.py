@@ -6,7 +6,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from hasys.workflows.group_addresses import GroupAddresses
+from hasys.workflows.per_site_virtual_ips import GroupAddresses
 from hasys.workflows.server_selection import check_servers
 from hasys.workflows.volumes.remote_steps import VolumeInfo, get_volume
 

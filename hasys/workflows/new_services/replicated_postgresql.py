@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from hasys.workflows.group_addresses import GroupAddresses, VirtualAddress
+from hasys.workflows.per_site_virtual_ips import GroupAddresses, VirtualAddress
 from hasys.workflows.server_selection import check_servers, format_priorities
 
 if TYPE_CHECKING:

@@ -13,8 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 from hasys.api.schema.errors import Invalid
 from hasys.api.schema.kinds import wrap
-from hasys.model.errors import Refused
-from hasys.model.volume_plan import (
+from hasys.model.drbd_volume_config import (
     IMAGE_DIR,
     ReplicaPlan,
     VolumePlan,
@@ -24,6 +23,7 @@ from hasys.model.volume_plan import (
     from_json,
     loop_device,
 )
+from hasys.model.errors import Refused
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.progress import ProgressCallback, ignore_progress
 from hasys.workflows.server_selection import eligible_nodes

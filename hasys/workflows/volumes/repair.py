@@ -6,8 +6,8 @@ import asyncio
 from typing import TYPE_CHECKING, Any
 
 from hasys.model.drbd_status import PRIMARY, STAND_ALONE, Peer
+from hasys.model.drbd_volume_config import SPLIT_BRAIN, format_size
 from hasys.model.errors import Refused, TimedOut
-from hasys.model.volume_plan import SPLIT_BRAIN, format_size
 from hasys.workflows.progress import ProgressCallback, ignore_progress
 from hasys.workflows.volumes.remote_steps import (
     MAX_STEP_SECONDS,

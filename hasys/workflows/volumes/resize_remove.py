@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING
 from hasys.api.schema.errors import Invalid
 from hasys.api.schema.kinds import Ref
 from hasys.model.drbd_status import PRIMARY, UP_TO_DATE
+from hasys.model.drbd_volume_config import format_size, from_json
 from hasys.model.errors import NotFound, Refused
-from hasys.model.volume_plan import format_size, from_json
 from hasys.workflows.progress import ProgressCallback, ignore_progress
 from hasys.workflows.server_selection import eligible_nodes
 from hasys.workflows.volumes.remote_steps import (

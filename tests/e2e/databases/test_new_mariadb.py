@@ -15,8 +15,8 @@ from hasys.api.schema.manifest import load
 from hasys.api.schema.validation import check_object
 from hasys.node.new_services.mariadb import init_database
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.group_addresses import GroupAddresses, parse_virtual_address
 from hasys.workflows.new_services import mariadb
+from hasys.workflows.per_site_virtual_ips import GroupAddresses, parse_virtual_address
 from hasys.workflows.volumes.remote_steps import VolumeInfo
 from tests.proofs import proves
 

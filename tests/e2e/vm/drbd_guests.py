@@ -21,7 +21,7 @@ resource r0 {{ protocol C; device /dev/drbd0; disk /dev/vdb; meta-disk internal;
 class DrbdEnv(VmEnv):
     """Two guests that each have a second disk as the DRBD backing device. No hasys node runs in them."""
 
-    PRELOADED_MODULES = ("hasys.cli.commands.processes", "hasys.node.volumes.steps", "tests.e2e.vm.volume")
+    PRELOADED_MODULES = ("hasys.cli.commands.processes", "hasys.node.volumes.step_command", "tests.e2e.vm.volume")
     PREFER_UML = True
 
     def _configure_members(self, directory: Path) -> None:

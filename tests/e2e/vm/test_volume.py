@@ -10,7 +10,7 @@ from dataclasses import replace
 
 import pytest
 
-from hasys.model.volume_plan import from_resource_file, render_resource_file
+from hasys.model.drbd_volume_config import from_resource_file, render_resource_file
 from tests.e2e.vm.drbd_guests import DrbdEnv
 from tests.e2e.vm.guests import NODES
 from tests.e2e.vm.volume_harness import append_line, create_volume, run_volume_command, two_guests

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from hasys.model.volume_plan import ReplicaPlan, VolumePlan
+from hasys.model.drbd_volume_config import ReplicaPlan, VolumePlan
 from tests.e2e.vm.drbd_guests import PORT
 from tests.e2e.vm.guests import NET, missing_prerequisite
 from tests.e2e.vm.systemd_guests import SystemdEnv

@@ -19,8 +19,14 @@ from click.testing import CliRunner, Result
 from hasys.api.schema.kinds import Ref
 from hasys.cli import cluster_connection
 from hasys.cli.main import app
+from hasys.model.drbd_volume_config import (
+    ReplicaPlan,
+    VolumePlan,
+    from_resource_file,
+    render_resource_file,
+    render_unit,
+)
 from hasys.model.errors import NotFound
-from hasys.model.volume_plan import ReplicaPlan, VolumePlan, from_resource_file, render_resource_file, render_unit
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.e2e.vm.drbd_guests import PORT, DrbdEnv

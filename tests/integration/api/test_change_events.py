@@ -6,7 +6,7 @@ import pytest
 
 from hasys.api.schema.kinds import Ref
 from hasys.api.schema.manifest import load
-from hasys.api.server.change_events import MAX_EVENTS, describe_diff
+from hasys.api.server.config_audit_events import MAX_EVENTS, describe_diff
 from hasys.v1 import objects_pb2 as pb
 from tests.support.api.cluster import Cluster
 from tests.support.api.objects import group, vip

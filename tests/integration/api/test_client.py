@@ -16,7 +16,7 @@ from hasys.api.client import Client, Context, connection, from_node_config, load
 from hasys.api.client.connection import LONG_KEEPALIVE_SECONDS
 from hasys.api.schema.errors import NO_ROLE, Denied, TooLarge
 from hasys.api.schema.kinds import Ref
-from hasys.api.server.status import StatusService
+from hasys.api.server.status_service import StatusService
 from hasys.model.errors import ConfigRefused, TimedOut, Unavailable, Unknown, Unreached
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb

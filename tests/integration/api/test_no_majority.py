@@ -14,7 +14,7 @@ import pytest
 
 from hasys.api.client import Client
 from hasys.api.server.forwarding import no_leader_message
-from hasys.manager.outages.no_quorum_status import probe_servers
+from hasys.manager.outages.no_quorum_polling import probe_servers
 from hasys.model.errors import NoMajority
 from hasys.store.state_machine import ClusterStateMachine as StateMachine
 from hasys.v1 import api_pb2 as api

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from hasys.directories.storage.ctime_watermark import SECOND_NS, Boot, Watermark
-from hasys.directories.storage.external_changes import Cutoff, Finding, compute_cutoff, inspect
+from hasys.directories.storage.offline_change_scan import Cutoff, Finding, compute_cutoff, inspect
 
 STOP_NS = 1_800_000_000 * SECOND_NS
 HOUR_NS = 3600 * SECOND_NS

@@ -41,7 +41,7 @@ from hasys.directories.fuse.protocol import (
 from hasys.directories.protocol import storage_interfaces, wire
 from hasys.directories.protocol.changes import Removed, Written
 from hasys.directories.protocol.dirty_set import DirtySet
-from hasys.directories.protocol.environment import Buffer, LocalReplica
+from hasys.directories.protocol.environment_interfaces import Buffer, LocalReplica
 from hasys.directories.protocol.messages import Applied, ApplyFailed, Flush, Flushed, Message, Ping, PutObject
 from hasys.directories.protocol.peer import Peer, PeerState
 from hasys.directories.protocol.primary import Primary

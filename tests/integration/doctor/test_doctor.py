@@ -19,9 +19,9 @@ from hasys.linux import cgroup
 from hasys.model.errors import ConfigRefused
 from hasys.node import paths as node_paths
 from hasys.node.doctor import host_checks
+from hasys.node.doctor.async_replica_free_space import check_batch_space
 from hasys.node.doctor.dns import check_dns_names
 from hasys.node.doctor.host_checks import BAD, GOOD, WARN, Finding
-from hasys.node.doctor.remote_site_space import check_batch_space
 from hasys.node.doctor.uid_gid_consistency import check_file_owners
 from hasys.reconciler import persistent_object_cache
 from hasys.v1 import api_pb2

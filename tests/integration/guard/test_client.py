@@ -13,7 +13,7 @@ import anyio
 import pytest
 
 from hasys.guard import client
-from hasys.guard.plan_entries import Address, AddressEntry
+from hasys.guard.fence_plan_entries import Address, AddressEntry
 from hasys.guard.protocol import FilterAddresses, Plan
 from hasys.model.errors import Refused
 

@@ -10,10 +10,10 @@ from pathlib import Path
 import pytest
 
 from hasys.guard import shared_disk_release
-from hasys.guard.plan_entries import MountEntry
+from hasys.guard.fence_plan_entries import MountEntry
 from hasys.guard.shared_disk_release import DiskReleaser, ReleaseProgress
+from hasys.linux.disks.forced_unmount import ReleaseResult
 from hasys.linux.disks.forked_worker import ProgressCallback
-from hasys.linux.disks.release import ReleaseResult
 from tests.proofs import proves
 
 DISK = MountEntry("/dev/sdb", "/srv/data", "disk", "8:16", 5)

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from hasys.config import WatchdogConfig
-from hasys.guard.plan_entries import AddressEntry, CgroupEntry
+from hasys.guard.fence_plan_entries import AddressEntry, CgroupEntry
 from hasys.guard.protocol import Plan
 from hasys.guard.state_file import AgentProcess, PersistentState
 from hasys.guard.watchdog import WatchdogDevice, load_driver

@@ -9,11 +9,11 @@ from typing import Any, cast
 
 import pytest
 
-from hasys.api.server.no_quorum_groups import HeldGroup, held_groups
+from hasys.api.server.local_status_without_quorum import HeldGroup, held_groups
 from hasys.manager.database import Database
+from hasys.manager.history.availability_calculation import AvailabilityRecord, compute_availability
 from hasys.manager.history.event_store import ALL_TIME, TimeSpan
-from hasys.manager.history.interruptions import AvailabilityRecord, compute_availability
-from hasys.manager.outages.no_quorum_status import merge_responses
+from hasys.manager.outages.no_quorum_polling import merge_responses
 from hasys.manager.outages.outage_store import OutageLog
 from hasys.manager.outages.tracker import NO_MAJORITY, UNREACHABLE, OutageTracker, Period
 from hasys.util import group_state_files

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from hasys.monitors.single_check import try_monitor
+from hasys.monitors.check_dry_run import try_monitor
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 from tests.support.store.builders import group, vip

@@ -11,7 +11,7 @@ import pytest
 from hasys.config import CommonStart, NodeConfig
 from hasys.config.node_yaml_parser import load
 from hasys.model.errors import ConfigRefused, Unreached
-from hasys.node import shutdown_handover
+from hasys.node import shutdown_drain
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.support.cli.fake_cluster import FakeCluster, operation_ends, web_group
@@ -19,13 +19,13 @@ from tests.support.cli.fake_systemctl import FakeSystemctl
 
 
 def hand_over(config: NodeConfig) -> None:
-    shutdown_handover.hand_over(config, lambda line: print(line, file=sys.stderr))
+    shutdown_drain.hand_over(config, lambda line: print(line, file=sys.stderr))
 
 
 @pytest.fixture
 def local_cluster(monkeypatch: pytest.MonkeyPatch) -> FakeCluster:
     fake = FakeCluster()
-    monkeypatch.setattr("hasys.node.shutdown_handover._create_client", lambda _config: fake)
+    monkeypatch.setattr("hasys.node.shutdown_drain._create_client", lambda _config: fake)
     return fake
 
 
@@ -94,7 +94,7 @@ def test_failed_drain_is_reported_with_its_reason(
 def test_wait_is_bounded_by_stop_timeout_of_groups(
     local_cluster: FakeCluster, cluster_dir: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("hasys.node.shutdown_handover._TIMEOUT_MARGIN_SECONDS", 0.0)
+    monkeypatch.setattr("hasys.node.shutdown_drain._TIMEOUT_MARGIN_SECONDS", 0.0)
     group = web_group()
     group.spec.failover.stop_timeout.FromMilliseconds(20)
     local_cluster.put(group)

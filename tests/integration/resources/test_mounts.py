@@ -36,7 +36,7 @@ def manager(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FakeMountManager
         (tmp_path / "dev/block").mkdir(parents=True, exist_ok=True)
         (tmp_path / "dev/block" / number).symlink_to(tmp_path / "devices" / name)
     monkeypatch.setattr(device, "SYS", tmp_path)
-    for module in ("hasys.linux.disks.device", "hasys.linux.disks.kernel_holders"):
+    for module in ("hasys.linux.disks.device", "hasys.linux.disks.non_process_holders"):
         monkeypatch.setattr(f"{module}.number_of", lambda path: {"/dev/sdb": "8:16"}.get(path, ""))
     return FakeMountManager()
 

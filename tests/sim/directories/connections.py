@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from unittest.mock import patch
 
 from hasys.directories.protocol import async_sender, change_stream, receiver_session, wire
-from hasys.directories.protocol.environment import Buffer
+from hasys.directories.protocol.environment_interfaces import Buffer
 from hasys.directories.protocol.messages import Message
 from tests.sim.directories.clock import Clock, Process
 

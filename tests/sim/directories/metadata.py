@@ -11,7 +11,7 @@ from copy import deepcopy
 from dataclasses import dataclass, field
 from typing import Any
 
-from hasys.directories.protocol.environment import Callback, Checkpoint, IntentRecord
+from hasys.directories.protocol.environment_interfaces import Callback, Checkpoint, IntentRecord
 from hasys.model.in_sync_set import ReplicaMetadata
 
 

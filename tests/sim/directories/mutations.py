@@ -17,7 +17,7 @@ from hasys.config import ALONE_ALLOWED, ARBITER
 from hasys.directories.protocol import receiver_session
 from hasys.directories.protocol.block_resync import BlockResync
 from hasys.directories.protocol.changes import ObjectId, Written
-from hasys.directories.protocol.environment import Callback, Checkpoint, StoreResponse
+from hasys.directories.protocol.environment_interfaces import Callback, Checkpoint, StoreResponse
 from hasys.directories.protocol.in_sync_set import InSyncSet
 from hasys.directories.protocol.messages import StartCheckpoint
 from hasys.directories.protocol.peer import Peer, PeerState

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from contextlib import nullcontext
 from functools import partial
 
-from hasys.directories.protocol.environment import Checkpoint
+from hasys.directories.protocol.environment_interfaces import Checkpoint
 from hasys.directories.protocol.primary import Primary
 from hasys.model.in_sync_set import SITE_GENERATION_STEP
 from tests.sim.directories.connections import skip_serialization

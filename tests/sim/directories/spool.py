@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import replace
 
 from hasys.directories.protocol.changes import Written
-from hasys.directories.protocol.environment import Callback
+from hasys.directories.protocol.environment_interfaces import Callback
 from hasys.directories.protocol.messages import ToReceiver
 
 

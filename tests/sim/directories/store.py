@@ -10,7 +10,7 @@ from collections.abc import Callable
 from functools import partial
 
 from hasys.config import ARBITER, TAKEOVER_POLICIES
-from hasys.directories.protocol.environment import StoreResponse
+from hasys.directories.protocol.environment_interfaces import StoreResponse
 from hasys.model.errors import Refused
 from hasys.model.in_sync_set import (
     SUPERSEDE_GENERATION_STEP,
@@ -107,7 +107,7 @@ class FakeStore:
 class FakeAgent:
     """One node's connection to the store in one epoch.
 
-    It implements :class:`hasys.directories.protocol.environment.InSyncStore`.
+    It implements :class:`hasys.directories.protocol.environment_interfaces.InSyncStore`.
     """
 
     def __init__(self, store: FakeStore, process: Process, node: str, epoch: int) -> None:

@@ -20,7 +20,7 @@ from pkgutil import iter_modules
 
 from hasys.config import ARBITER
 from hasys.directories import protocol
-from hasys.directories.protocol.environment import LocalReplica
+from hasys.directories.protocol.environment_interfaces import LocalReplica
 from hasys.directories.protocol.peer import ReplicationLimits
 from hasys.directories.protocol.primary import Primary
 from hasys.directories.protocol.receiver import Receiver

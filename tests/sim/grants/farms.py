@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 
 from hasys.lease.bucket_ownership import BucketTracker
-from hasys.lease.effects import SetBuckets
 from hasys.lease.farm_grants import FarmGrantor
 from hasys.lease.grantor import Grantor
-from hasys.lease.guard_observations import LeadershipProof
 from hasys.lease.holder import LeaseHolder
-from hasys.lease.open_buckets import FarmInstances
+from hasys.lease.holder_actions import SetBuckets
+from hasys.lease.holder_farm_buckets import FarmInstances
+from hasys.lease.leader_view_of_guards import LeadershipProof
 from hasys.lease.wire import Grant, KeepAlive
 from hasys.model.buckets import ALL_BUCKETS
 from hasys.model.farm_names import instance_name, is_instance

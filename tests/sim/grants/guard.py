@@ -10,7 +10,9 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, replace
 
-from hasys.lease.effects import (
+from hasys.lease.group_hold_rules import Right
+from hasys.lease.holder import LeaseHolder
+from hasys.lease.holder_actions import (
     Effect,
     Extend,
     OverrideBounded,
@@ -21,9 +23,7 @@ from hasys.lease.effects import (
     TokenAcquired,
     TokenDropped,
 )
-from hasys.lease.holder import LeaseHolder
 from hasys.lease.holder_state import HolderState, PlannedGroup, QuorumOverride
-from hasys.lease.rights import Right
 from hasys.lease.wire import Grant, KeepAlive
 from hasys.model.errors import Refused
 from hasys.model.farm_names import is_instance

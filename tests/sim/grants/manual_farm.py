@@ -7,9 +7,9 @@ from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 
 from hasys.lease.assignments import Assignments, GroupAssignment
-from hasys.lease.effects import Effect, SetBuckets
 from hasys.lease.grantor import Grantor
 from hasys.lease.holder import LeaseHolder
+from hasys.lease.holder_actions import Effect, SetBuckets
 from hasys.lease.wire import Grant, KeepAlive
 from hasys.model.buckets import ALL_BUCKETS
 from hasys.model.farm_names import instance_name

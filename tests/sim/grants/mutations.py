@@ -9,9 +9,9 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 
 from hasys.lease.assignments import GroupAssignment
-from hasys.lease.effects import Effect
 from hasys.lease.grantor import Grantor
 from hasys.lease.holder import LeaseHolder
+from hasys.lease.holder_actions import Effect
 from hasys.lease.wire import UNKNOWN_HEALTH, Grant, GuardHealth, KeepAlive
 from hasys.model.timing import Timing
 from hasys.store.interfaces import LeadershipProof

@@ -1,13 +1,15 @@
-"""Check that a guard holds, extends and ends its rights only as the table in :mod:`hasys.lease.rights` allows."""
+"""Check that a guard holds, extends and ends its rights only as the table in :mod:`hasys.lease.group_hold_rules`
+allows.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from hasys.lease.effects import Effect, Revoke
+from hasys.lease.group_hold_rules import RULES_BY_POLICY, ExtendedBy, OnExpiry, OnProbe
 from hasys.lease.holder import REVOKED_BY
+from hasys.lease.holder_actions import Effect, Revoke
 from hasys.lease.holder_state import HeldGroup
-from hasys.lease.rights import RULES_BY_POLICY, ExtendedBy, OnExpiry, OnProbe
 from tests.sim.grants.world import Violation
 
 KEEPALIVE, GRANT, PROBE, LOCK, OTHER = "a keep-alive", "a grant", "a probe", "a lock", "something else"

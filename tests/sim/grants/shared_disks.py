@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
 from hasys.lease.assignments import Assignments
-from hasys.lease.effects import Effect, Permit, StaleEpoch
+from hasys.lease.holder_actions import Effect, Permit, StaleEpoch
 from hasys.lease.wire import Grant, KeepAlive
 from tests.sim.grants.guard import Guard
 from tests.sim.grants.kernel import Kernel

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from hasys.lease.effects import Effect, Extend, Permit, Revoke, StaleEpoch
+from hasys.lease.holder_actions import Effect, Extend, Permit, Revoke, StaleEpoch
 from hasys.lease.holder_state import HolderState, PlannedGroup
 from hasys.lease.wire import DatagramRefused, Grant, KeepAlive
 

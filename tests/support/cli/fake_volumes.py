@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from hasys.api.schema.kinds import Ref
+from hasys.model.drbd_volume_config import ReplicaPlan, VolumePlan
 from hasys.model.errors import NotFound
-from hasys.model.volume_plan import ReplicaPlan, VolumePlan
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.support.cli.fake_cluster import FakeCluster

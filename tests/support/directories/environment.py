@@ -26,7 +26,7 @@ from anyio.from_thread import BlockingPortal, start_blocking_portal
 from hasys.directories import control_protocol
 from hasys.directories.fuse import mount
 from hasys.directories.listener import ReplicationListener
-from hasys.directories.storage import standby_view
+from hasys.directories.storage import standby_read_only_mount
 from hasys.model.errors import Refused
 from hasys.model.in_sync_set import CopySet, apply_change, initial_set
 from tests.support.certs import ClusterCa, issue, make_ca
@@ -197,7 +197,7 @@ class Node:
 
     def corrupt(self, name: str) -> None:
         """Change one byte of a file without the worker's knowledge, as silent disk corruption does."""
-        directory, _ = standby_view.open_past_view(str(self.path))
+        directory, _ = standby_read_only_mount.open_past_view(str(self.path))
         file = os.open(name, os.O_WRONLY, dir_fd=directory)
         os.pwrite(file, b"!", 1000)
         os.close(file)
@@ -233,7 +233,7 @@ class Node:
         """Simulate a power loss: kill the worker and discard everything that has not reached the disk."""
         if self.is_alive:
             self.kill()
-        standby_view.unmount(str(self.path))
+        standby_read_only_mount.unmount(str(self.path))
         disk = os.open(self.path, os.O_RDONLY)
         fcntl.ioctl(disk, _EXT4_IOC_SHUTDOWN, struct.pack("I", _NO_LOG_FLUSH))
         os.close(disk)
@@ -248,7 +248,7 @@ class Node:
 
     def unmount_disk(self) -> None:
         """Unmount the disk. No worker may be using it."""
-        standby_view.unmount(str(self.path))
+        standby_read_only_mount.unmount(str(self.path))
         subprocess.run(["umount", self.path], check=True)
 
     def mount_disk(self) -> None:
@@ -262,7 +262,7 @@ class Node:
         if self.is_alive:
             self.kill()
         for name in os.listdir(self._base_dir):  # Include directories that are no longer configured.
-            standby_view.unmount(str(self._base_dir / name))
+            standby_read_only_mount.unmount(str(self._base_dir / name))
         self.disconnect_agent()
         if os.path.ismount(self.path):
             subprocess.run(["umount", self.path], check=True)

@@ -14,16 +14,16 @@ from dataclasses import replace
 from typing import Any
 
 from hasys.config import WatchdogConfig
-from hasys.guard import report_journal
+from hasys.guard import undelivered_reports
 from hasys.guard.address_filter import AddressFilter, FilterError, FilterStats
 from hasys.guard.core import Guard
 from hasys.guard.event_loop import EventLoop
 from hasys.guard.fence import ReleaseProgress
-from hasys.guard.plan_entries import MountEntry, SharedEntry
+from hasys.guard.fence_plan_entries import MountEntry, SharedEntry
 from hasys.guard.protocol import StoreEndpoint
-from hasys.guard.report_journal import Report
 from hasys.guard.state_file import AgentProcess, PersistentState
 from hasys.guard.system_interfaces import ArbiterWorker, CrashLogFile, FileWriter, GuardDependencies
+from hasys.guard.undelivered_reports import Report
 from hasys.guard.watchdog import WatchdogManager
 from hasys.lease import connectivity_probe
 from hasys.lease.connectivity_probe import ProbeRequest
@@ -461,7 +461,7 @@ class GuardHarness:
 
     def reports(self, kind: type[Report]) -> list[dict[str, Any]]:
         """Return the reports of one kind that the agent has yet to deliver to the store."""
-        return report_journal.to_json(self.guard.persistent.reports, kind)
+        return undelivered_reports.to_json(self.guard.persistent.reports, kind)
 
     def events(self, kind: str) -> list[Mapping[str, Any]]:
         """Return the events of one kind that the guard has pushed to the agent."""

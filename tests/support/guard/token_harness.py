@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from hasys.guard.plan_entries import AddressEntry, CgroupEntry
+from hasys.guard.fence_plan_entries import AddressEntry, CgroupEntry
 from hasys.guard.protocol import Plan
 from hasys.guard.state_file import AgentProcess, PersistentState
 from hasys.guard.system_interfaces import FileWriter

@@ -22,9 +22,9 @@ from typing import Protocol
 from hasys.guard.address_filter import AddressFilter
 from hasys.guard.farm.network_interface_setup import FarmInterfaces
 from hasys.guard.farm.nftables_filter import NftFarmFilter
+from hasys.guard.fence_plan_entries import FarmEntry, RelayEntry, SharedEntry
 from hasys.guard.nft import Nft
 from hasys.guard.nft_elements import INET, NftElements
-from hasys.guard.plan_entries import FarmEntry, RelayEntry, SharedEntry
 from hasys.linux.netlink import Netlink, Request, RouteNetlink
 from hasys.model.farm_names import instance_name
 from hasys.resources.virtual_ip.announce import Announcer

@@ -10,7 +10,7 @@ import sys
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
-from hasys.directories.fs import cache_limit, filesystem
+from hasys.directories.fs import filesystem, inode_cache_limiter
 from hasys.directories.fs.request_context import NullReplicator
 from hasys.directories.fs.tree import Tree
 from hasys.directories.fuse import mount
@@ -152,10 +152,10 @@ def main() -> int:
     parser.add_argument("here")
     parser.add_argument("there")
     parser.add_argument("--exclude", action="append", default=[])
-    parser.add_argument("--most", type=int, default=cache_limit.MAX_CACHED_NODES)
+    parser.add_argument("--most", type=int, default=inode_cache_limiter.MAX_CACHED_NODES)
     parser.add_argument("--open", type=int, default=4096, help="descriptors")
     args = parser.parse_args()
-    cache_limit.MAX_CACHED_NODES = args.most
+    inode_cache_limiter.MAX_CACHED_NODES = args.most
     loop = EventLoop()
 
     def open_store(path: str) -> DiskStore:

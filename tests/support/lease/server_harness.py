@@ -12,8 +12,8 @@ from pathlib import Path
 
 from hasys.config import Member, NodeConfig
 from hasys.lease.assignments import Assignments, GroupAssignment
-from hasys.lease.effects import SetBuckets
 from hasys.lease.holder import LeaseHolder
+from hasys.lease.holder_actions import SetBuckets
 from hasys.lease.wire import Grant, KeepAlive, LeaderHint, decode, derive_key, encode
 from hasys.model.timing import PROFILES
 from hasys.store.interfaces import ApplyResult, EngineStatus, LeadershipProof

@@ -15,12 +15,12 @@ from anyio.lowlevel import checkpoint
 from hasys.api.schema import kinds
 from hasys.api.schema.kinds import Ref, Resource
 from hasys.guard.client import GuardUnavailable, OverrideStarted, ReleaseBlocked, StaleEpoch
-from hasys.guard.plan_entries import Address, AddressEntry
+from hasys.guard.fence_plan_entries import Address, AddressEntry
 from hasys.guard.protocol import Plan
 from hasys.linux.disks.device import Disk
 from hasys.model.errors import Unavailable
 from hasys.model.mount_table import Mount
-from hasys.reconciler.address_registration import AddressRegistrar
+from hasys.reconciler.address_filter_registration import AddressRegistrar
 from hasys.reconciler.cache import ObjectCache
 from hasys.reconciler.group_reconciler import GroupReconciler
 from hasys.reconciler.node_context import NodeContext

@@ -9,7 +9,7 @@ import pytest
 
 from hasys.config import Member, NodeConfig
 from hasys.store.backup_restore import Backup
-from hasys.store.bootstrap import sync_objects
+from hasys.store.cluster_object_sync import sync_objects
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from hasys.api.schema.kinds import wrap
 from hasys.config import Member, NodeConfig
-from hasys.lease.guard_observations import NodeFacts
+from hasys.lease.leader_view_of_guards import NodeFacts
 from hasys.lease.wire import GuardHealth
 from hasys.store.leader.controllers import Controllers
 from hasys.store.state_machine import ClusterStateMachine

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from hasys.api.schema.lease_overrun import can_outlive_lease
+from hasys.api.schema.post_lease_stop_time import can_outlive_lease
 from hasys.api.schema.validation import check_objects
 from hasys.reconciler.cache import ObjectCache
 from hasys.reconciler.dns_targets import find_dns_target

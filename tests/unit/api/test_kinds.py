@@ -22,35 +22,37 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     "VirtualIP": (
         # An address is unique in the cluster, is filtered by the guard, and is shown in the status of its group.
         "api/schema/virtual_ip_interfaces.py", "api/schema/resource_claims.py", "api/server/address_conflicts.py",
-        "drill/runner.py", "manager/cluster_state.py", "reconciler/address_", "reconciler/release.py",
+        "drill/runner.py", "manager/cluster_state.py", "reconciler/address_", "reconciler/group_teardown.py",
         "reconciler/virtual_ip_index.py",
         "resources/preflight.py", "resources/registry.py", "resources/spec_defaults.py", "store/indexed_objects.py",
         "store/leader/status.py", "store/leader/view_conversion.py", "store/transaction.py",
         # Farms, monitors, sites and two other kinds refer to addresses.
-        "api/schema/farm_expansion.py", "api/server/no_quorum_groups.py",
-        "reconciler/farm_address_info.py", "api/schema/monitor_rules.py",
+        "api/schema/farm_expansion.py", "api/server/local_status_without_quorum.py",
+        "reconciler/farm_address_info.py", "api/schema/monitor_validation.py",
         "monitors/", "cli/commands/site_checklist.py", "modules/site_addresses.py", "api/schema/kinds/dns_name.py",
         "reconciler/dns_targets.py", "api/schema/kinds/load_balancer.py",
         # 'hasys init' offers a first address.
         "cli/init_prompts.py",
     ),
     # The agent unmounts a block device that is mounted on the wrong node.
-    "SharedDisk": ("reconciler/standby_readiness.py", "reconciler/release.py"),
+    "SharedDisk": ("reconciler/standby_readiness.py", "reconciler/group_teardown.py"),
     # These three kinds have replicas, which have records, reports, checks and commands of their own.
     "ReplicatedVolume": (
-        "api/schema/monitor_rules.py", "api/server/replica_record_updates.py", "cli/commands/volume/",
-        "monitors/agent_state.py", "node/doctor/", "reconciler/standby_readiness.py", "reconciler/release.py",
+        "api/schema/monitor_validation.py", "api/server/replica_record_updates.py", "cli/commands/volume/",
+        "monitors/agent_state.py", "node/doctor/", "reconciler/standby_readiness.py", "reconciler/group_teardown.py",
         "resources/registry.py", "store/leader/view_conversion.py", "store/backup_restore.py", "workflows/volumes/",
         "node/volumes/",
     ),
     "PostgreSQL": (
-        "api/schema/quorum_rules.py", "api/server/agent_reports.py", "api/server/replica_record_updates.py",
-        "cli/commands/what_if.py", "cli/output/site_data_loss.py", "cli/output/stale_status.py", "node/doctor/",
+        "api/schema/quorum_mode_restrictions.py", "api/server/agent_reports.py", "api/server/replica_record_updates.py",
+        "cli/commands/what_if.py", "cli/output/site_takeover_forecast.py", "cli/output/lost_node_state_masking.py",
+        "node/doctor/",
         "reconciler/drills.py", "reconciler/replicas/", "resources/registry.py", "store/leader/status.py",
         "store/leader/view_conversion.py",
     ),
     "ReplicatedDirectory": (
-        "api/schema/quorum_rules.py", "api/server/agent_reports.py", "cli/commands/directory.py", "directories/",
+        "api/schema/quorum_mode_restrictions.py", "api/server/agent_reports.py", "cli/commands/directory.py",
+        "directories/",
         "node/doctor/", "reconciler/drills.py", "reconciler/replicas/", "resources/registry.py",
         "store/leader/replica_status.py", "store/leader/status.py", "store/leader/view_conversion.py",
         "store/backup_restore.py",

@@ -13,7 +13,7 @@ from hasys.api.server.maintenance_service import MAX_MEMBERS, MAX_VOTERS, Mainte
 from hasys.config import Member, NodeConfig
 from hasys.config.member_conversion import spec_of
 from hasys.model.errors import Refused
-from hasys.store.member_discovery import MemberDirectory
+from hasys.store.member_list_resolution import MemberDirectory
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from hasys.api.client.caller_authentication import Caller
-from hasys.api.schema import monitor_rules
+from hasys.api.schema import monitor_validation
 from hasys.api.schema.deletion_checks import check_deletion
 from hasys.api.schema.field_rules import fill_defaults
 from hasys.api.schema.kinds import Ref
@@ -13,7 +13,7 @@ from hasys.api.schema.manifest import load
 from hasys.api.schema.validation import check_objects
 from hasys.api.server.agent_reports import plan_report
 from hasys.model.errors import Refused
-from hasys.model.monitor_findings import MonitorAction
+from hasys.model.monitor_failures import MonitorAction
 from hasys.store.leader.view_conversion import group_of
 from hasys.store.metrics import MAX_AGE_SECONDS, StoreMetrics
 from hasys.v1 import api_pb2 as api
@@ -275,6 +275,6 @@ def test_node_metrics_expire_and_are_bounded() -> None:
 
 def test_monitor_type_is_derived_from_spec() -> None:
     spec = mpb.MonitorSpec(virtual_ip=mpb.VirtualIPMonitor())
-    assert monitor_rules.monitor_type(spec) == "virtualIP"
-    assert monitor_rules.monitor_type(mpb.MonitorSpec()) == ""
-    assert len(monitor_rules.MONITOR_TYPES) == 19
+    assert monitor_validation.monitor_type(spec) == "virtualIP"
+    assert monitor_validation.monitor_type(mpb.MonitorSpec()) == ""
+    assert len(monitor_validation.MONITOR_TYPES) == 19

@@ -12,8 +12,8 @@ import pytest
 from hasys.api.client.caller_authentication import ADMIN, Caller
 from hasys.api.client.status_stream import StatusMerger
 from hasys.api.server.call_context import CallContext
-from hasys.api.server.status import SLICE_SECONDS, StatusService
 from hasys.api.server.status_deltas import StatusDiffer, StatusSnapshot
+from hasys.api.server.status_service import SLICE_SECONDS, StatusService
 from hasys.api.server.stream_limits import StreamLimiter
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import api_pb2

@@ -16,7 +16,7 @@ from hasys.api.schema.deletion_checks import check_deletion
 from hasys.api.schema.field_rules import fill_defaults
 from hasys.api.schema.kinds import Ref, copy_object, ref_of
 from hasys.api.schema.operation_validation import check_operation
-from hasys.api.schema.quorum_rules import check_etcd, check_voters
+from hasys.api.schema.quorum_mode_restrictions import check_etcd, check_voters
 from hasys.api.schema.validation import check_objects
 from hasys.model.farm_names import MAX_INSTANCES_PER_NODE
 from hasys.store.state_machine import ClusterStateMachine

@@ -10,7 +10,7 @@ from hasys.api.client.caller_authentication import ADMIN, Caller
 from hasys.api.schema.errors import Invalid
 from hasys.api.schema.protobuf_conversion import duration, seconds
 from hasys.api.server.call_context import CallContext
-from hasys.api.server.what_if import WhatIfService, last_move_durations
+from hasys.api.server.what_if_service import WhatIfService, last_move_durations
 from hasys.model.errors import NotFound
 from hasys.store.leader.assignment_cache import AssignmentCache
 from hasys.store.leader.status import StatusBuilder

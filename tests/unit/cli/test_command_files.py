@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from hasys.model.errors import Refused, Unreached
-from hasys.node import command_files
-from hasys.node.command_files import (
+from hasys.node import trigger_file_watcher
+from hasys.node.trigger_file_watcher import (
     COMMANDS,
     build_operations,
     check_directory,
@@ -110,7 +110,7 @@ def test_unreachable_cluster_is_recorded_in_result_file_without_raising(tmp_path
     write_result(tmp_path, "HA_MANUAL_FAILOVER.DAT", lines)
     write_result(tmp_path, "HA_MANUAL_FAILOVER.DAT", lines)
     assert (tmp_path / "HA_MANUAL_FAILOVER.DAT.result").read_text() == "failed: no server reached\n"
-    assert command_files.consume_command_files(tmp_path) == []
+    assert trigger_file_watcher.consume_command_files(tmp_path) == []
 
 
 @proves("T64")

@@ -10,7 +10,7 @@ import pytest
 from click.shell_completion import BashComplete
 
 from hasys.api.schema.kinds import Ref
-from hasys.cli.command_suggestions import COMMAND_SUGGESTIONS
+from hasys.cli.foreign_command_hints import COMMAND_SUGGESTIONS
 from hasys.cli.main import app
 from hasys.model.errors import Unreached
 from hasys.v1 import objects_pb2 as pb

@@ -8,8 +8,8 @@ from typing import cast
 
 import pytest
 
-from hasys.cli.output import site_data_loss
-from hasys.cli.output.site_data_loss import LocalReplicaState, TakeoverForecast, forecast_takeover
+from hasys.cli.output import site_takeover_forecast
+from hasys.cli.output.site_takeover_forecast import LocalReplicaState, TakeoverForecast, forecast_takeover
 from hasys.config import NodeConfig
 from hasys.directories.storage.local_replica import ReplicaLag
 from tests.proofs import proves
@@ -22,8 +22,8 @@ DR1 = cast(NodeConfig, SimpleNamespace(name="dr1", me=SimpleNamespace(site="busa
 def forecast(
     sites: TwoSites, monkeypatch: pytest.MonkeyPatch, database: LocalReplicaState, directory: ReplicaLag | None = None
 ) -> TakeoverForecast:
-    monkeypatch.setattr(site_data_loss, "_inspect_database", lambda *_: database)
-    monkeypatch.setattr(site_data_loss, "read_lag", lambda *_: directory)
+    monkeypatch.setattr(site_takeover_forecast, "_inspect_database", lambda *_: database)
+    monkeypatch.setattr(site_takeover_forecast, "read_lag", lambda *_: directory)
     (result,) = forecast_takeover(sites.machine, DR1)
     return result
 

@@ -17,10 +17,10 @@ from hasys.api.schema.field_rules import fill_defaults
 from hasys.api.schema.kinds import Ref, ref_of
 from hasys.api.schema.validation import check_objects
 from hasys.cli.commands.volume import commands
-from hasys.model import volume_plan
+from hasys.model import drbd_volume_config
+from hasys.model.drbd_volume_config import VolumePlan
 from hasys.model.errors import Refused
-from hasys.model.volume_plan import VolumePlan
-from hasys.node.volumes import data_import, provisioning, steps
+from hasys.node.volumes import data_import, provisioning, step_command
 from hasys.node.volumes import host as volumes_host
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
@@ -99,7 +99,7 @@ def test_interrupted_create_resumes_with_existing_plan(hasys: Run, monkeypatch: 
 
     def respond(step: str, node: str, arguments: dict[str, Any]) -> dict[str, Any] | str:
         if step == "make":
-            plans.append(volume_plan.from_json(arguments["text"]))
+            plans.append(drbd_volume_config.from_json(arguments["text"]))
         response = respond_ready(step, node, arguments)
         assert isinstance(response, dict)
         return {**response, "plan": PLAN.to_json()} if step == "check" and node == "n1" else response
@@ -113,10 +113,10 @@ def test_interrupted_create_resumes_with_existing_plan(hasys: Run, monkeypatch: 
 
 def test_interrupted_create_identifies_disk_by_stable_name(monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise ``--disk /dev/sdb1`` would not match the disk in the plan."""
-    monkeypatch.setattr(steps, "stable_name", lambda path, _: f"/dev/disk/by-id/wwn-{path[-4:]}")
+    monkeypatch.setattr(step_command, "stable_name", lambda path, _: f"/dev/disk/by-id/wwn-{path[-4:]}")
     for name, response in {"drbd_version": 8, "numbers_in_use": ([], []), "read_plan": PLAN}.items():
         monkeypatch.setattr(volumes_host, name, lambda *_, response=response: response)
-    response = steps.check("data", "/dev/sdb1", 0, "ext4")
+    response = step_command.check("data", "/dev/sdb1", 0, "ext4")
     assert (response["disk"], response["plan"]) == ("/dev/disk/by-id/wwn-sdb1", PLAN.to_json())
 
 
@@ -139,33 +139,35 @@ def test_invalid_options_are_refused_before_contacting_nodes(hasys: Run, args: l
 def test_resource_file_embeds_plan_and_disables_automatic_drbd_decisions() -> None:
     for version in (8, 9):
         versioned_plan = replace(PLAN, drbd=version)
-        text = volume_plan.render_resource_file(versioned_plan)
-        assert volume_plan.from_resource_file(text) == versioned_plan
+        text = drbd_volume_config.render_resource_file(versioned_plan)
+        assert drbd_volume_config.from_resource_file(text) == versioned_plan
         assert text.count("disconnect;") == 4
         assert "address ipv6 [fd00::2]:7789;" in text
         assert ("auto-promote no;" in text) is (version == 9)
-    assert volume_plan.from_resource_file("resource data { }") is None
+    assert drbd_volume_config.from_resource_file("resource data { }") is None
     with pytest.raises(Refused, match="somebody changed it"):
-        volume_plan.from_resource_file("# plan: {}")
+        drbd_volume_config.from_resource_file("# plan: {}")
 
 
 def test_unit_attaches_image_before_drbd_and_stops_after_hasys() -> None:
     side = replace(PLAN.sides[0], disk="/dev/loop1003", image="/var/lib/hasys/volumes/data.img")
-    lines = volume_plan.render_unit(PLAN, side).splitlines()
+    lines = drbd_volume_config.render_unit(PLAN, side).splitlines()
     assert "Before=remote-fs.target drbd.service" in lines
     starts = [line for line in lines if line.startswith("ExecStart=")]
     assert "losetup /dev/loop1003 /var/lib/hasys/volumes/data.img" in starts[1]
     assert starts[2] == "ExecStart=drbdadm adjust data"
     starts = [
-        line for line in volume_plan.render_unit(PLAN, PLAN.sides[1]).splitlines() if line.startswith("ExecStart=")
+        line
+        for line in drbd_volume_config.render_unit(PLAN, PLAN.sides[1]).splitlines()
+        if line.startswith("ExecStart=")
     ]
     assert "until test -b /dev/vg0/data" in starts[1], "a logical volume may appear late"
 
 
 def test_allocation_fails_when_no_minor_is_free() -> None:
-    assert volume_plan.allocate_numbers([0, 1, 3], [7788]) == (2, 7789)
+    assert drbd_volume_config.allocate_numbers([0, 1, 3], [7788]) == (2, 7789)
     with pytest.raises(Refused, match="no number is free"):
-        volume_plan.allocate_numbers(range(1000), [])
+        drbd_volume_config.allocate_numbers(range(1000), [])
 
 
 def test_unsuitable_disk_or_image_is_refused_and_left_unchanged(tmp_path: Path) -> None:

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from hasys.directories.fuse.event_loop import EventLoop
-from hasys.directories.protocol.environment import Checkpoint, IntentRecord
+from hasys.directories.protocol.environment_interfaces import Checkpoint, IntentRecord
 from hasys.directories.storage import write_intent_log
 from hasys.directories.storage.metadata_file import MetadataFile
 from hasys.directories.storage.metadata_writer import MetadataWriter

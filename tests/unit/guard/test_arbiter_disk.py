@@ -26,11 +26,11 @@ from hasys.guard.arbiter_disk import (
     start_worker,
 )
 from hasys.guard.event_loop import EventLoop
-from hasys.guard.plan_entries import AddressEntry
+from hasys.guard.fence_plan_entries import AddressEntry
 from hasys.guard.protocol import Plan, StandbyGroup
 from hasys.guard.state_file import AgentProcess, PersistentState
 from hasys.lease.disk_lock import ClaimBlock, ClaimTable, DiskRound, LockClaim
-from hasys.lease.rights import LOCK_LIFETIME_TTLS
+from hasys.lease.group_hold_rules import LOCK_LIFETIME_TTLS
 from hasys.model.errors import Refused
 from hasys.model.timing import with_drift
 from tests.proofs import proves

@@ -8,12 +8,12 @@ import pytest
 
 from hasys.guard.address_filter import FilterModified, LeaseExpired
 from hasys.guard.core import Guard
-from hasys.guard.plan_entries import RelayEntry, SharedEntry
+from hasys.guard.fence_plan_entries import RelayEntry, SharedEntry
 from hasys.guard.protocol import Plan
 from hasys.guard.request_handler import AgentChannel, RequestHandler
 from hasys.guard.state_file import PersistentState
-from hasys.lease.effects import StaleEpoch
 from hasys.lease.holder import ISOLATION_TTLS
+from hasys.lease.holder_actions import StaleEpoch
 from hasys.lease.wire import Grant, encode
 from hasys.model import cluster_level
 from hasys.model.buckets import ALL_BUCKETS, to_hex

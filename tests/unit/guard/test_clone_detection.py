@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from hasys.guard.clone_detection import AddressClaim
-from hasys.guard.plan_entries import Address
+from hasys.guard.fence_plan_entries import Address
 from hasys.guard.state_file import AgentProcess, PersistentState
 from hasys.lease.holder import ISOLATION_TTLS
 from tests.proofs import proves

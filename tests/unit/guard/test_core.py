@@ -7,10 +7,10 @@ from dataclasses import replace
 import pytest
 
 from hasys.guard.address_filter import FilterModified, LeaseExpired
-from hasys.guard.plan_entries import Address, AddressEntry, CgroupEntry
+from hasys.guard.fence_plan_entries import Address, AddressEntry, CgroupEntry
 from hasys.guard.protocol import Plan, StoreEndpoint
 from hasys.guard.state_file import AgentProcess, PersistentState
-from hasys.lease.effects import StaleEpoch
+from hasys.lease.holder_actions import StaleEpoch
 from hasys.lease.wire import DISK_FAILURE_PREFIX
 from hasys.model import cluster_level
 from hasys.model.errors import Refused

@@ -12,10 +12,10 @@ import pytest
 
 from hasys.guard import crash_log, worker_thread
 from hasys.guard.event_loop import EventLoop
-from hasys.guard.plan_entries import AddressEntry, CgroupEntry
+from hasys.guard.fence_plan_entries import AddressEntry, CgroupEntry
 from hasys.guard.protocol import Plan
-from hasys.guard.report_journal import FenceReport, OverrideReport
 from hasys.guard.state_file import AgentProcess, PersistentState, StateFile
+from hasys.guard.undelivered_reports import FenceReport, OverrideReport
 from tests.proofs import proves
 from tests.support.guard.fakes import FakeFileWriter, GuardHarness
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import pytest
 
-from hasys.guard.plan_entries import AddressEntry, CgroupEntry, MountEntry
+from hasys.guard.fence_plan_entries import AddressEntry, CgroupEntry, MountEntry
 from hasys.guard.protocol import Plan
 from hasys.guard.state_file import AgentProcess, PersistentState, StoredPlan
 from hasys.model import cluster_level

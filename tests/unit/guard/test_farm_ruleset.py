@@ -12,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from hasys.guard.farm.ruleset import bucket_sets, distribution_commands, relay_commands
-from hasys.guard.plan_entries import RelayEntry, SharedEntry
+from hasys.guard.fence_plan_entries import RelayEntry, SharedEntry
 from hasys.model.farm_names import multicast_mac
 from hasys.model.icmp import checksum
 

@@ -8,7 +8,7 @@ from typing import get_args
 import pytest
 
 from hasys.guard.fence import FenceJob, ReleaseProgress, present_entries
-from hasys.guard.plan_entries import (
+from hasys.guard.fence_plan_entries import (
     AddressEntry,
     CgroupEntry,
     FuseEntry,

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 import pytest
 
-from hasys.guard.plan_entries import AddressEntry
+from hasys.guard.fence_plan_entries import AddressEntry
 from hasys.guard.protocol import Plan
 from hasys.guard.state_file import AgentProcess, PersistentState
 from tests.support.guard.fakes import GuardHarness

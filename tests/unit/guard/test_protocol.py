@@ -9,8 +9,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from hasys.guard import protocol
+from hasys.guard.fence_plan_entries import Address, AddressEntry, CgroupEntry, MountEntry, parse_address
 from hasys.guard.json_fields import MAX_LINE_BYTES, MAX_NUMBER, BadMessage, encode
-from hasys.guard.plan_entries import Address, AddressEntry, CgroupEntry, MountEntry, parse_address
 from hasys.guard.protocol import (
     Alive,
     FilterAddresses,

@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
+from hasys.guard.fence_plan_entries import AddressEntry, CgroupEntry
 from hasys.guard.main import holder_state
-from hasys.guard.plan_entries import AddressEntry, CgroupEntry
 from hasys.guard.protocol import Plan
-from hasys.guard.report_journal import OverrideReport
 from hasys.guard.state_file import AgentProcess, PersistentState, StateFile, StoredOverride
+from hasys.guard.undelivered_reports import OverrideReport
 from hasys.lease.holder_state import PlannedGroup
 from hasys.model.errors import Refused
 from hasys.model.timing import with_drift

@@ -10,10 +10,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from hasys.guard.plan_entries import Address, AddressEntry, CgroupEntry, MountEntry
+from hasys.guard.fence_plan_entries import Address, AddressEntry, CgroupEntry, MountEntry
 from hasys.guard.protocol import Plan
 from hasys.guard.state_file import AgentProcess, PersistentState, StateFile, StateFileCorrupt, StoredPlan
-from hasys.lease.effects import StaleEpoch
+from hasys.lease.holder_actions import StaleEpoch
 from tests.proofs import proves
 
 WEB_IP = AddressEntry("eth0", "10.77.0.100", "web-ip")

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from hasys.guard.plan_entries import Address, AddressEntry
+from hasys.guard.fence_plan_entries import Address, AddressEntry
 from hasys.guard.protocol import Plan, Standby, StandbyGroup, parse_request, request_to_json
 from hasys.guard.state_file import PersistentState, StateFile, StoredOverride
 from hasys.lease.holder import ISOLATION_TTLS

@@ -6,8 +6,8 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from hasys.lease.assignments import Assignments, GroupAssignment
-from hasys.lease.effects import Extend, Permit, Revoke, SetBuckets
 from hasys.lease.farm_grants import FarmGrantor
+from hasys.lease.holder_actions import Extend, Permit, Revoke, SetBuckets
 from hasys.lease.wire import KeepAlive
 from hasys.model.buckets import ALL_BUCKETS
 from hasys.model.timing import with_drift

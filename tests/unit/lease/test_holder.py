@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from hasys.lease.effects import Extend, GrantIgnored, LeaseChanged, Permit, Revoke, StaleEpoch
 from hasys.lease.holder import LeaseHolder
+from hasys.lease.holder_actions import Extend, GrantIgnored, LeaseChanged, Permit, Revoke, StaleEpoch
 from hasys.lease.holder_state import HolderState, PlannedGroup
 from hasys.lease.wire import MAX_DATAGRAM_BYTES, Grant, KeepAlive, LeaderHint, encode
 from hasys.model.timing import LEGACY_PROFILES

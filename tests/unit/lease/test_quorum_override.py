@@ -12,9 +12,9 @@ from dataclasses import replace
 import pytest
 
 from hasys.lease.assignments import Assignments, GroupAssignment
-from hasys.lease.effects import Extend, OverrideBounded, Permit, Revoke, StaleEpoch
 from hasys.lease.grantor import Grantor
 from hasys.lease.holder import LeaseHolder
+from hasys.lease.holder_actions import Extend, OverrideBounded, Permit, Revoke, StaleEpoch
 from hasys.lease.holder_state import HolderState, PlannedGroup, QuorumOverride
 from hasys.lease.wire import Grant, KeepAlive, decode, encode
 from hasys.model.errors import Refused

@@ -6,7 +6,7 @@ import pytest
 
 from hasys.api.client.status_stream import StatusMerger
 from hasys.manager.cluster_state import ClusterState, SentState
-from hasys.manager.outages.no_quorum_status import merge_responses
+from hasys.manager.outages.no_quorum_polling import merge_responses
 from hasys.manager.outages.tracker import OutageTracker
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as objects

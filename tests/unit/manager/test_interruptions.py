@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from hasys.manager.history.availability_calculation import AvailabilityRecord, compute_availability
 from hasys.manager.history.event_store import TimeSpan
-from hasys.manager.history.interruptions import AvailabilityRecord, compute_availability
 from hasys.v1 import objects_pb2 as pb
 from tests.support.manager.event_builders import T0, event
 

@@ -10,7 +10,7 @@ import pytest
 
 from hasys.model.errors import HasysError
 from hasys.monitors.base import Check, CheckResult
-from hasys.monitors.evaluation import EvaluationPolicy, FailureAction, RestartPolicy, Verdict
+from hasys.monitors.monitor_state_machine import EvaluationPolicy, FailureAction, RestartPolicy, Verdict
 from hasys.monitors.task import CheckSchedule, MonitorCallbacks, MonitorTask
 
 pytestmark = pytest.mark.anyio

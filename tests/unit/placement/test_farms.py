@@ -8,7 +8,7 @@ import pytest
 
 from hasys.model.buckets import ALL_BUCKETS
 from hasys.model.cluster_view import ClusterView, ResourceState
-from hasys.model.monitor_findings import Finding, MonitorAction
+from hasys.model.monitor_failures import Finding, MonitorAction
 from hasys.model.placement_records import Phase
 from hasys.placement import farms
 from hasys.placement.bucket_distribution import distribute_buckets

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from hasys.model.cluster_view import Candidate, ClusterView, Group, Node, Resource, ResourceState
-from hasys.model.monitor_findings import Finding, MonitorAction
+from hasys.model.monitor_failures import Finding, MonitorAction
 from hasys.model.placement_records import Assignment, GroupRecord, Phase, boot_hash
 from hasys.model.timing import PROFILES
 from hasys.placement import group_dependencies

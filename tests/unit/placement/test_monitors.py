@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from hasys.model.cluster_view import Candidate, ClusterView, Group, GroupObservation, Resource, ResourceState
-from hasys.model.monitor_findings import Finding, MonitorAction
+from hasys.model.monitor_failures import Finding, MonitorAction
 from hasys.model.placement_records import Assignment, Failure, GroupRecord, Phase
 from hasys.model.timing import PROFILES
 from hasys.placement import node_selection

@@ -10,11 +10,11 @@ from typing import Any
 import pytest
 
 from hasys.directories.control_protocol import Role, State
-from hasys.reconciler.replicas.directory import conversion
+from hasys.reconciler.replicas.directory import message_conversion
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 
-LOCAL_NODE = conversion.LocalNode(
+LOCAL_NODE = message_conversion.LocalNode(
     "n1", "c", Path("/run"), Path("/lib"), Path("ca"), Path("cert"), Path("key"), (), 1, 2.0
 )
 
@@ -37,11 +37,15 @@ def test_d9_nfs_exported_directory_gets_stable_inode_numbers_from_next_start(
     directory = pb.ReplicatedDirectory(
         metadata=pb.Metadata(name="data"), spec=pb.ReplicatedDirectorySpec(path="/srv/files")
     )
-    settings = conversion.build_settings(LOCAL_NODE, cache, "shop", [directory])
+    settings = message_conversion.build_settings(LOCAL_NODE, cache, "shop", [directory])
     assert [entry.exported for entry in settings.directories] == [exported]
     running = tuple(replace(entry, exported=False) for entry in settings.directories)
-    assert bool(conversion.describe_pending_change(State(Role.WRITING, directories=running), settings)) is exported
-    assert not conversion.describe_pending_change(State(Role.WRITING, directories=settings.directories), settings)
+    assert (
+        bool(message_conversion.describe_pending_change(State(Role.WRITING, directories=running), settings)) is exported
+    )
+    assert not message_conversion.describe_pending_change(
+        State(Role.WRITING, directories=settings.directories), settings
+    )
 
 
 def two_sites(level: int = 14, **takeover: Any) -> Any:
@@ -54,10 +58,10 @@ def two_sites(level: int = 14, **takeover: Any) -> Any:
 
 @proves("A25")
 def test_a25_remote_replica_is_asynchronous_unless_takeover_is_automatic() -> None:
-    assert conversion.find_async_nodes("n1", two_sites(), "shop") == {"dr1"}
-    assert conversion.find_async_nodes("dr1", two_sites(), "shop") == {"n1", "n2"}
-    assert conversion.find_async_nodes("n1", two_sites(takeover=pb.GroupNode.Auto), "shop") == set()
-    assert conversion.find_async_nodes("n1", two_sites(level=13), "shop") == set(), (
+    assert message_conversion.find_async_nodes("n1", two_sites(), "shop") == {"dr1"}
+    assert message_conversion.find_async_nodes("dr1", two_sites(), "shop") == {"n1", "n2"}
+    assert message_conversion.find_async_nodes("n1", two_sites(takeover=pb.GroupNode.Auto), "shop") == set()
+    assert message_conversion.find_async_nodes("n1", two_sites(level=13), "shop") == set(), (
         "an older worker does not know rounds"
     )
 
@@ -65,10 +69,10 @@ def test_a25_remote_replica_is_asynchronous_unless_takeover_is_automatic() -> No
 @proves("A25")
 def test_a25_remote_replica_gets_final_batch_when_group_moves_there_or_stops() -> None:
     cache = two_sites()
-    assert conversion.find_final_batch_target("n1", cache, "shop") == "dr1"
+    assert message_conversion.find_final_batch_target("n1", cache, "shop") == "dr1"
     for node, target in {"n2": "", "dr1": "dr1"}.items():
         cache.groups["shop"].status.assignment.node = node
-        assert conversion.find_final_batch_target("n1", cache, "shop") == target
+        assert message_conversion.find_final_batch_target("n1", cache, "shop") == target
 
 
 @pytest.mark.parametrize(
@@ -81,5 +85,5 @@ def test_replica_accepts_remote_primary_only_when_own_cluster_names_it(assigned,
     cache.resources = lambda _group: {}
     status = cache.groups["shop"].status
     status.assignment.node, status.directories.writer = assigned, primary
-    peers = conversion.build_settings(replace(LOCAL_NODE, node="n2"), cache, "shop", []).peers
+    peers = message_conversion.build_settings(replace(LOCAL_NODE, node="n2"), cache, "shop", []).peers
     assert {node for node, peer in peers.items() if peer.may_write} == accepted

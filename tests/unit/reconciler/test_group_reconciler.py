@@ -10,7 +10,7 @@ import anyio
 import pytest
 
 from hasys.api.schema import kinds
-from hasys.guard.plan_entries import AddressEntry, MountEntry
+from hasys.guard.fence_plan_entries import AddressEntry, MountEntry
 from hasys.guard.protocol import Plan
 from hasys.model.mount_table import Mount
 from hasys.reconciler.cache import ObjectCache

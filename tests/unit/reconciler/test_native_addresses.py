@@ -7,7 +7,7 @@ from pathlib import Path
 import anyio
 import pytest
 
-from hasys.guard.plan_entries import AddressEntry
+from hasys.guard.fence_plan_entries import AddressEntry
 from hasys.guard.protocol import Plan
 from hasys.resources.virtual_ip.addresses import AssignedAddress
 from hasys.v1 import objects_pb2 as pb

@@ -8,8 +8,8 @@ import threading
 import anyio
 import pytest
 
-from hasys.resources.application import accounts
-from hasys.resources.application.accounts import AccountCache
+from hasys.resources.application import os_user_lookup
+from hasys.resources.application.os_user_lookup import AccountCache
 from hasys.resources.driver import PermanentError, TemporaryError
 
 pytestmark = pytest.mark.anyio
@@ -44,7 +44,7 @@ async def test_cached_user_is_still_found_when_user_database_is_unavailable(
             unblock.wait(10)
         raise KeyError(name)
 
-    monkeypatch.setattr(accounts, "LOOKUP_TIMEOUT_SECONDS", 0.05)
+    monkeypatch.setattr(os_user_lookup, "LOOKUP_TIMEOUT_SECONDS", 0.05)
     monkeypatch.setattr(pwd, "getpwnam", failing_getpwnam)
     for _ in range(3):
         assert await cache.find("nobody") == before

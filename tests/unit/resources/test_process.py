@@ -6,7 +6,7 @@ import os
 
 import pytest
 
-from hasys.resources.application.accounts import Account
+from hasys.resources.application.os_user_lookup import Account
 from hasys.resources.application.process import CommandSpec, _build_environment
 
 ROOT = Account(0, 0, "root", "/root")

@@ -12,7 +12,7 @@ from hasys.linux.netlink import (
     RTM_SETLINK,
     InterfaceAddress,
 )
-from hasys.resources.virtual_ip.source_addresses import reordering_requests
+from hasys.resources.virtual_ip.source_address_avoidance import reordering_requests
 
 SECONDARY, DEPRECATED = IFA_F_SECONDARY, IFA_F_DEPRECATED
 

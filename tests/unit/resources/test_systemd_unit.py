@@ -17,7 +17,7 @@ from hasys.resources.application.service_interface import ServicePaths
 from hasys.resources.driver import CgroupTarget, DriverContext, ResourceInstance, State, TemporaryError
 from hasys.resources.systemd_unit.driver import START_LINK, create_systemd_unit_driver
 from hasys.resources.systemd_unit.systemctl import UnitStatus
-from hasys.resources.systemd_unit.unit_rules import DROP_IN_NAME
+from hasys.resources.systemd_unit.unit_checks_and_drop_in import DROP_IN_NAME
 from hasys.v1 import objects_pb2 as pb
 
 pytestmark = pytest.mark.anyio

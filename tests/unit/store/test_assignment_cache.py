@@ -8,7 +8,7 @@ from collections.abc import Mapping
 import pytest
 
 from hasys.api.schema.kinds import Ref, ref_of
-from hasys.api.schema.lease_overrun import EMERGENCY_RESET_MARGIN
+from hasys.api.schema.post_lease_stop_time import EMERGENCY_RESET_MARGIN
 from hasys.model.timing import LEGACY_PROFILES
 from hasys.store.leader.assignment_cache import AssignmentCache
 from hasys.v1 import objects_pb2 as pb

@@ -14,7 +14,7 @@ from hasys.api.schema import supported_level
 from hasys.api.schema.kinds import KINDS, wrap
 from hasys.config import Member
 from hasys.model import cluster_level
-from hasys.store import bootstrap, transaction
+from hasys.store import cluster_object_sync, transaction
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2
@@ -47,7 +47,7 @@ def log() -> CommandLog:
 
 def try_raise_level(log: CommandLog, levels: Mapping[str, int], stores: tuple[Member, ...] | None = None) -> bool:
     """Return whether the leader raises the cluster's level when the members report ``levels``."""
-    command = bootstrap.raise_level(config(), log.machine, stores, levels)
+    command = cluster_object_sync.raise_level(config(), log.machine, stores, levels)
     if command is None:
         return False
     log.index += 1
@@ -120,7 +120,7 @@ def test_new_cluster_starts_at_lowest_level_of_reachable_members() -> None:
         ({**ALL_UPGRADED, "w": cluster_level.BASE_LEVEL}, cluster_level.BASE_LEVEL),
     ):
         machine = ClusterStateMachine()
-        command = bootstrap.sync_objects(config(), machine, None, levels)
+        command = cluster_object_sync.sync_objects(config(), machine, None, levels)
         assert command is not None
         machine.apply(1, command.SerializeToString())
         assert machine.level == expected

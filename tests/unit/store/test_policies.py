@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from hasys.api.schema.kinds import Ref
-from hasys.lease.guard_observations import NodeFacts
+from hasys.lease.leader_view_of_guards import NodeFacts
 from hasys.lease.wire import GuardHealth
 from hasys.model.cluster_view import FailoverLimit
 from hasys.store.leader.view_conversion import group_of, observation_of

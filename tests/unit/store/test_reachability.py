@@ -12,7 +12,7 @@ from hasys.config import Member
 from hasys.lease.connectivity_probe import NetworkPath, ProbeRequest
 from hasys.model.network_faults import LARGE_PACKETS_LOST
 from hasys.store.interfaces import EngineStatus, ReconfigurableEngine
-from hasys.store.leader.reachability import (
+from hasys.store.leader.guard_reachability import (
     FAULT_DELAY_SECONDS,
     REPORT_MAX_AGE_SECONDS,
     LostPaths,

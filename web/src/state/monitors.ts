@@ -1,5 +1,5 @@
 // A pure function that determines where a monitor runs. It mirrors `looks_on` in
-// hasys/api/schema/monitor_rules.py.
+// hasys/api/schema/monitor_validation.py.
 
 /**
  * Return the nodes on which a monitor runs while `active` holds the group. Return all of `nodes` if none of

@@ -14,7 +14,7 @@ from hasys.cli.commands.new import mariadb, replicated_postgresql, shared_disk_p
 from hasys.cli.commands.new.sites import site_address_option
 from hasys.cli.context import context_option
 from hasys.model.errors import Refused
-from hasys.workflows.group_addresses import parse_virtual_address
+from hasys.workflows.per_site_virtual_ips import parse_virtual_address
 
 APPLY_TIMEOUT_SECONDS = 600.0
 """How long to wait for a new database to run. Its server restarts and may have to recover."""

@@ -14,8 +14,8 @@ from hasys.cli.commands.new.replicated_postgresql import local_node_name
 from hasys.model.errors import Refused
 from hasys.resources.replicated_directory import mount_points
 from hasys.util.files import PUBLIC_MODE, write_new
-from hasys.workflows.group_addresses import VirtualAddress, resolve_addresses
 from hasys.workflows.new_services.directory import allows_both_to_write, check_directory_nodes, render_manifest
+from hasys.workflows.per_site_virtual_ips import VirtualAddress, resolve_addresses
 from hasys.workflows.server_selection import select_replica_nodes
 
 

@@ -11,8 +11,8 @@ import click
 from hasys.cli.cluster_connection import run_with_client
 from hasys.node.new_services import mariadb
 from hasys.util.files import PUBLIC_MODE, write_new
-from hasys.workflows.group_addresses import VirtualAddress, resolve_addresses
 from hasys.workflows.new_services.mariadb import check_volume_nodes, render_manifest
+from hasys.workflows.per_site_virtual_ips import VirtualAddress, resolve_addresses
 
 
 def prepare(name: str, group: str, virtual_ip: VirtualAddress, file: Path, site_addresses: Sequence[str] = ()) -> None:

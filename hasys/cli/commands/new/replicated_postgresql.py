@@ -13,11 +13,11 @@ from hasys.cli.context import current_cluster_dir
 from hasys.model.errors import Refused
 from hasys.node.machine_identity import load_local_members
 from hasys.node.new_services.postgresql import check_source, find_single_cluster, save_password, set_initial_password
-from hasys.resources.postgresql import cluster_discovery as clusters
+from hasys.resources.postgresql import local_instance_discovery as clusters
 from hasys.resources.postgresql import unlogged
 from hasys.util.files import PUBLIC_MODE, write_new
-from hasys.workflows.group_addresses import parse_virtual_address, resolve_addresses
 from hasys.workflows.new_services.replicated_postgresql import check_standbys, render_manifest
+from hasys.workflows.per_site_virtual_ips import parse_virtual_address, resolve_addresses
 from hasys.workflows.server_selection import select_replica_nodes
 
 ALONE_CHOICES = ("GoOn", "Wait")

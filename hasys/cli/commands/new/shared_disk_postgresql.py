@@ -10,8 +10,8 @@ from hasys.cli.cluster_connection import run_with_client
 from hasys.node.new_services.empty_disk import check_disk
 from hasys.node.new_services.postgresql import create_on_disk, newest_postgres_bin, save_password
 from hasys.util.files import PUBLIC_MODE, write_new
-from hasys.workflows.group_addresses import VirtualAddress
 from hasys.workflows.new_services.shared_disk_postgresql import mount_point_of, render_manifest, select_servers
+from hasys.workflows.per_site_virtual_ips import VirtualAddress
 
 
 def prepare(disk: str, virtual_ip: VirtualAddress, group: str, file: Path, *, will_apply: bool = False) -> None:

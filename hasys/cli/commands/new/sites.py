@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 
 from hasys.cli.context import CommandFunction
-from hasys.workflows.group_addresses import (
+from hasys.workflows.per_site_virtual_ips import (
     OPTION,
 )
 

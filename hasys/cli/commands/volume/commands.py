@@ -12,7 +12,7 @@ from hasys.cli.cluster_connection import DurationParam, run_with_client
 from hasys.cli.context import context_option
 from hasys.cli.name_completion import GROUP, NODE, fetch_object_names
 from hasys.cli.output.printing import output_option, print_message
-from hasys.model.volume_plan import DEFAULT_RECONNECT_SECONDS, FILE_SYSTEMS
+from hasys.model.drbd_volume_config import DEFAULT_RECONNECT_SECONDS, FILE_SYSTEMS
 
 
 class SizeType(click.ParamType[int]):

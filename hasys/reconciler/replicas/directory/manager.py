@@ -9,7 +9,7 @@ import anyio
 
 from hasys.directories.listener import ReplicationListener
 from hasys.model.errors import HasysError, Refused
-from hasys.reconciler.replicas.directory.conversion import DirectoryContext
+from hasys.reconciler.replicas.directory.message_conversion import DirectoryContext
 from hasys.reconciler.replicas.directory.worker_supervisor import RETRY_SECONDS, WorkerSupervisor
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql.interfaces import ReplicaStatus

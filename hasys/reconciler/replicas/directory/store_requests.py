@@ -28,9 +28,9 @@ from hasys.model.in_sync_set import (
     Settle,
     resolve_divergence,
 )
-from hasys.reconciler.plan_builder import ref_of
-from hasys.reconciler.replicas.directory import conversion
-from hasys.reconciler.replicas.directory.conversion import DirectoryContext
+from hasys.reconciler.fence_plan_builder import ref_of
+from hasys.reconciler.replicas.directory import message_conversion
+from hasys.reconciler.replicas.directory.message_conversion import DirectoryContext
 from hasys.store.record_conversion import in_sync_set_of, replica_metadata_of
 from hasys.util.files import ensure_private_directory, replace_file
 from hasys.v1 import api_pb2
@@ -103,9 +103,9 @@ class StoreRequestHandler:
         epoch = (
             epoch or primary_epoch if isinstance(change, Begin) else primary_epoch or epoch
         )  # A leader may have assigned a later epoch since.
-        request = conversion.to_store_request(query, context.local.node, self._group, epoch)
+        request = message_conversion.to_store_request(query, context.local.node, self._group, epoch)
         try:
-            response = await context.store.change_copy_set(request, conversion.STORE_TIMEOUT_SECONDS)
+            response = await context.store.change_copy_set(request, message_conversion.STORE_TIMEOUT_SECONDS)
             if context.local.can_take_over and isinstance(change, Drop | Report) and not response.refused:
                 response = await self._settle(in_sync_set_of(response.copies), epoch)
         except HasysError as e:
@@ -137,7 +137,7 @@ class StoreRequestHandler:
         if not context.local.can_take_over or not (isinstance(change, Drop) or is_uncertain):
             return True
         self._may_be_standalone = True
-        with anyio.move_on_after(conversion.STORE_TIMEOUT_SECONDS):
+        with anyio.move_on_after(message_conversion.STORE_TIMEOUT_SECONDS):
             while True:
                 try:
                     if await context.set_standalone(self._group, True):
@@ -158,8 +158,10 @@ class StoreRequestHandler:
         query = control_protocol.StoreRequest(
             0, Settle(in_sync_set.generation + SUPERSEDE_GENERATION_STEP), in_sync_set.generation
         )
-        request = conversion.to_store_request(query, self._context.local.node, self._group, in_sync_set.epoch or epoch)
-        return await self._context.store.change_copy_set(request, conversion.STORE_TIMEOUT_SECONDS)
+        request = message_conversion.to_store_request(
+            query, self._context.local.node, self._group, in_sync_set.epoch or epoch
+        )
+        return await self._context.store.change_copy_set(request, message_conversion.STORE_TIMEOUT_SECONDS)
 
     async def _may_peer_have_diverged(self) -> bool:
         """Return whether the other node may have written alone and failed before it could report that.
@@ -231,7 +233,9 @@ class StoreRequestHandler:
     ) -> None:
         """Record an event for each replica that joined or left the in-sync set."""
         directories, nodes = self._directories(), state.nodes if state is not None else {}
-        for reason, epoch, cause in conversion.membership_events(previous, answer, nodes) if directories else ():
+        for reason, epoch, cause in (
+            message_conversion.membership_events(previous, answer, nodes) if directories else ()
+        ):
             self._context.reporter.record_event(reason, ref_of(directories[0]), epoch, cause)
 
     # ------------------------------------------------------------ giving the in-sync set back
@@ -272,9 +276,9 @@ class StoreRequestHandler:
             while (change := self._pending_give_back(state)) is not None:
                 await to_thread.run_sync(self._write_marker)
                 query = control_protocol.StoreRequest(0, change, 0)
-                request = conversion.to_store_request(query, self._context.local.node, self._group, 0)
+                request = message_conversion.to_store_request(query, self._context.local.node, self._group, 0)
                 try:
-                    await self._context.store.change_copy_set(request, conversion.STORE_TIMEOUT_SECONDS)
+                    await self._context.store.change_copy_set(request, message_conversion.STORE_TIMEOUT_SECONDS)
                 except HasysError as e:
                     log.info("%s: the set of copies is not given back yet: %s", self._group, e)
                 await anyio.sleep(RETRY_SECONDS)  # Wait for the change to reach the cache.

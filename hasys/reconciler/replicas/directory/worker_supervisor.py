@@ -28,9 +28,9 @@ from hasys.model import compat
 from hasys.model.errors import HasysError, Refused
 from hasys.model.in_sync_set import CopySet
 from hasys.model.message_codes import SAME
-from hasys.reconciler.plan_builder import ref_of
-from hasys.reconciler.replicas.directory import conversion
-from hasys.reconciler.replicas.directory.conversion import DirectoryContext
+from hasys.reconciler.fence_plan_builder import ref_of
+from hasys.reconciler.replicas.directory import message_conversion
+from hasys.reconciler.replicas.directory.message_conversion import DirectoryContext
 from hasys.reconciler.replicas.directory.store_requests import StoreRequestHandler
 from hasys.resources.application.cgroup import REPLICAS_DIR, Cgroup
 from hasys.resources.application.output_files import pipe_path
@@ -306,7 +306,7 @@ class WorkerSupervisor:
                 self.state,
                 self.error
                 or self._requests.wait_reason
-                or conversion.describe_pending_change(self.state, self._sent_settings),
+                or message_conversion.describe_pending_change(self.state, self._sent_settings),
             )
             with anyio.move_on_after(PROBE_AFTER_SECONDS):
                 await change_event.wait()
@@ -372,7 +372,7 @@ class WorkerSupervisor:
         """Return the replica's status in the form that monitors use for database replicas."""
         group = self._context.cache.groups.get(self.group)
         members = group.status.directories.members if group is not None else {}
-        return conversion.to_monitor_status(self.state, self.error, members, self._context.local.node)
+        return message_conversion.to_monitor_status(self.state, self.error, members, self._context.local.node)
 
     async def _order_write(self) -> None:
         """Order the worker to become the primary, at most once per epoch."""
@@ -388,7 +388,7 @@ class WorkerSupervisor:
             context, has_won = self._context, self._context.has_won_arbiter(self.group)
             is_overridden, lost_nodes = (
                 context.is_overridden(self.group) and not has_won,
-                conversion.find_lost_nodes(context.cache, context.local.node),
+                message_conversion.find_lost_nodes(context.cache, context.local.node),
             )
             order = control_protocol.Promote(
                 record, self._epoch, is_overridden, lost_nodes, context.local.is_two_node, has_won
@@ -410,7 +410,7 @@ class WorkerSupervisor:
             self._on_change()
 
     async def _request_stop(self, connection: WorkerConnection) -> None:
-        target = conversion.find_final_batch_target(self._context.local.node, self._context.cache, self.group)
+        target = message_conversion.find_final_batch_target(self._context.local.node, self._context.cache, self.group)
         with suppress(WorkerGone):
             await connection.send(control_protocol.Stop(target))
 
@@ -493,7 +493,9 @@ class WorkerSupervisor:
                 await self._on_message(message)
 
     def _build_settings(self) -> Settings:
-        return conversion.build_settings(self._context.local, self._context.cache, self.group, self.directories())
+        return message_conversion.build_settings(
+            self._context.local, self._context.cache, self.group, self.directories()
+        )
 
     async def _send_settings(self) -> None:
         settings, connection = self._build_settings(), self._connection
@@ -574,14 +576,16 @@ class WorkerSupervisor:
         change_event.set()
         if (self.state is None or not self.state.life) and not self.error:
             return  # A new worker is starting, and the replica has not changed.
-        status = conversion.to_replica_status(self.state, self.error, self._has_files, self._owners, time.time())
+        status = message_conversion.to_replica_status(
+            self.state, self.error, self._has_files, self._owners, time.time()
+        )
         reported_at, last_status = self._last_report
         now = anyio.current_time()
         if last_status is not None and (
             status == last_status
             or (
-                now < reported_at + conversion.METRICS_INTERVAL_SECONDS
-                and conversion.is_equal_except_metrics(status, last_status)
+                now < reported_at + message_conversion.METRICS_INTERVAL_SECONDS
+                and message_conversion.is_equal_except_metrics(status, last_status)
             )
         ):
             return

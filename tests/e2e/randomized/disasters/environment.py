@@ -13,7 +13,7 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any
 
-from hasys.cli.output.site_data_loss import LOST_AFTER, STARTS_HERE
+from hasys.cli.output.site_takeover_forecast import LOST_AFTER, STARTS_HERE
 from hasys.lab.cluster import group_of, runs
 from hasys.lab.feed import Status
 from hasys.lab.shell import LabError

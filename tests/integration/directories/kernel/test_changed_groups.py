@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from hasys.directories.storage import local_replica, standby_view
+from hasys.directories.storage import local_replica, standby_read_only_mount
 from tests.proofs import proves
 from tests.support.directories.environment import Environment, Node, create_environment, wait_until
 
@@ -126,7 +126,7 @@ def test_replica_gets_a_new_incarnation_after_its_node_left_the_group(tmp_path: 
         n2.kill()
         assert n2.settings is not None
         local_replica.release_replica(Path(n2.settings.data_dir), n2.run_dir, "shop", [str(n2.path)])
-        standby_view.unmount(str(n2.path))
+        standby_read_only_mount.unmount(str(n2.path))
         (n2.path / "mine").write_text("written meanwhile")
         n2.start()
         wait_until(lambda: n2.state.life not in ("", before), "another life", n2)

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from hasys.directories.storage import standby_view
+from hasys.directories.storage import standby_read_only_mount
 from hasys.directories.storage.local_replica import release_replica
 from hasys.model.in_sync_set import CopySet
 from tests.proofs import proves
@@ -31,7 +31,7 @@ def test_files_copied_while_the_group_was_deleted_are_replicated(tmp_path: Path)
         n1.stop()
         n2.stop()
         for node in env.nodes:
-            standby_view.unmount(str(node.path))
+            standby_read_only_mount.unmount(str(node.path))
             assert node.settings is not None
             release_replica(Path(node.settings.data_dir), node.run_dir, GROUP, [str(node.path)])
         subprocess.run(["cp", "-a", n1.path / "tree", n1.path / "again"], check=True)

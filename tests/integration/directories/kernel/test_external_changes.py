@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from hasys.directories import control_protocol
-from hasys.directories.storage import ctime_watermark, local_replica, standby_view
-from hasys.directories.storage.external_changes import HEARTBEAT_LAG_NS
+from hasys.directories.storage import ctime_watermark, local_replica, standby_read_only_mount
+from hasys.directories.storage.offline_change_scan import HEARTBEAT_LAG_NS
 from hasys.util.quarantine import Quarantine
 from tests.integration.directories.kernel.remote_replica import make_last_node_remote
 from tests.support.directories.environment import GROUP, Environment, Node, create_environment, wait_until
@@ -41,7 +41,7 @@ def shut_down(env: Environment) -> None:
     """Stop the workers and remove the views, as a reboot does."""
     for node in env.nodes:
         node.stop()
-        standby_view.unmount(str(node.path))
+        standby_read_only_mount.unmount(str(node.path))
 
 
 def overwrite(node: Node) -> None:
@@ -192,7 +192,7 @@ def test_a_modified_replica_at_another_site_is_repaired(tmp_path: Path) -> None:
         env.start()
         wait_until(lambda: is_consistent(remote), "the remote replica is consistent", remote)
         remote.stop()
-        standby_view.unmount(str(remote.path))
+        standby_read_only_mount.unmount(str(remote.path))
         overwrite(remote)
         remote.start()
         wait_until(lambda: "changed while" in remote.event_log() and is_consistent(remote), "it is repaired", remote)

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from hasys.directories import control_protocol
-from hasys.directories.storage import standby_view
+from hasys.directories.storage import standby_read_only_mount
 from tests.support.directories.environment import Node, create_environment, wait_until
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
@@ -21,7 +21,7 @@ pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
 @contextmanager
 def _underlying_directory(node: Node) -> Iterator[Path]:
     """Yield the writable directory beneath the node's mounts."""
-    fd, _ = standby_view.open_past_view(str(node.path))
+    fd, _ = standby_read_only_mount.open_past_view(str(node.path))
     try:
         yield Path(f"/proc/self/fd/{fd}")
     finally:

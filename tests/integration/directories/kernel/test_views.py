@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from hasys.directories import control_protocol
-from hasys.directories.storage import standby_view
+from hasys.directories.storage import standby_read_only_mount
 from hasys.model.errors import Refused
 from tests.support.directories.environment import create_environment, snapshot_tree, wait_until
 
@@ -82,7 +82,7 @@ def test_periodic_verification_stays_due_across_a_restart_of_the_group(tmp_path:
         env.wait_in_sync(n1, n2)
         assert "was compared" not in n1.event_log()
         n1.stop()
-        directory, _ = standby_view.open_past_view(str(n1.path))
+        directory, _ = standby_read_only_mount.open_past_view(str(n1.path))
         os.utime(".hasys/compared", (0, time.time() - 4000), dir_fd=directory)
         os.close(directory)
         n1.start()
@@ -112,34 +112,34 @@ def test_replica_is_fully_compared_after_its_view_was_made_writable(tmp_path: Pa
 def test_symlink_missing_directory_and_nested_mount_are_refused_with_a_reason(tmp_path: Path) -> None:
     (tmp_path / "link").symlink_to(tmp_path)
     with pytest.raises(Refused, match="name the directory itself"):
-        standby_view.check_replicable(str(tmp_path / "link"))
+        standby_read_only_mount.check_replicable(str(tmp_path / "link"))
     with pytest.raises(Refused, match="make the directory"):
-        standby_view.check_replicable(str(tmp_path / "none"))
+        standby_read_only_mount.check_replicable(str(tmp_path / "none"))
     (tmp_path / "inside").mkdir()
-    standby_view.mount_view(str(tmp_path / "inside"), hidden=True)
+    standby_read_only_mount.mount_view(str(tmp_path / "inside"), hidden=True)
     with pytest.raises(Refused, match="is mounted inside"):
-        standby_view.check_replicable(str(tmp_path))
-    standby_view.unmount(str(tmp_path / "inside"))
-    standby_view.check_replicable(str(tmp_path))
+        standby_read_only_mount.check_replicable(str(tmp_path))
+    standby_read_only_mount.unmount(str(tmp_path / "inside"))
+    standby_read_only_mount.check_replicable(str(tmp_path))
 
 
 def test_operator_mount_on_top_of_the_view_is_preserved(tmp_path: Path) -> None:
-    standby_view.mount_view(str(tmp_path), hidden=False)
+    standby_read_only_mount.mount_view(str(tmp_path), hidden=False)
     subprocess.run(["mount", "-t", "tmpfs", "own", tmp_path], check=True)
-    assert not standby_view.is_view_intact(str(tmp_path), hidden=False)
-    standby_view.restore_view(str(tmp_path), hidden=False)
+    assert not standby_read_only_mount.is_view_intact(str(tmp_path), hidden=False)
+    standby_read_only_mount.restore_view(str(tmp_path), hidden=False)
     with pytest.raises(OSError, match="Read-only"):
         (tmp_path / "new").write_bytes(b"x")
-    standby_view.unmount(str(tmp_path))
+    standby_read_only_mount.unmount(str(tmp_path))
     (tmp_path / "new").write_bytes(b"x")
     subprocess.run(["umount", tmp_path], check=True)
-    standby_view.unmount(str(tmp_path))
+    standby_read_only_mount.unmount(str(tmp_path))
 
 
 def test_directory_on_tmpfs_is_refused(tmp_path: Path) -> None:
     subprocess.run(["mount", "-t", "tmpfs", "own", tmp_path], check=True)
     with pytest.raises(Refused, match="empty after a reboot"):
-        standby_view.check_replicable(str(tmp_path))
+        standby_read_only_mount.check_replicable(str(tmp_path))
     subprocess.run(["umount", tmp_path], check=True)
 
 
@@ -148,12 +148,12 @@ def test_unmount_removes_only_the_mounts_of_hasys(tmp_path: Path, hidden: bool) 
     path = str(tmp_path)
     subprocess.run(["mount", "-t", "tmpfs", "own", path], check=True)
     (tmp_path / "file").write_bytes(b"x")
-    standby_view.mount_view(path, hidden)
+    standby_read_only_mount.mount_view(path, hidden)
     assert (tmp_path / "file").exists() != hidden
     with pytest.raises(OSError, match="Read-only"):
         (tmp_path / "new").write_bytes(b"x")
-    standby_view.unmount(path)
-    standby_view.unmount(path)
+    standby_read_only_mount.unmount(path)
+    standby_read_only_mount.unmount(path)
     (tmp_path / "new").write_bytes(b"x")
     subprocess.run(["umount", path], check=True)
     assert not os.path.ismount(path)
@@ -161,7 +161,7 @@ def test_unmount_removes_only_the_mounts_of_hasys(tmp_path: Path, hidden: bool) 
 
 _PRIVATE_MOUNTS_SCRIPT = """
 import subprocess, sys
-from hasys.directories.storage import standby_view
+from hasys.directories.storage import standby_read_only_mount as standby_view
 write = ["unshare", "--mount", "--propagation", "slave", "sh", "-c", "echo; read _; echo x >$0/file", sys.argv[1]]
 with subprocess.Popen(write, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as service:
     service.stdout.readline()

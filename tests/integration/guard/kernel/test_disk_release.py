@@ -14,7 +14,7 @@ from typing import cast
 import pytest
 
 from hasys.guard.fence import LinuxMachine, ReleaseProgress
-from hasys.guard.plan_entries import MountEntry
+from hasys.guard.fence_plan_entries import MountEntry
 from hasys.lab.shell import until
 from hasys.linux.disks.device import disk_at, is_in_use
 from hasys.linux.netlink import RouteNetlink

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from hasys.guard.plan_entries import SharedEntry
+from hasys.guard.fence_plan_entries import SharedEntry
 from hasys.model.buckets import ALL_BUCKETS
 from hasys.model.farm_names import multicast_mac
 from hasys.model.icmp import build_echo_request

@@ -8,7 +8,7 @@ import pytest
 
 from hasys.guard.address_probe import KernelAddressProber
 from hasys.guard.clone_detection import AddressClaim
-from hasys.guard.plan_entries import Address
+from hasys.guard.fence_plan_entries import Address
 from hasys.linux.netlink import RouteNetlink
 from tests.support.lab.guard_rig import ENTRIES, NODE4, VIP4, VIP6, GuardRig, until
 

@@ -33,9 +33,9 @@ from hasys.resources.application.cgroup import Cgroup, find_mount
 from hasys.resources.application.output_files import OutputFiles
 from hasys.resources.application.service_interface import ServiceExit, ServicePaths
 from hasys.resources.driver import ResourceInstance
-from hasys.resources.postgresql import cluster_discovery, control_data
-from hasys.resources.postgresql.cluster_discovery import PostgresCluster, find_cluster
+from hasys.resources.postgresql import control_data, local_instance_discovery
 from hasys.resources.postgresql.interfaces import Peer, ReplicaState, ReplicaStatus
+from hasys.resources.postgresql.local_instance_discovery import PostgresCluster, find_cluster
 from hasys.resources.postgresql.replica import PostgresReplica
 from hasys.resources.postgresql.sql_session import QueryFailed, Session
 from hasys.util.quarantine import Quarantine
@@ -534,7 +534,7 @@ async def create_environment(
     every node has a plain data directory instead of Debian's layout.
     """
     directory = _create_temp_dir("hasys-postgresql-")
-    cluster_discovery.BIN_DIR_PATTERNS = (str(BIN_DIR),)
+    local_instance_discovery.BIN_DIR_PATTERNS = (str(BIN_DIR),)
     try:
         async with anyio.create_task_group() as tasks:
             env = Environment(directory, tasks, verbose=verbose)

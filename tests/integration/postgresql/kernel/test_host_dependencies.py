@@ -7,8 +7,8 @@ import json
 import pytest
 
 from hasys.resources.postgresql import standby, upstream
-from hasys.resources.postgresql.cluster_discovery import PostgresCluster
 from hasys.resources.postgresql.interfaces import Peer, ReplicaState
+from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.resources.postgresql.locales import find_missing_locale
 from tests.integration.postgresql.kernel.environment import Environment
 

@@ -10,7 +10,7 @@ import anyio
 import asyncpg
 import pytest
 
-from hasys.resources.postgresql import config_maintenance, shutdown_tracker, synchronous_replication
+from hasys.resources.postgresql import config_maintenance, fast_shutdown_blockers, synchronous_replication
 from hasys.resources.postgresql.interfaces import ReplicaState
 from hasys.resources.postgresql.settings import scram_verifier
 from tests.integration.postgresql.kernel.environment import (
@@ -109,7 +109,7 @@ async def test_a_rejected_user_stays_rejected_and_other_clients_are_admitted(mon
 async def test_a_hanging_archive_command_does_not_hold_a_switchover(monkeypatch: pytest.MonkeyPatch) -> None:
     """The stop may take longer than the test, so only the handling of the archiver can end it."""
     monkeypatch.setattr("hasys.resources.postgresql.replica.STOP_TIMEOUT_SECONDS", 3600)
-    monkeypatch.setattr(shutdown_tracker, "ARCHIVER_TIMEOUT_SECONDS", 1)
+    monkeypatch.setattr(fast_shutdown_blockers, "ARCHIVER_TIMEOUT_SECONDS", 1)
     async with start_pair("archive_command = 'sleep 3600'") as env:
         first, second = env.nodes
         await first.query("insert into r values (1)")

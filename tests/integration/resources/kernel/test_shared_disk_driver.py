@@ -12,7 +12,7 @@ import anyio.lowlevel
 import pytest
 
 from hasys.guard.fence import LinuxMachine
-from hasys.guard.plan_entries import MountEntry
+from hasys.guard.fence_plan_entries import MountEntry
 from hasys.linux.disks.device import is_in_use, number_of
 from hasys.linux.netlink import RouteNetlink
 from hasys.resources.driver import MountTarget, State, TemporaryError

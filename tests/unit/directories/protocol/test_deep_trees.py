@@ -6,7 +6,7 @@ from typing import cast
 
 from hasys.directories.protocol.change_stream import ChangeStream
 from hasys.directories.protocol.changes import ROOT, ObjectId
-from hasys.directories.protocol.environment import IntentRecord
+from hasys.directories.protocol.environment_interfaces import IntentRecord
 from hasys.directories.protocol.messages import chunk_records
 from hasys.directories.protocol.resync_receiver import LocatedObjects
 from hasys.directories.protocol.storage_interfaces import Location, ObjectStore

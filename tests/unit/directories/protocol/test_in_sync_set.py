@@ -2,7 +2,7 @@
 
 from types import SimpleNamespace
 
-from hasys.directories.protocol.environment import StoreResponse
+from hasys.directories.protocol.environment_interfaces import StoreResponse
 from hasys.directories.protocol.in_sync_set import InSyncSet
 from hasys.model.in_sync_set import Begin, CopySet, Drop, ReplicaMetadata, Report, apply_offline, merge_offline_changes
 

@@ -6,7 +6,7 @@ import os
 import random
 from typing import Any
 
-from hasys.directories.protocol.environment import LocalReplica
+from hasys.directories.protocol.environment_interfaces import LocalReplica
 from hasys.directories.protocol.primary import Primary
 from hasys.model.in_sync_set import ReplicaMetadata
 from tests.sim.directories.filesystem import Disk, FakeObjectStore

@@ -6,7 +6,7 @@ import random
 from collections.abc import Callable
 
 from hasys.directories.protocol.changes import ROOT, Created, Removed
-from hasys.directories.protocol.environment import Checkpoint, IntentRecord, LocalReplica
+from hasys.directories.protocol.environment_interfaces import Checkpoint, IntentRecord, LocalReplica
 from hasys.directories.protocol.messages import (
     Applied,
     ApplyFailed,

@@ -21,7 +21,7 @@ from hasys.directories.protocol.changes import (
     Renamed,
     Written,
 )
-from hasys.directories.protocol.environment import Checkpoint, IntentRecord
+from hasys.directories.protocol.environment_interfaces import Checkpoint, IntentRecord
 from hasys.directories.protocol.messages import Listing, ListingReply, ListingStep, Ping, PutObject, ToReceiver
 from hasys.directories.protocol.object_diff import digest
 from hasys.directories.protocol.resync_queue import ALL_EXTENTS, extent_bytes

@@ -8,7 +8,7 @@ from struct import pack_into
 import pytest
 
 from hasys.directories.protocol.changes import ROOT, Attributes, Created, Renamed, Written, XattrChanged
-from hasys.directories.protocol.environment import Checkpoint, IntentRecord
+from hasys.directories.protocol.environment_interfaces import Checkpoint, IntentRecord
 from hasys.directories.protocol.messages import (
     Applied,
     ApplyFailed,

@@ -6,9 +6,9 @@ import re
 
 import pytest
 
-from hasys.manager.notifications.advice import advice_for
 from hasys.manager.notifications.incidents import MAX_EVENTS, merge_incidents
 from hasys.manager.notifications.message_format import MAX_SUBJECT_LENGTH, Message, MessageFormatter
+from hasys.manager.notifications.recommended_actions import advice_for
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.event_catalog import CATALOG, Severity
 from tests.support.manager.notifications.event_builders import event, failover, incident

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from hasys.node.doctor.replication_ports import resource_ports
-from hasys.resources.postgresql import cluster_discovery
+from hasys.resources.postgresql import local_instance_discovery
 from hasys.v1 import objects_pb2 as pb
 
 DRBD_RESOURCE = (
@@ -17,7 +17,9 @@ DRBD_RESOURCE = (
 
 
 def test_ports_are_found_only_for_groups_of_this_node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(cluster_discovery, "find_cluster", lambda name: SimpleNamespace(port={"15/shop": 5433}[name]))
+    monkeypatch.setattr(
+        local_instance_discovery, "find_cluster", lambda name: SimpleNamespace(port={"15/shop": 5433}[name])
+    )
     (tmp_path / "r0.res").write_text(DRBD_RESOURCE)
     group, database, volume = pb.Object(), pb.Object(), pb.Object()
     group.group.metadata.name = database.postgresql.metadata.group = volume.replicated_volume.metadata.group = "db"

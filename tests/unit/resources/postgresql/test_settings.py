@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from hasys.resources.postgresql.managed_files import write_file
+from hasys.resources.postgresql.atomic_file_io import write_file
 from hasys.resources.postgresql.settings import ManagedConfig
 
 DEBIAN_CONFIG = "port = 5432\ninclude_dir = 'conf.d'\t# as Debian has it\n#include = ''\n"

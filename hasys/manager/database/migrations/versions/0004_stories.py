@@ -5,7 +5,7 @@ from __future__ import annotations
 import sqlalchemy as sa
 from alembic import op
 
-from hasys.manager.history.moves import lifecycle_group
+from hasys.manager.history.failover_timelines import lifecycle_group
 from hasys.v1 import objects_pb2 as pb
 
 revision = "0004"

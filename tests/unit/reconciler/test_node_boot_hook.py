@@ -8,7 +8,7 @@ import anyio
 import pytest
 
 from hasys.config import CommonStart
-from hasys.reconciler import common_start
+from hasys.reconciler import node_boot_hook
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application import script_runner
 from hasys.resources.application.cgroup import Cgroup
@@ -42,8 +42,8 @@ class CommonStartHarness:
         before = anyio.current_time()
         config = CommonStart(("prepare",), **changes)  # type: ignore[arg-type]
         records = RuntimeRecords(self.directory / "r")
-        await common_start.run_common_start(config, Cgroup(self.directory), records, outputs, self.causes.append)
-        outputs.remove_group(common_start.RECORD_GROUP)
+        await node_boot_hook.run_common_start(config, Cgroup(self.directory), records, outputs, self.causes.append)
+        outputs.remove_group(node_boot_hook.RECORD_GROUP)
         return anyio.current_time() - before
 
 
@@ -65,7 +65,7 @@ async def test_command_runs_once_per_boot_and_roles_begin_after_wait(harness: Co
 
 async def test_failed_command_is_retried_and_blocks_all_roles(harness: CommonStartHarness) -> None:
     harness.exit_codes = [1, None, 0]
-    assert await harness.start(timeout=3.0) == pytest.approx(2 * common_start.RETRY_SECONDS)
+    assert await harness.start(timeout=3.0) == pytest.approx(2 * node_boot_hook.RETRY_SECONDS)
     assert harness.causes == ["exit status 1", "did not end within 3 s"]
 
 

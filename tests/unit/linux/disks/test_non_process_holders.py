@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from hasys.linux.disks import kernel_holders
+from hasys.linux.disks import non_process_holders
 from hasys.linux.disks.process_holders import OpenFile, _is_dead_or_hung
 from hasys.model.mount_table import parse_mountinfo
 
@@ -15,8 +15,8 @@ def test_attached_loop_image_is_reported_with_detach_command(tmp_path: Path, mon
     for loop, image in (("loop7", "/srv/data/vm/in.img"), ("loop8", "/srv/database/x.img"), ("loop9", "")):
         (tmp_path / loop / "loop").mkdir(parents=True)
         (tmp_path / loop / "loop/backing_file").write_text(f"{image}\n")
-    monkeypatch.setattr(kernel_holders, "BLOCK", tmp_path)
-    assert list(kernel_holders.loop_devices("8:16", ["/srv/data"])) == [
+    monkeypatch.setattr(non_process_holders, "BLOCK", tmp_path)
+    assert list(non_process_holders.loop_devices("8:16", ["/srv/data"])) == [
         "in.img on this disk is /dev/loop7: losetup -d /dev/loop7"
     ]  # fmt: skip
 
@@ -24,12 +24,12 @@ def test_attached_loop_image_is_reported_with_detach_command(tmp_path: Path, mon
 def test_only_swap_files_on_the_disk_are_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     swaps = "Filename Type Size Used Priority\n/srv/data/my\\040swap file 1 0 -2\n/dev/sda2 partition 1 0 -3\n"
     (tmp_path / "swaps").write_text(swaps)
-    monkeypatch.setattr(kernel_holders, "SWAPS", tmp_path / "swaps")
-    monkeypatch.setattr(kernel_holders, "stat_link", lambda path: OpenFile("8:16", 1, "0:0"))
-    assert list(kernel_holders.swap_files("8:16", ["/srv/data"])) == [
+    monkeypatch.setattr(non_process_holders, "SWAPS", tmp_path / "swaps")
+    monkeypatch.setattr(non_process_holders, "stat_link", lambda path: OpenFile("8:16", 1, "0:0"))
+    assert list(non_process_holders.swap_files("8:16", ["/srv/data"])) == [
         "/srv/data/my swap is swap: swapoff /srv/data/my swap"
     ]
-    assert list(kernel_holders.swap_files("8:32", ["/srv/data"])) == []
+    assert list(non_process_holders.swap_files("8:32", ["/srv/data"])) == []
 
 
 @pytest.mark.parametrize(
@@ -49,36 +49,36 @@ def test_fstab_line_that_mounts_the_disk_is_reported(
 ) -> None:
     fstab = tmp_path / "fstab"
     fstab.write_text(f"proc /proc proc defaults 0 0\n\n{line}\n")
-    monkeypatch.setattr(kernel_holders, "FSTAB", fstab)
+    monkeypatch.setattr(non_process_holders, "FSTAB", fstab)
     numbers = {"/dev/sdb": "8:16", "/dev/disk/by-uuid/a-b": "8:16"}
-    monkeypatch.setattr(kernel_holders, "number_of", lambda path: numbers.get(path, ""))
-    messages = list(kernel_holders.automatic_mounts("8:16", "/srv/data", ()))
+    monkeypatch.setattr(non_process_holders, "number_of", lambda path: numbers.get(path, ""))
+    messages = list(non_process_holders.automatic_mounts("8:16", "/srv/data", ()))
     assert messages == ([expected.format(fstab)] if expected else [])
 
 
 def test_mount_point_with_space_is_found_in_fstab(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "fstab").write_text("LABEL=db /srv/my\\040data ext4 defaults\n")
-    monkeypatch.setattr(kernel_holders, "FSTAB", tmp_path / "fstab")
-    assert list(kernel_holders.automatic_mounts("", "/srv/my data", ()))
+    monkeypatch.setattr(non_process_holders, "FSTAB", tmp_path / "fstab")
+    assert list(non_process_holders.automatic_mounts("", "/srv/my data", ()))
 
 
 def test_paths_that_may_be_on_a_file_server_are_not_accessed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A file server that does not respond would block the whole agent."""
     accessed: list[str] = []
-    monkeypatch.setattr(kernel_holders, "number_of", lambda path: accessed.append(path) or "")
+    monkeypatch.setattr(non_process_holders, "number_of", lambda path: accessed.append(path) or "")
     (tmp_path / "fstab").write_text("/net/in.iso /mnt auto loop\n/net/own /srv none bind\n/dev/sdb /srv/b ext4 a\n")
     (tmp_path / "swaps").write_text("Filename\n/net/swap file 1 0 -2\n/dev/sda2 partition 1 0 -3\n")
-    monkeypatch.setattr(kernel_holders, "FSTAB", tmp_path / "fstab")
-    monkeypatch.setattr(kernel_holders, "SWAPS", tmp_path / "swaps")
-    assert list(kernel_holders.automatic_mounts("8:16", "/srv/data", ())) == []
-    assert list(kernel_holders.swap_files("8:16", ["/srv/data"])) == []
+    monkeypatch.setattr(non_process_holders, "FSTAB", tmp_path / "fstab")
+    monkeypatch.setattr(non_process_holders, "SWAPS", tmp_path / "swaps")
+    assert list(non_process_holders.automatic_mounts("8:16", "/srv/data", ())) == []
+    assert list(non_process_holders.swap_files("8:16", ["/srv/data"])) == []
     assert accessed == ["/dev/sdb", "/dev/sda2"]
 
 
 def test_automount_at_mount_point_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(kernel_holders, "FSTAB", tmp_path / "none")
+    monkeypatch.setattr(non_process_holders, "FSTAB", tmp_path / "none")
     table = parse_mountinfo("30 22 0:40 / /srv/data rw - autofs systemd-1 rw\n")
-    assert list(kernel_holders.automatic_mounts("8:16", "/srv/data", table)) == [
+    assert list(non_process_holders.automatic_mounts("8:16", "/srv/data", table)) == [
         "/srv/data is an automount: stop and disable it"
     ]  # fmt: skip
 

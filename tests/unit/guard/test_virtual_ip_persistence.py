@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from hasys.guard.plan_entries import Address
-from hasys.guard.saved_addresses import AddressSaver, load
+from hasys.guard.fence_plan_entries import Address
+from hasys.guard.virtual_ip_persistence import AddressSaver, load
 
 ADDRESSES = frozenset({Address("eth0", "10.0.0.9"), Address("eth1", "fd00::9")})
 

@@ -14,7 +14,7 @@ from hasys.directories.protocol.changes import (
     Written,
     XattrChanged,
 )
-from hasys.directories.protocol.environment import IntentRecord
+from hasys.directories.protocol.environment_interfaces import IntentRecord
 from hasys.directories.protocol.resync_queue import ALL_EXTENTS
 from hasys.directories.protocol.storage_interfaces import EXTENT_BYTES
 

@@ -9,10 +9,10 @@ from functools import partial
 from anyio import to_thread
 
 from hasys.guard.client import ReleaseBlocked
-from hasys.guard.plan_entries import AnyAddress, CgroupEntry, FuseEntry
+from hasys.guard.fence_plan_entries import AnyAddress, CgroupEntry, FuseEntry
 from hasys.model.farm_names import node_of
+from hasys.reconciler.fence_plan_builder import planned_mounts, ref_of
 from hasys.reconciler.node_context import NodeContext
-from hasys.reconciler.plan_builder import planned_mounts, ref_of
 from hasys.resources.driver import MountTarget
 from hasys.resources.replicated_directory import mount_points
 from hasys.resources.spec_defaults import address_of

@@ -13,7 +13,7 @@ import anyio
 
 from hasys.api.schema.virtual_ip_interfaces import interface_on
 from hasys.config import NodeConfig
-from hasys.guard.plan_entries import Address, AnyAddress
+from hasys.guard.fence_plan_entries import Address, AnyAddress
 from hasys.monitors.network_monitor import MonitoredNetworks, NetworkMonitor
 from hasys.reconciler.cache import ObjectCache
 from hasys.reconciler.guard_connection import GuardConnection

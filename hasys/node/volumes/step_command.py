@@ -16,10 +16,10 @@ from typing import Any, TypeAlias
 from hasys.linux.disks.device import number_of
 from hasys.linux.disks.stable_names import stable_name
 from hasys.linux.drbd import VolumeDown
-from hasys.model import volume_plan
+from hasys.model import drbd_volume_config
 from hasys.model.drbd_status import Volume
+from hasys.model.drbd_volume_config import IMAGE_DIR
 from hasys.model.errors import Refused
-from hasys.model.volume_plan import IMAGE_DIR
 from hasys.node.config_discovery import load_local_config
 from hasys.node.volumes import data_import, provisioning, resize_remove
 from hasys.node.volumes import host as volumes_host
@@ -53,13 +53,13 @@ def check(name: str, disk: str, size: int, fs: str) -> Reply:
 
 def make(text: str, node: str) -> Reply:
     """Provision this node's replica. ``text`` is the plan as JSON."""
-    provisioning.provision_replica(volume_plan.from_json(text), node)
+    provisioning.provision_replica(drbd_volume_config.from_json(text), node)
     return {}
 
 
 def first(text: str) -> Reply:
     """Make this node's replica the authoritative one and create the file system. ``text`` is the plan as JSON."""
-    provisioning.initialize_first_replica(volume_plan.from_json(text))
+    provisioning.initialize_first_replica(drbd_volume_config.from_json(text))
     return {}
 
 
@@ -70,7 +70,7 @@ def used(folder: str) -> Reply:
 
 def fill(text: str, folder: str) -> Reply:
     """Copy a directory onto the new volume. ``text`` is the plan as JSON."""
-    return {"filled": data_import.import_directory(volume_plan.from_json(text), folder)}
+    return {"filled": data_import.import_directory(drbd_volume_config.from_json(text), folder)}
 
 
 def state(resource: str, device: str) -> Reply:
@@ -168,7 +168,7 @@ def unmake(name: str, node: str, erase: bool) -> Reply:
     return {"left": resize_remove.remove_replica(_require_plan(name), node, erase=erase)}
 
 
-def _require_plan(name: str) -> volume_plan.VolumePlan:
+def _require_plan(name: str) -> drbd_volume_config.VolumePlan:
     """Return the plan of a volume. Raises :class:`Refused` if hasys did not create the volume."""
     existing = volumes_host.read_plan(name)
     if existing is None:

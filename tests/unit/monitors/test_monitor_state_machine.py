@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from hasys.monitors.base import CheckResult
-from hasys.monitors.evaluation import (
+from hasys.monitors.monitor_state_machine import (
     RETRY_RESTARTS_SECONDS,
     EvaluationPolicy,
     Evaluator,

@@ -26,8 +26,8 @@ from hasys.store.etcd.keys import (
 )
 from hasys.store.etcd.v3 import rpc_pb2 as pb
 from hasys.store.log.membership import Membership
+from hasys.store.migration_backup import ETCD_PREFIX, build_backup
 from hasys.store.state_machine import ClusterStateMachine
-from hasys.store.store_hold_backup import ETCD_PREFIX, build_backup
 from hasys.v1 import store_pb2
 
 TXN_TIMEOUT_SECONDS = 10.0

@@ -9,7 +9,7 @@ import pytest
 from hasys.api.schema.kinds import wrap
 from hasys.model.errors import Refused
 from hasys.store.backup_restore import Backup
-from hasys.store.store_hold_backup import select_newest
+from hasys.store.migration_backup import select_newest
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2
 from hasys.v1.api_pb2 import BackupHeader

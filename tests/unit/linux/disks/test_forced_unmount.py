@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from hasys.linux.disks.release import FENCE, KILL, UNMOUNT_ONLY, ReleasePolicy, ReleaseResult, release
+from hasys.linux.disks.forced_unmount import FENCE, KILL, UNMOUNT_ONLY, ReleasePolicy, ReleaseResult, release
 
 
 @dataclass

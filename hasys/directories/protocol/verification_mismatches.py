@@ -18,7 +18,7 @@ from stat import S_ISREG
 
 from hasys.directories.protocol import intent_cache
 from hasys.directories.protocol.changes import ROOT, ObjectId
-from hasys.directories.protocol.environment import IntentRecord
+from hasys.directories.protocol.environment_interfaces import IntentRecord
 from hasys.directories.protocol.messages import Listing, ListingReply
 from hasys.directories.protocol.resync_queue import ALL_EXTENTS
 from hasys.directories.protocol.storage_interfaces import ObjectStore

@@ -11,11 +11,11 @@ from hasys.api.schema.errors import Invalid
 from hasys.api.schema.kinds import Ref
 from hasys.api.schema.protobuf_conversion import duration, seconds
 from hasys.api.server.call_context import CallContext
-from hasys.api.server.operations import validate_operation
+from hasys.api.server.operations_service import validate_operation
 from hasys.model.cluster_view import ClusterView, Group
 from hasys.model.errors import NotFound, Unavailable
 from hasys.model.placement_records import OperationState
-from hasys.placement import destination_sync, node_selection, what_if
+from hasys.placement import node_selection, pre_switchover_sync, what_if
 from hasys.store.leader.status import StatusBuilder
 from hasys.store.leader.view_conversion import operation_of
 from hasys.store.state_machine import ClusterStateMachine
@@ -118,7 +118,7 @@ class WhatIfService:
                 alone=outcome.redundancy_problem,
             )
             for node in group.ranked_nodes:
-                target = destination_sync.assume_prepared(group, node, view) if node == outcome.node else group
+                target = pre_switchover_sync.assume_prepared(group, node, view) if node == outcome.node else group
                 obstacle = node_selection.find_obstacle(node, target, view) or node_selection.find_preflight_problem(
                     node, group, view
                 )

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from hasys.resources.postgresql.shutdown_tracker import ARCHIVER_TIMEOUT_SECONDS, ShutdownTracker
+from hasys.resources.postgresql.fast_shutdown_blockers import ARCHIVER_TIMEOUT_SECONDS, ShutdownTracker
 
 REPLICA = {1: "postgres: 15/main: walsender hasys 192.0.2.2(4000) streaming 0/3000060"}
 SUBSCRIBER = {2: "postgres: 15/main: walsender debezium 192.0.2.9(4000) START_REPLICATION"}

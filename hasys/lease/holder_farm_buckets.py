@@ -7,7 +7,7 @@ open.
 
 from __future__ import annotations
 
-from hasys.lease.effects import SetBuckets
+from hasys.lease.holder_actions import SetBuckets
 from hasys.lease.wire import Grant, InstanceReport
 from hasys.model.buckets import ALL_BUCKETS
 from hasys.model.errors import Refused

@@ -11,8 +11,8 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from hasys.guard import json_fields
+from hasys.guard.fence_plan_entries import Address, parse_address
 from hasys.guard.json_fields import BadMessage
-from hasys.guard.plan_entries import Address, parse_address
 from hasys.guard.state_file import MAX_FILE_BYTES
 from hasys.guard.worker_thread import FileWriter
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from hasys.api.schema.kinds import Ref, Resource, kind_name, spec_of
-from hasys.guard.plan_entries import (
+from hasys.guard.fence_plan_entries import (
     AddressEntry,
     CgroupEntry,
     FuseEntry,

@@ -10,10 +10,10 @@ from dataclasses import dataclass, replace
 
 from hasys.api.schema.failover_timeline import LEAD_SECONDS, Timeline
 from hasys.manager.history.event_store import TimeSpan
+from hasys.manager.history.failover_timelines import group_timelines, is_caused_by_failure, is_move_start, outage_range
 from hasys.manager.history.interruption_events import INTERRUPTED, RESTORED, UP_REASONS, drop_ineffective_events
-from hasys.manager.history.moves import group_timelines, is_caused_by_failure, is_move_start, outage_range
 from hasys.manager.history.outage_correction import event_time, reconcile
-from hasys.manager.history.split_brain import drop_masked_outages
+from hasys.manager.history.split_brain_event_merge import drop_masked_outages
 from hasys.manager.outages.tracker import GroupState, Period
 from hasys.v1 import objects_pb2 as pb
 

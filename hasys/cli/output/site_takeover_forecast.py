@@ -14,7 +14,7 @@ from hasys.config import NodeConfig
 from hasys.directories.storage.local_replica import read_lag
 from hasys.model.cluster_view import Group
 from hasys.model.errors import HasysError
-from hasys.resources.postgresql.cluster_discovery import find_cluster
+from hasys.resources.postgresql.local_instance_discovery import find_cluster
 from hasys.resources.postgresql.recovery_point import is_usable, recovery_point
 from hasys.store.leader.view_conversion import group_of
 from hasys.store.sites.replica_selection import choose_recovery_node, has_no_directory_replica, is_in_sync

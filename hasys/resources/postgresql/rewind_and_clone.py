@@ -22,9 +22,9 @@ from hasys.resources.postgresql import (
     upstream,
     wal_archive_catchup,
 )
-from hasys.resources.postgresql.cluster_discovery import PostgresCluster, read_setting, start_setting_query
 from hasys.resources.postgresql.control_data import FIRST_USER_OID, MarkerKind, ReplicaMarker
 from hasys.resources.postgresql.interfaces import Peer, ReplicaState
+from hasys.resources.postgresql.local_instance_discovery import PostgresCluster, read_setting, start_setting_query
 from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.server import TOOL_TIMEOUT_SECONDS
 from hasys.resources.postgresql.upstream import Upstream

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from hasys.guard.plan_entries import CgroupEntry
+from hasys.guard.fence_plan_entries import CgroupEntry
+from hasys.guard.guard_restart_watchdog import MAX_INTERVAL_SECONDS, RestartWatchdog
 from hasys.guard.protocol import Plan
-from hasys.guard.restart_fencer import MAX_INTERVAL_SECONDS, RestartWatchdog
 from hasys.guard.state_file import AgentProcess, PersistentState, StoredPlan
 from tests.support.guard.fakes import FakeMachine
 
