@@ -23,21 +23,21 @@ const describeInLanguage = (rule: Parameters<typeof create<typeof RuleSchema>>[1
 
 test('a rule is described in one sentence', () => {
   expect(describeInLanguage({ contacts: ['a', 'b'], grade: 'Critical' })).toBe(
-    'Night shift, Kim: what is critical, all groups and nodes, at any time',
+    'Night shift, Kim: critical events, all groups and nodes, at any time',
   )
   const hours = { begin: '09:00', end: '18:00', days: [1, 5] }
   const narrow = { contacts: ['b'], grade: 'Warning', groups: ['web'], clusters: ['c1'], hours }
   expect(describeInLanguage(narrow)).toBe(
-    'Kim: warnings and what is critical, groups web of cluster c1, Mon, Fri 09:00–18:00',
+    'Kim: warning and critical events, groups web of cluster c1, Mon, Fri 09:00–18:00',
   )
   expect(describeInLanguage(narrow, 'ko')).toBe(
-    'Kim: 경고와 심각한 이벤트, cluster c1의 web 그룹, 월, 금 09:00–18:00',
+    'Kim: 경고 및 긴급 이벤트, cluster c1의 web 그룹, 월, 금 09:00–18:00',
   )
 })
 
 test('a business group is named without the key of its label', () => {
   const labels = ['hasys.business-group=paint']
   expect(describeInLanguage({ contacts: ['a'], grade: 'Normal', labels })).toBe(
-    'Night shift: everything, also what is normal, groups paint, at any time',
+    'Night shift: all events, groups paint, at any time',
   )
 })

@@ -18,7 +18,7 @@ pytestmark = [
     pytest.mark.timeout(300),
     pytest.mark.filterwarnings("ignore:.*deprec"),
 ]
-DISCONNECTED_BANNER = "The manager is not heard"
+DISCONNECTED_BANNER = "The connection to the web manager is lost"
 TRANSLATE_SCRIPT = """() => {
   const texts = document.createTreeWalker(document.body, NodeFilter.SHOW_TEXT), found = []
   while (texts.nextNode()) found.push(texts.currentNode)
@@ -62,7 +62,7 @@ def test_pages_load_when_the_leader_hangs(page: Page, cluster: Cluster) -> None:
         visit(page, "/")
         expect(web_row(page)).to_contain_text("Not redundant")
         visit(page, "/clusters/demo/groups/web")
-        expect(page.get_by_text(re.compile(f"web runs on (?!{machine.name})n[12] since"))).to_be_visible()
+        expect(page.get_by_text(re.compile(f"web has been running on (?!{machine.name})n[12] since"))).to_be_visible()
     finally:
         machine.thaw(frozen)
         cluster.wait_redundant("web", 60)
@@ -71,7 +71,7 @@ def test_pages_load_when_the_leader_hangs(page: Page, cluster: Cluster) -> None:
 def test_unknown_names_with_special_characters_show_a_not_found_page(page: Page) -> None:
     for path in ("/clusters/demo/groups/IP_1.1.1.1", "/clusters/a%26b%25", "/clusters/demo/nodes/n1.example.com"):
         visit(page, path)
-        expect(page.get_by_role("heading", name=re.compile("is not there any more"))).to_be_visible()
+        expect(page.get_by_role("heading", name=re.compile("does not exist"))).to_be_visible()
 
 
 def test_search_fields_accept_korean_ime_composition(page: Page) -> None:
@@ -91,11 +91,11 @@ def test_search_fields_accept_korean_ime_composition(page: Page) -> None:
 def test_translated_page_shows_no_stale_state(page: Page, cluster: Cluster) -> None:
     active = cluster.wait_redundant("web")
     visit(page, "/clusters/demo/groups/web")
-    expect(page.get_by_text(f"web runs on {active} since")).to_be_visible()
+    expect(page.get_by_text(f"web has been running on {active} since")).to_be_visible()
     page.evaluate(TRANSLATE_SCRIPT)
     cluster.hasys("switchover", "web")
-    expect(page.get_by_text(f"web runs on {cluster.wait_running('web')} since")).to_be_visible()
-    expect(page.get_by_text(f"web runs on {active} since")).to_have_count(0)
+    expect(page.get_by_text(f"web has been running on {cluster.wait_running('web')} since")).to_be_visible()
+    expect(page.get_by_text(f"web has been running on {active} since")).to_have_count(0)
 
 
 def test_page_works_when_the_browser_blocks_site_storage(context: BrowserContext, url: str) -> None:
@@ -135,13 +135,13 @@ def test_login_accepts_an_email_address_and_special_characters_in_the_password(
 ) -> None:
     name, password = "dh@blob.cc", "t3$t#&O %41+\"'한글\\"
     page = new_page(browser, admin_link)
-    page.get_by_label("Name").fill(name)
-    page.get_by_label("Password again").fill(password)
+    page.get_by_label("Username").fill(name)
+    page.get_by_label("Confirm password").fill(password)
     page.get_by_label("Password", exact=True).fill(password)
-    page.get_by_role("button", name="Enter").click()
+    page.get_by_role("button", name="Set password").click()
     expect(page.get_by_role("heading", name="Overview")).to_be_visible()
     page = new_page(browser, admin_link.partition("/enter")[0])
-    page.get_by_label("Name").fill(name)
+    page.get_by_label("Username").fill(name)
     page.get_by_label("Password", exact=True).fill(password)
     page.get_by_role("button", name="Log in", exact=True).click()
-    expect(page.get_by_role("button", name=f"Account of {name}")).to_be_visible()
+    expect(page.get_by_role("button", name=f"Account menu for {name}")).to_be_visible()

@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 def test_side_by_side_view_shows_selected_groups_and_can_be_shared_by_link(page: Page, context: BrowserContext) -> None:
     visit(page, "/side")
     tiles = page.get_by_role("main").get_by_role("listitem").filter(has=page.get_by_role("link"))
-    choice = page.get_by_role("combobox", name="Choose groups")
+    choice = page.get_by_role("combobox", name="Select groups")
     choice.fill("report")
     page.get_by_role("option", name="demo/report").click()
     expect(tiles).to_have_count(1)
@@ -37,7 +37,7 @@ def test_click_on_a_move_above_the_charts_opens_its_events(page: Page, cluster: 
     active = cluster.wait_redundant("web")
     cluster.hasys("switchover", "web")
     visit(page, "/clusters/demo/groups/web")
-    moves = page.get_by_role("region", name="What happened").get_by_role("link", name=re.compile(f"move {active} → n"))
+    moves = page.get_by_role("region", name="Event markers").get_by_role("link", name=re.compile(f"move {active} → n"))
     moves.last.click()
     expect(page.get_by_role("heading", name="Events")).to_be_visible()
     expect(page.get_by_text(re.compile(f"web .*from {active} to n")).first).to_be_visible()

@@ -22,12 +22,12 @@ def test_drill_starts_from_a_button_and_its_result_stays_on_the_group_page(page:
     active = cluster.wait_redundant("web")
     standby = next(node for node in cluster.nodes if node != active)
     visit(page, "/clusters/demo/groups/web")
-    panel = page.get_by_role("region", name="Would it come up elsewhere?")
-    panel.get_by_role("button", name="Try it now").click()
+    panel = page.get_by_role("region", name="Failover drill")
+    panel.get_by_role("button", name="Run now").click()
     dialog = page.get_by_role("dialog")
-    dialog.get_by_role("button", name="Drill on another node").click()
-    expect(dialog.get_by_text(f"web would come up on {standby}.")).to_be_visible(timeout=DRILL_TIMEOUT_MS)
+    dialog.get_by_role("button", name="Run drill").click()
+    expect(dialog.get_by_text(f"The drill of web passed on {standby}.")).to_be_visible(timeout=DRILL_TIMEOUT_MS)
     expect(dialog.get_by_role("listitem").filter(has_text="web-ip")).to_be_visible()
     dialog.get_by_role("button", name="Close").last.click()
-    expect(panel.get_by_text(re.compile(f"Last proven on {standby} at .*: up in"))).to_be_visible()
-    assert cluster.wait_redundant("web") == active, "it served on where it was"
+    expect(panel.get_by_text(re.compile(f"The last drill passed on {standby} at .* Startup took"))).to_be_visible()
+    assert cluster.wait_redundant("web") == active, "the group must keep serving on the same node"

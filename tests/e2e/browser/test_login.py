@@ -18,22 +18,22 @@ PASSWORD = "horse battery"
 
 
 def choose_password(page: Page) -> None:
-    page.get_by_label("Password again").fill(PASSWORD)
+    page.get_by_label("Confirm password").fill(PASSWORD)
     page.get_by_label("Password", exact=True).fill(PASSWORD)
-    page.get_by_role("button", name="Enter").click()
+    page.get_by_role("button", name="Set password").click()
 
 
 @proves("F1")
 def test_users_log_in_by_invitation_link_or_single_sign_on(browser: Browser, admin_link: str) -> None:
     expect.set_options(timeout=20_000)
     admin = new_page(browser, admin_link)
-    admin.get_by_label("Name").fill("kim")
+    admin.get_by_label("Username").fill("kim")
     choose_password(admin)
-    admin.get_by_role("link", name="People").click()
-    admin.get_by_role("button", name="Add somebody").click()
+    admin.get_by_role("link", name="Users").click()
+    admin.get_by_role("button", name="Add user").click()
     dialog = admin.get_by_role("dialog")
-    dialog.get_by_label("Name").fill("lee")
-    dialog.get_by_role("button", name="Add somebody").click()
+    dialog.get_by_label("Username").fill("lee")
+    dialog.get_by_role("button", name="Add user").click()
     invited = new_page(browser, dialog.get_by_text("/enter#").inner_text())
     choose_password(invited)
     expect(invited.get_by_role("heading", name="Overview")).to_be_visible()
@@ -44,7 +44,7 @@ def test_users_log_in_by_invitation_link_or_single_sign_on(browser: Browser, adm
     expect(sso_user.get_by_role("heading", name="Overview")).to_be_visible()
 
     admin.reload()
-    expect(admin.get_by_text("Groups of the directory: operators")).to_be_visible()
+    expect(admin.get_by_text("Directory groups: operators")).to_be_visible()
     expect(admin.get_by_text("lee set a password by a link")).to_be_visible()
     admin.evaluate(AXE_SCRIPT.read_text())
     violations = admin.evaluate("axe.run()")["violations"]
@@ -52,7 +52,7 @@ def test_users_log_in_by_invitation_link_or_single_sign_on(browser: Browser, adm
 
 
 def log_in(page: Page) -> None:
-    page.get_by_label("Name").fill("kim")
+    page.get_by_label("Username").fill("kim")
     page.get_by_label("Password", exact=True).fill(PASSWORD)
     page.get_by_role("button", name="Log in", exact=True).click()
 
@@ -65,12 +65,12 @@ def test_login_and_logout_apply_to_all_tabs_and_each_tab_keeps_its_page(browser:
     held: list[Route] = []  # The second tab has queried the session but receives no notifications yet.
     tabs[1].route(re.compile("/assets/index-.*js"), lambda route: held.append(route), times=1)
     tabs[1].goto(admin_link.partition("/enter")[0] + "/account", wait_until="commit")
-    tabs[0].get_by_label("Name").fill("kim")
+    tabs[0].get_by_label("Username").fill("kim")
     choose_password(tabs[0])
     expect(tabs[0].get_by_role("heading", name="Overview")).to_be_visible()
     held[0].continue_()
     expect(tabs[1].get_by_role("heading", name="kim")).to_be_visible()
-    tabs[0].get_by_role("button", name="Account of kim").click()
+    tabs[0].get_by_role("button", name="Account menu for kim").click()
     tabs[0].get_by_role("menuitem", name="Log out").click()
     for tab in tabs:
         expect(tab.get_by_role("heading", name="Log in")).to_be_visible()
@@ -85,13 +85,13 @@ def test_login_and_logout_apply_to_all_tabs_and_each_tab_keeps_its_page(browser:
 def test_page_reloads_when_an_upgrade_removed_a_script_chunk(browser: Browser, admin_link: str) -> None:
     expect.set_options(timeout=20_000)
     page = new_page(browser, admin_link)
-    page.get_by_label("Name").fill("kim")
+    page.get_by_label("Username").fill("kim")
     choose_password(page)
     page.route(re.compile("/assets/Events-.*js"), lambda route: route.fulfill(status=404), times=1)
     page.get_by_role("link", name="Events").click()
     expect(page.get_by_role("heading", name="Events")).to_be_visible()
     page.route(re.compile("/assets/Moves-.*js"), lambda route: route.fulfill(status=404))
-    page.get_by_role("link", name="History of moves").click()
-    expect(page.get_by_role("alert").get_by_text("cannot be shown")).to_be_visible()
+    page.get_by_role("link", name="Move history").click()
+    expect(page.get_by_role("alert").get_by_text("cannot be displayed")).to_be_visible()
     page.get_by_role("link", name="Overview").click()
     expect(page.get_by_role("heading", name="Overview")).to_be_visible()

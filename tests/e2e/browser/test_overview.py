@@ -20,20 +20,20 @@ PAGES = (
 
 DIALOG_PAGE = "/clusters/demo/groups/web?dialog"
 """A group's page with a confirmation dialog open."""
-MOVE_LABELS = {"en": "Move to another node", "ko": "수동 Failover"}
+MOVE_LABELS = {"en": "Switch over", "ko": "수동 절체"}
 
 
 @proves("F2")
 def test_overview_shows_failover_and_recovery_live_after_a_power_loss(page: Page, cluster: Cluster) -> None:
     active = cluster.wait_redundant("web")
-    page.get_by_role("button", name=f"Pull the plug of {active}").click()
-    expect(page.get_by_text("Since the plug was pulled it waited for")).to_be_visible()
+    page.get_by_role("button", name=f"Power off {active}").click()
+    expect(page.get_by_text("Longest outage since the power-off")).to_be_visible()
     standby = {"n1": "n2", "n2": "n1"}[active]
     row = page.get_by_role("row").filter(has_text="10.77.0.100")
     expect(row).to_contain_text(standby)
     expect(row).to_contain_text("Not redundant")
-    page.get_by_role("button", name=f"Plug {active} in").click()
-    expect(row).to_contain_text("Well", timeout=60_000)
+    page.get_by_role("button", name=f"Power on {active}").click()
+    expect(row).to_contain_text("Healthy", timeout=60_000)
     assert cluster.wait_redundant("web") == standby
 
 
@@ -41,13 +41,13 @@ def test_overview_shows_failover_and_recovery_live_after_a_power_loss(page: Page
 def test_switchover_from_the_group_page_shows_the_new_active_node(page: Page, cluster: Cluster) -> None:
     active = cluster.wait_redundant("web")
     page.get_by_role("table").get_by_text("web", exact=True).click()
-    expect(page.get_by_text(re.compile(f"web runs on {active} since"))).to_be_visible()
-    page.get_by_role("button", name="Move to another node").click()
-    page.get_by_role("dialog").get_by_role("button", name="Move to another node").click()
+    expect(page.get_by_text(re.compile(f"web has been running on {active} since"))).to_be_visible()
+    page.get_by_role("button", name="Switch over").click()
+    page.get_by_role("dialog").get_by_role("button", name="Switch over").click()
     standby = {"n1": "n2", "n2": "n1"}[active]
     expect(page.get_by_role("dialog").get_by_text("Done")).to_be_visible()
     page.keyboard.press("Escape")
-    expect(page.get_by_text(re.compile(f"web runs on {standby} since"))).to_be_visible()
+    expect(page.get_by_text(re.compile(f"web has been running on {standby} since"))).to_be_visible()
     assert cluster.wait_running("web") == standby
 
 

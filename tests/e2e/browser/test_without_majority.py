@@ -21,11 +21,13 @@ def test_group_is_shown_as_serving_after_a_forced_failover(page: Page, cluster: 
         for member in (active, "w"):
             cluster.lab.power_off(member)
         expect(main.get_by_text(command)).to_be_visible()
-        expect(main.get_by_text(re.compile("web runs nowhere since"))).to_be_visible()
+        expect(main.get_by_text(re.compile("web has not been running since"))).to_be_visible()
         expect(main.get_by_role("region", name=active, exact=True)).not_to_contain_text("eth0")
         forced = cluster.on_node(survivor, *command.split()[1:], "--yes")
         assert forced.returncode == 0, forced.stderr
-        expect(main.get_by_text(re.compile(f"web runs on {survivor} since.*after a forced failover"))).to_be_visible()
+        expect(
+            main.get_by_text(re.compile(f"web has been running on {survivor} since.*after a forced failover"))
+        ).to_be_visible()
         expect(main.get_by_text("Down", exact=True)).to_have_count(0)
         expect(main.get_by_text(command)).to_have_count(0)
     finally:

@@ -3,7 +3,7 @@ import type { Contact, Hours, Rule } from '../../generated/hasys/manager/v1/mana
 
 type Translate = (key: string, values?: Record<string, unknown>) => string
 
-/** Describe a rule, for example as "Night shift: what is critical, in all groups, at any time". */
+/** Describe a rule, for example as "Night shift: critical events, in all groups, at any time". */
 export function describeRule(
   rule: Rule,
   contacts: readonly Contact[],
