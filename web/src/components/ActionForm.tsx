@@ -66,7 +66,7 @@ export function ActionForm({ cluster, action, allowed, onStarted, onClose }: Act
         startMutation.mutate()
       }}
     >
-      <p>{t(`action.${action.name}Ask`, { name: subject, node: choice })}</p>
+      <p>{t(`action.${action.name}Description`, { name: subject, node: choice })}</p>
       {isDangerous && <Alert color="red">{t(`action.${action.name}Danger`, { name: subject })}</Alert>}
       {action.choices && action.choices.length > 1 && (
         <ChoiceList
@@ -219,8 +219,8 @@ function GroupChange({ group }: { group: GroupForecast }) {
       <p>
         <b>{group.name}</b>{' '}
         {moves
-          ? `${group.node || t('overview.nowhere')} → ${group.target || t('overview.nowhere')}`
-          : t('action.stays', { node: group.node || t('overview.nowhere') })}
+          ? `${group.node || t('overview.noNode')} → ${group.target || t('overview.noNode')}`
+          : t('action.stays', { node: group.node || t('overview.noNode') })}
       </p>
       {moves && times.length > 0 && <p>{t('action.outage', { times: times.join(', ') })}</p>}
       {group.reason && <p className={moves && group.target ? undefined : 'warn'}>{localize(group.reason)}</p>}

@@ -63,7 +63,7 @@ export function ProtectionChecklist({
   if (gates.length)
     checks.push([
       !closedGates.length,
-      t(closedGates.length ? 'protection.closed' : 'protection.gates', {
+      t(closedGates.length ? 'protection.preconditionsFailed' : 'protection.preconditionsMet', {
         names: (closedGates.length ? closedGates : gates).join(', '),
       }),
     ])

@@ -30,7 +30,7 @@ function summarizeGroup(spec: FieldData, t: TFunction): string[] {
       t('summary.limit', { count: limit.failovers ?? 3, time: limit.within ?? '10m' }),
     order.length > 1 &&
       (failback ? t('summary.failback', { time: failback.quiet ?? '10m' }) : t('summary.stays')),
-    gates.length > 0 && t('summary.gates', { names: gates.join(', ') }),
+    gates.length > 0 && t('summary.preconditions', { names: gates.join(', ') }),
   ]
   return sentences.filter((text) => typeof text === 'string')
 }
@@ -42,7 +42,7 @@ function summarizeStep({ kind, metadata: { name }, spec }: Manifest, t: TFunctio
   return [
     after.length ? t('summary.after', { name, names: after.join(', ') }) : t('summary.first', { name }),
     t(spec.onStartFailure === 'Continue' ? 'summary.continues' : 'summary.halts', { name }),
-    ...(restartable ? [t(retries ? 'summary.dies' : 'summary.diesOnce', { name, count: retries })] : []),
+    ...(restartable ? [t(retries ? 'summary.restarts' : 'summary.noRestart', { name, count: retries })] : []),
   ]
 }
 

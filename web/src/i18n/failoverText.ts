@@ -10,7 +10,7 @@ export function useFailoverText() {
     return {
       /** Explain why the group would not survive the loss of its node. */
       describeRisk(view: GroupView): string {
-        if (view.heldBy) return t('failover.noMajority')
+        if (view.heldBy) return t('failover.noQuorum')
         if (view.stopped) return localize(view.reason) || t('failover.stopped')
         if (view.paused) return t('failover.paused')
         if (view.failoverMode === 'Manual') return t('failover.manual')

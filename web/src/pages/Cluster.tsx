@@ -197,7 +197,7 @@ function ConsensusPanel({ cluster, unreachable }: { cluster: Cluster; unreachabl
     <Panel title={t('cluster.consensus')}>
       <PropertyList
         items={[
-          [t('cluster.leader'), view?.leader || t('cluster.nobody')],
+          [t('cluster.leader'), view?.leader || t('cluster.noLeader')],
           [t('cluster.quorum'), t(view?.quorum ? 'cluster.yes' : 'cluster.no')],
           [t('cluster.voters'), view?.voters],
           [t('cluster.policy'), view?.policy && localize(view.policy)],

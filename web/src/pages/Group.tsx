@@ -178,7 +178,7 @@ function StatusSummary({
     : view.active
       ? t('group.runs', { group: view.name, node: view.active, time: since })
       : since
-        ? t('group.nowhere', { group: view.name, time: since })
+        ? t('group.notRunning', { group: view.name, time: since })
         : t('action.notRunning', { group: view.name })
   const cause = view.active && !view.heldBy ? details.cause : view.reason
   const outlook = unreachable

@@ -126,7 +126,7 @@ function OutageCell({ move }: { move: Move }) {
   const view = useSnapshot().clusters.get(move.cluster)?.groups.get(move.group)?.view
   if (FAILURE_REASONS.includes(move.ended))
     return <div className={classes.outage}>{<b data-health="failed">{t('moves.failed')}</b>}</div>
-  if (!move.ended) return <div className={classes.outage}>{t('moves.underWay')}</div>
+  if (!move.ended) return <div className={classes.outage}>{t('moves.inProgress')}</div>
   if (!move.outage) return <div className={`quiet ${classes.outage}`}>{t('moves.noOutage')}</div>
   const outageMs = Number(move.outage.seconds) * 1000 + move.outage.nanos / 1e6
   const bound = view?.failoverBound

@@ -241,7 +241,7 @@ function useColumns(
               </span>
             </>
           ) : (
-            <span className="quiet">{t('overview.nowhere')}</span>
+            <span className="quiet">{t('overview.noNode')}</span>
           ),
       },
       {

@@ -33,7 +33,7 @@ export default function Users() {
     <div className="stack" style={{ maxWidth: 1000 }}>
       <div className="row apart">
         <Title order={1} size="h3">
-          {t('menu.people')}
+          {t('menu.users')}
         </Title>
         <Button leftSection={<IconPlus size={18} />} onClick={() => setAdding(true)}>
           {t('users.add')}

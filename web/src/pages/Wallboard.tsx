@@ -111,7 +111,7 @@ function Tile({ row }: { row: GroupRow }) {
         {[row.businessGroup, cluster.name, ...row.details.addresses].filter(Boolean).join(' · ')}
       </p>
       <div className="row apart">
-        <b className={classes.node}>{view.active || t('overview.nowhere')}</b>
+        <b className={classes.node}>{view.active || t('overview.noNode')}</b>
         {view.active && <NodeLoad cluster={cluster.id} node={view.active} metric="cpu" width={90} />}
       </div>
       <p className={`small ${classes.two}`}>{condition === 'silent' ? t('overview.unknown') : outlook}</p>

@@ -59,7 +59,7 @@ export const PAGES: PageRoute[] = [
   {
     path: '/people',
     page: lazyPage(() => import('./Users')),
-    menu: 'people',
+    menu: 'users',
     icon: IconUsers,
     adminOnly: true,
   },

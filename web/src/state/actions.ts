@@ -7,7 +7,7 @@ import { type OperationSpecSchema, OperationSpec_Type as Type } from '../generat
 export type OperationInit = MessageInitShape<typeof OperationSpecSchema>
 
 export interface Action {
-  /** Selects the texts `action.NAME`, `action.NAMEAsk` and, for dangerous actions, `action.NAMEDanger`. */
+  /** Selects the texts `action.NAME`, `action.NAMEDescription` and, if dangerous, `action.NAMEDanger`. */
   readonly name: string
   readonly spec: OperationInit
   /** The affected group, if the operation itself names none. */
