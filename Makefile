@@ -273,8 +273,8 @@ proto: $(STAMP)  ## tool: generate hasys/v1 from proto/
 proto-check: $(STAMP)  ## tool: check that the generated code is up to date
 	@VENV=$(VENV) sh tools/proto.sh --check
 
-korean: $(STAMP)  ## tool: compile the Korean messages of the CLI, hasys/locale/ko.po, to ko.mo
-	@$(BIN)/pybabel -q compile -l ko -i hasys/locale/ko.po -o hasys/locale/ko.mo
+korean: $(STAMP)  ## tool: add new messages to the Korean catalog, hasys/locale/ko.po, and compile it
+	@$(BIN)/python -m tools.messages
 
 pythons: $(STAMP)  ## suite: the lock file, fast tests and demo with each Python found (root, long); PYTHON="python3.12 /opt/py/bin/python3.14"
 	@PYTHON="$(PYTHON)" $(BIN)/python tools/compat_matrix.py pythons

@@ -10,8 +10,11 @@ an exception.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import dataclass
 from enum import StrEnum
+
+from hasys.model.text import msg
 
 
 class Severity(StrEnum):
@@ -626,4 +629,18 @@ def format_message(name: str, /, **values: object) -> str:
 
     A missing value raises ``KeyError``, so that a template and its callers cannot drift apart unnoticed.
     """
-    return get_reason(name).template.format(**values)[:MAX_MESSAGE_CHARS]
+    return msg(f"event.{name}", get_reason(name).template, **values)[:MAX_MESSAGE_CHARS]
+
+
+def format_advice(name: str) -> str:
+    """Return the advice for an event reason as a message with a code, or "" if there is none."""
+    advice = get_reason(name).advice
+    return msg(f"advice.{name}", advice) if advice else ""
+
+
+def coded_templates() -> Iterator[tuple[str, str]]:
+    """Yield the code and the template of each message that the two functions above can return."""
+    for reason in _REASONS:
+        yield f"event.{reason.name}", reason.template
+        if reason.advice:
+            yield f"advice.{reason.name}", reason.advice

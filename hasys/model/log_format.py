@@ -10,11 +10,17 @@ from contextvars import ContextVar
 from dataclasses import dataclass
 from datetime import UTC, datetime
 
+from hasys.model.text import map_pieces
+
 
 def one_line(text: str) -> str:
     """Return the text with line breaks, control characters and other unprintable characters escaped."""
     if text.isprintable():
         return text
+    return map_pieces(text, _escape)
+
+
+def _escape(text: str) -> str:
     return "".join(c if c.isprintable() else c.encode("unicode_escape", "replace").decode("ascii") for c in text)
 
 

@@ -12,11 +12,13 @@ from typing import Any, TypeVar
 from google.protobuf.message import Message
 from google.protobuf.timestamp_pb2 import Timestamp
 
+from hasys.api.schema.prose_fields import get_prose, prose_fields, set_prose
 from hasys.api.schema.protobuf_conversion import duration, seconds
 from hasys.model import placement_records
 from hasys.model.buckets import from_hex, to_hex
 from hasys.model.database_replica_record import ReplicaRecord
 from hasys.model.in_sync_set import CopySet, ReplicaMetadata
+from hasys.model.text import encode_codes
 from hasys.v1 import objects_pb2 as pb
 
 _T = TypeVar("_T")
@@ -89,12 +91,14 @@ def _write_group(record: placement_records.GroupRecord, status: pb.GroupStatus, 
     a, before = record.assignment, group_record(status)
     since = status.assignment.since if a.epoch == before.assignment.epoch else now
     earlier = [pb.Holder(node=node, epoch=epoch) for node, epoch in a.earlier]
-    assignment = pb.Assignment(**_field_values(a) | {"earlier": earlier, "since": since})
+    assignment = pb.Assignment(**_field_values(a) | {"earlier": earlier, "since": since}, codes=encode_codes(a.cause))
     failures = {}
     for node, failure in record.failures.items():
         unchanged = before.failures.get(node) == failure
         failures[node] = pb.StartFailure(
-            **_field_values(failure), time=status.failures[node].time if unchanged else now
+            **_field_values(failure),
+            time=status.failures[node].time if unchanged else now,
+            codes=encode_codes(failure.message),
         )
     if record.phase is not before.phase or not status.phase:
         status.phase_since.CopyFrom(now)
@@ -119,7 +123,6 @@ def node_record(node: pb.Node) -> placement_records.NodeRecord:
         state=placement_records.NodeState(status.state) if status.state else None,
         drained=node.spec.drained,
         cut=tuple(status.cut),
-        networks=dict(status.networks),
         watchdog=seconds(status.watchdog),
         reboot=_from_message(placement_records.Reboot, status.reboot) if status.HasField("reboot") else None,
     )
@@ -133,7 +136,9 @@ def _write_node(record: placement_records.NodeRecord, node: pb.Node, now: Timest
     node.spec.drained = values.pop("drained")
     values["state"] = state
     values["watchdog"] = duration(record.watchdog) if record.watchdog else None
-    values["reboot"] = pb.NodeReboot(**_field_values(record.reboot)) if record.reboot else None
+    values["reboot"] = (
+        pb.NodeReboot(**_field_values(reboot), codes=encode_codes(reboot.cause)) if (reboot := record.reboot) else None
+    )
     set_fields(node.status, values)
 
 
@@ -161,7 +166,12 @@ def fencing_record(status: pb.FencingStatus) -> placement_records.FencingRecord:
 # ---------------------------------------------------------------- fields with matching names
 def _from_message(kind: type[_T], message: Message, **overrides: object) -> _T:
     """Build a dataclass from the message's fields of the same names, except for those given in ``overrides``."""
-    copied = {f.name: getattr(message, f.name) for f in fields(kind) if f.name not in overrides}  # type: ignore[arg-type]
+    prose = prose_fields(message.DESCRIPTOR)
+    copied = {
+        f.name: (get_prose if f.name in prose else getattr)(message, f.name)
+        for f in fields(kind)  # type: ignore[arg-type]
+        if f.name not in overrides
+    }
     return kind(**copied, **overrides)
 
 
@@ -171,6 +181,10 @@ def _field_values(value: Any) -> dict[str, Any]:
 
 def set_fields(message: Message, values: dict[str, Any]) -> None:
     """Replace the given fields of a message and leave the others unchanged. None clears a field."""
-    for name in values:
+    prose = prose_fields(message.DESCRIPTOR)
+    plain = {name: value for name, value in values.items() if name not in prose}
+    for name in plain:
         message.ClearField(name)
-    message.MergeFrom(type(message)(**values))
+    message.MergeFrom(type(message)(**plain))
+    if len(plain) < len(values):
+        set_prose(message, **{name: value for name, value in values.items() if name in prose})

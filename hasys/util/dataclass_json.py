@@ -14,9 +14,12 @@ from types import NoneType, UnionType
 from typing import Any, Union, get_args, get_origin, get_type_hints
 
 from hasys.model.errors import HasysError
+from hasys.model.text import encode_codes, restore_codes
 
 _TYPE_KEY = "is"
 """The key that holds the wire name of the class, which selects one of several dataclasses."""
+_CODES_KEY = "codes"
+"""The key that holds the codes of the dataclass's messages, if it has any (see :mod:`hasys.model.text`)."""
 
 
 class DecodeError(HasysError):
@@ -43,12 +46,23 @@ def _wire_name(cls: Any) -> str:
 
 def _to_json(value: Any) -> Any:
     if is_dataclass(value) and not isinstance(value, type):
-        return {_TYPE_KEY: _wire_name(type(value)), **{f.name: _to_json(getattr(value, f.name)) for f in fields(value)}}
+        members = {f.name: _to_json(getattr(value, f.name)) for f in fields(value)}
+        codes = encode_codes(*(text for member in members.values() for text in _strings_of(member)))
+        return {_TYPE_KEY: _wire_name(type(value)), **members, **({_CODES_KEY: codes} if codes else {})}
     if isinstance(value, Mapping):
         return {key: _to_json(item) for key, item in value.items()}
     if isinstance(value, tuple | list):
         return [_to_json(item) for item in value]
     return value
+
+
+def _strings_of(member: object) -> list[str]:
+    """Return the strings in a JSON member, except those of nested dataclasses, which have their own codes."""
+    if isinstance(member, dict) and _TYPE_KEY not in member:
+        member = list(member.values())
+    if isinstance(member, list):
+        return [text for item in member for text in _strings_of(item)]
+    return [member] if isinstance(member, str) else []
 
 
 @cache
@@ -58,24 +72,24 @@ def _field_specs(cls: type) -> tuple[tuple[str, Any, bool], ...]:
     return tuple((f.name, hints[f.name], (f.default, f.default_factory) != (MISSING, MISSING)) for f in fields(cls))
 
 
-def _decode_value(hint: Any, raw: Any, path: str) -> Any:
+def _decode_value(hint: Any, raw: Any, path: str, codes: str = "") -> Any:
     origin, args = get_origin(hint), get_args(hint)
     if origin in (Union, UnionType):
-        return _decode_union(args, raw, path)
+        return _decode_union(args, raw, path, codes)
     if is_dataclass(hint) and isinstance(raw, dict):
         return _decode_dataclass(hint, raw, path)
     if origin is tuple and isinstance(raw, list):
-        return tuple(_decode_value(args[0], item, f"{path}[{i}]") for i, item in enumerate(raw))
+        return tuple(_decode_value(args[0], item, f"{path}[{i}]", codes) for i, item in enumerate(raw))
     if origin is Mapping and isinstance(raw, dict):
-        return {key: _decode_value(args[1], item, f"{path}.{key}") for key, item in raw.items()}
+        return {key: _decode_value(args[1], item, f"{path}.{key}", codes) for key, item in raw.items()}
     if hint is float and type(raw) is int:
         return float(raw)
     if type(raw) is hint:
-        return raw
+        return restore_codes(raw, codes) if hint is str else raw
     raise DecodeError(f"{path or 'the line'}: {ascii(raw)[:80]} is not expected there")
 
 
-def _decode_union(hints: tuple[Any, ...], raw: Any, path: str) -> Any:
+def _decode_union(hints: tuple[Any, ...], raw: Any, path: str, codes: str) -> Any:
     if raw is None and NoneType in hints:
         return None
     type_name = raw.get(_TYPE_KEY) if isinstance(raw, dict) else None
@@ -84,14 +98,15 @@ def _decode_union(hints: tuple[Any, ...], raw: Any, path: str) -> Any:
     ]
     if not candidates:
         raise DecodeError(f"{path or 'the line'}: {ascii(type_name)[:80]} is unknown")
-    return _decode_value(candidates[0], raw, path)
+    return _decode_value(candidates[0], raw, path, codes)
 
 
 def _decode_dataclass(cls: Any, raw: Mapping[str, Any], path: str) -> Any:
     values = {}
+    codes = stored if isinstance(stored := raw.get(_CODES_KEY), str) else ""
     for name, hint, optional in _field_specs(cls):
         if name in raw:
-            values[name] = _decode_value(hint, raw[name], f"{path}.{name}".lstrip("."))
+            values[name] = _decode_value(hint, raw[name], f"{path}.{name}".lstrip("."), codes)
         elif not optional:
             raise DecodeError(f"{path}.{name}".lstrip(".") + ": missing")
     return cls(**values)

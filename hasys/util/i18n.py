@@ -1,135 +1,89 @@
-"""Translate the messages of hasys into Korean with the catalog ``ko.po``.
+"""Translate the messages of hasys into Korean.
 
-Servers create and store their messages in English. A message is translated when it is displayed, by matching it against
-templates with placeholders for names and numbers. Text that is not in the catalog stays in English.
+Messages are created and stored in English, and translated when they are displayed. The CLI, the web manager and the
+notifications all use :meth:`Catalog.translate`, which looks a message up by its code (see :mod:`hasys.model.text`) and
+fills in its arguments. A label, such as a state or a column heading, has no code and is looked up by its exact text.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
-from functools import cache, cached_property, lru_cache
+from collections.abc import Mapping
+from functools import cache, cached_property
 from gettext import GNUTranslations
 from pathlib import Path
 
+from hasys.model.text import CodedText
+from hasys.util.i18n_fallback import TemplateMatcher
+
 CATALOG_PATH = Path(__file__).parents[1] / "locale" / "ko.mo"
 """The compiled catalog, which ``make korean`` builds from ``ko.po``."""
-_PLACEHOLDER = re.compile(r"\{(\w+)\}")
-_WORD = re.compile(r"(?<!\w)[A-Za-z]+(?!\w)")
-_MESSAGE_PLACEHOLDERS = frozenset({"cause", "more"})
-"""The placeholders that hold another hasys message, which is translated too."""
-_WORD_PLACEHOLDERS = frozenset({"state"})
-"""The placeholders that hold a single translatable word."""
-_USER_INPUT = r"""(?:'[^'\n]*'|"[^"\n]*"|\S+?)"""
-"""Matches a quoted string or a single word."""
-_ACTOR = r"(?:\S+?|\S[^:;]*? via \S+?)"
-"""Matches the user who did something: one word, or the name of a user on whose behalf a manager acted."""
-_OUTPUT_PREFIX = re.compile(r"(?:exit status \d+(?: \([^)]*\))?|killed by (?:signal )?\w+): ")
-"""Matches the text that precedes the output of a program."""
-_MIN_SENTENCE_CHARS = 20
-"""The number of fixed characters from which a match is a hasys sentence that no other program would print."""
-_CACHE_SIZE = 10_000
-"""The number of cached translations. The cache is bounded because a web manager runs for years."""
-_SEPARATORS = ("\n", "; ", ": ", ", ")
-"""The separators with which messages are joined, from the loosest to the tightest."""
+LEGACY_CATALOG_PATH = CATALOG_PATH.with_name("ko_legacy.mo")
+"""The translations of the messages that versions without codes wrote."""
+PLACEHOLDER = re.compile(r"\{(\w+)(?:![rsa])?(?::[^{}]*)?\}")
+"""Matches a placeholder of a template, with its optional conversion and format. The group is the argument's name."""
+TRANSLATED_ARGUMENTS = frozenset({"cause", "reason", "message", "error", "advice", "state", "phase", "role"})
+"""The arguments that are translated even if they have no code. All others may be names or the output of a program."""
 
-
-class Template:
-    """A catalog message with ``{placeholders}``."""
-
-    def __init__(self, text: str, translation: str) -> None:
-        self.text, self._translation = text, translation
-        self._fixed = [part for part in _PLACEHOLDER.split(text)[::2] if part]
-
-        self.weight = sum(map(len, self._fixed))
-        """The number of fixed characters. A higher weight makes a match more reliable."""
-        self.keyword = max(_WORD.findall(_PLACEHOLDER.sub("_", text)), key=len, default="")
-        """A word that occurs in every message built from this template, or "" if there is none."""
-
-    @cached_property
-    def _pattern(self) -> re.Pattern[str]:
-        parts = _PLACEHOLDER.split(self.text)
-        parts[::2] = map(re.escape, parts[::2])
-        names = parts[1::2]
-        parts[1::2] = (
-            f"(?P={name})" if name in names[:number] else f"(?P<{name}>{_placeholder_pattern(name, self.text)})"
-            for number, name in enumerate(names)
-        )
-        return re.compile("".join(parts))
-
-    def match(self, text: str, catalog: Catalog) -> str | None:
-        """Return the translation of ``text`` if it was built from this template, and otherwise None."""
-        if not all(part in text for part in self._fixed):
-            return None
-        matched = self._pattern.fullmatch(text)
-        if matched is None:
-            return None
-        values = matched.groupdict()
-        for name in values.keys() & (_MESSAGE_PLACEHOLDERS | _WORD_PLACEHOLDERS):
-            values[name] = catalog.translate(values[name])
-        return _PLACEHOLDER.sub(lambda placeholder: values.get(placeholder[1], placeholder[0]), self._translation)
-
-
-def _placeholder_pattern(name: str, text: str) -> str:
-    """Return the regular expression for a placeholder in a template.
-
-    Text after "; " belongs to another message, unless the template itself contains that separator.
-    """
-    if name in _MESSAGE_PLACEHOLDERS and "; " in text:
-        return ".+"
-    if name in _MESSAGE_PLACEHOLDERS:
-        return "(?:(?!; ).)+"
-    return {"names": r"\S+?(?:, \S+?)*", "text": _USER_INPUT, "actor": _ACTOR}.get(name, r"\S+?")
+_CONTEXT_SEPARATOR = "\x04"
+"""Separates the code from the English template in the keys of a compiled catalog."""
+_MIN_TEMPLATE_CHARS = 12
+"""The number of fixed characters that a template needs to be recognized without its code."""
 
 
 class Catalog:
-    """Messages and their translations."""
+    """The translations of one language, as read from a compiled catalog."""
 
-    def __init__(self, messages: Mapping[str, str]) -> None:
-        self._exact = {text: translation for text, translation in messages.items() if not _PLACEHOLDER.search(text)}
-        self._templates: dict[str, list[Template]] = {}
-        for text in messages.keys() - self._exact.keys():
-            template = Template(text, messages[text])
-            self._templates.setdefault(template.keyword, []).append(template)
-        self.translate = lru_cache(_CACHE_SIZE)(self._translate)
+    def __init__(self, entries: Mapping[str, str], legacy_path: Path | None = None) -> None:
+        self.templates: dict[str, str] = {}
+        """The English template of each code."""
+        self._translations: dict[str, str] = {}
+        self._labels: dict[str, str] = {}
+        self._legacy_path = legacy_path
+        for key, translation in entries.items():
+            code, is_coded, template = key.partition(_CONTEXT_SEPARATOR)
+            if is_coded:
+                self.templates[code], self._translations[code] = template, translation
+            else:
+                self._labels[key] = translation
 
-    def _translate(self, text: str, min_weight: int = 0) -> str:
-        """Translate the known parts of the text. Names and the output of programs stay unchanged.
+    def translate(self, text: str) -> str:
+        """Return the translation of a message or a label. Unknown text, names and program output stay unchanged."""
+        if not isinstance(text, CodedText):
+            return self._labels.get(text) or self._translate_uncoded(text)
+        if not text.code:
+            return "".join(self.translate(piece) for _, piece in text.pieces)
+        arguments = {
+            name: self.translate(value) if isinstance(value, CodedText) or name in TRANSLATED_ARGUMENTS else value
+            for name, value in text.arguments.items()
+        }
+        translation = self._translations.get(text.code)
+        if translation is None or not arguments.keys() >= set(PLACEHOLDER.findall(translation)):
+            # Another version of hasys wrote the message.
+            return "".join(arguments[name] if name else piece for name, piece in text.pieces)
+        return translation.format_map(arguments)
 
-        ``min_weight`` is the number of characters that must match the catalog literally.
-        """
-        if text[:1].isspace() and text not in self._exact:
-            stripped = text.lstrip()
-            return text[: len(text) - len(stripped)] + (self.translate(stripped, min_weight) if stripped else "")
-        if not min_weight and (output_prefix := _OUTPUT_PREFIX.search(text)):
-            before, after = text[: output_prefix.end()], text[output_prefix.end() :]
-            return f"{self.translate(before.removesuffix(': '))}: {self.translate(after, _MIN_SENTENCE_CHARS)}"
-        return self._translate_whole(text, min_weight) or next(self._translate_parts(text, min_weight), text)
+    def _translate_uncoded(self, text: str) -> str:
+        return self._fallback.translate(text) if any(map(str.isalpha, text)) else text
 
-    def _translate_whole(self, text: str, min_weight: int) -> str | None:
-        if text in self._exact:
-            return self._exact[text] if len(text) >= min_weight else None
-        candidates = [template for word in {"", *_WORD.findall(text)} for template in self._templates.get(word, ())]
-        ranked = sorted(
-            (template for template in candidates if template.weight >= min_weight),
-            key=lambda template: (-template.weight, template.text),
-        )
-        return next(
-            (translation for template in ranked if (translation := template.match(text, self)) is not None), None
-        )
+    @cached_property
+    def _fallback(self) -> TemplateMatcher:
+        current = {
+            PLACEHOLDER.sub(r"{\1}", template): self._translations[code]
+            for code, template in self.templates.items()
+            if not PLACEHOLDER.search(template) or len(PLACEHOLDER.sub("", template)) >= _MIN_TEMPLATE_CHARS
+        }
+        legacy = _read_entries(self._legacy_path) if self._legacy_path else {}
+        return TemplateMatcher(legacy | current | self._labels)
 
-    def _translate_parts(self, text: str, min_weight: int) -> Iterator[str]:
-        for separator in _SEPARATORS[: 2 if min_weight else None]:
-            head, found, tail = text.partition(separator)
-            if found and (head, tail) != (
-                translated := (self.translate(head, min_weight), self.translate(tail, min_weight))
-            ):
-                yield separator.join(translated)
+
+def _read_entries(path: Path) -> dict[str, str]:
+    with path.open("rb") as file:
+        entries: dict[str, str] = GNUTranslations(file)._catalog  # type: ignore[attr-defined]
+    return {key: translation for key, translation in entries.items() if key}
 
 
 @cache
 def korean_catalog() -> Catalog:
     """Return the catalog loaded from ``ko.mo``."""
-    with CATALOG_PATH.open("rb") as file:
-        messages: dict[str, str] = GNUTranslations(file)._catalog  # type: ignore[attr-defined]
-    return Catalog({text: translation for text, translation in messages.items() if text})
+    return Catalog(_read_entries(CATALOG_PATH), LEGACY_CATALOG_PATH)

@@ -137,12 +137,15 @@ class Fault(_message.Message):
     FIELD_FIELD_NUMBER: _builtins.int
     MESSAGE_FIELD_NUMBER: _builtins.int
     CODE_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
     field: _builtins.str
     """The path as written in a manifest: spec.nodes[1].name."""
     message: _builtins.str
     """The problem and how to fix it."""
     code: _builtins.str
     """AdministratorOnly, or empty. More values may be added."""
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
     @_builtins.property
     def key(self) -> _objects_pb2.Key: ...
     def __init__(
@@ -152,10 +155,11 @@ class Fault(_message.Message):
         field: _builtins.str = ...,
         message: _builtins.str = ...,
         code: _builtins.str = ...,
+        codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["key", b"key"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["code", b"code", "field", b"field", "key", b"key", "message", b"message"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["code", b"code", "codes", b"codes", "field", b"field", "key", b"key", "message", b"message"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1077,8 +1081,11 @@ class ChangeCopySetResponse(_message.Message):
 
     COPIES_FIELD_NUMBER: _builtins.int
     REFUSED_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
     refused: _builtins.str
     """The reason why nothing was changed."""
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
     @_builtins.property
     def copies(self) -> _objects_pb2.CopySet:
         """The updated record, or the current one if the change was refused."""
@@ -1088,10 +1095,11 @@ class ChangeCopySetResponse(_message.Message):
         *,
         copies: _objects_pb2.CopySet | None = ...,
         refused: _builtins.str = ...,
+        codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["copies", b"copies"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["copies", b"copies", "refused", b"refused"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["codes", b"codes", "copies", b"copies", "refused", b"refused"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1535,6 +1543,7 @@ class NodeView(_message.Message):
     LOST_FIELD_NUMBER: _builtins.int
     SITE_FIELD_NUMBER: _builtins.int
     MESSAGE_CODE_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     role: _builtins.str
     state: _builtins.str
@@ -1545,6 +1554,8 @@ class NodeView(_message.Message):
     """The node's site. If empty, it is the first site."""
     message_code: _builtins.str
     """Identifies `message`: CertificateExpiring, PathFault, or empty. More may be added."""
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
     @_builtins.property
     def lease(self) -> Global___LeaseView: ...
     @_builtins.property
@@ -1591,10 +1602,11 @@ class NodeView(_message.Message):
         lost: _abc.Iterable[Global___WayView] | None = ...,
         site: _builtins.str = ...,
         message_code: _builtins.str = ...,
+        codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["certificate_ends", b"certificate_ends", "figures", b"figures", "guard", b"guard", "lease", b"lease"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["addresses", b"addresses", "certificate_ends", b"certificate_ends", "cut", b"cut", "figures", b"figures", "guard", b"guard", "lease", b"lease", "lost", b"lost", "message", b"message", "message_code", b"message_code", "name", b"name", "networks", b"networks", "role", b"role", "site", b"site", "state", b"state", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["addresses", b"addresses", "certificate_ends", b"certificate_ends", "codes", b"codes", "cut", b"cut", "figures", b"figures", "guard", b"guard", "lease", b"lease", "lost", b"lost", "message", b"message", "message_code", b"message_code", "name", b"name", "networks", b"networks", "role", b"role", "site", b"site", "state", b"state", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1673,9 +1685,12 @@ class GuardView(_message.Message):
     WATCHDOG_FIELD_NUMBER: _builtins.int
     MESSAGE_FIELD_NUMBER: _builtins.int
     LAG_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
     armed: _builtins.bool
     watchdog: _builtins.str
     message: _builtins.str
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
     @_builtins.property
     def lag(self) -> _duration_pb2.Duration: ...
     def __init__(
@@ -1685,10 +1700,11 @@ class GuardView(_message.Message):
         watchdog: _builtins.str = ...,
         message: _builtins.str = ...,
         lag: _duration_pb2.Duration | None = ...,
+        codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["lag", b"lag"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["armed", b"armed", "lag", b"lag", "message", b"message", "watchdog", b"watchdog"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["armed", b"armed", "codes", b"codes", "lag", b"lag", "message", b"message", "watchdog", b"watchdog"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1788,6 +1804,7 @@ class GroupView(_message.Message):
     FORCED_FIELD_NUMBER: _builtins.int
     HELD_FOR_FIELD_NUMBER: _builtins.int
     ROLE_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     mode: _builtins.str
     failover_mode: _builtins.str
@@ -1811,6 +1828,8 @@ class GroupView(_message.Message):
     """The caller's role in this group: Viewer | Operator | Editor | Administrator. Absent if the caller has an
     administrator's certificate.
     """
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
     @_builtins.property
     def failover_bound(self) -> _duration_pb2.Duration: ...
     @_builtins.property
@@ -1886,10 +1905,11 @@ class GroupView(_message.Message):
         forced: _builtins.bool = ...,
         held_for: _duration_pb2.Duration | None = ...,
         role: _builtins.str = ...,
+        codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["drill", b"drill", "failover_bound", b"failover_bound", "held_for", b"held_for", "paused_until", b"paused_until", "since", b"since"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["active", b"active", "addresses", b"addresses", "alone", b"alone", "drill", b"drill", "drill_overdue", b"drill_overdue", "epoch", b"epoch", "failover_bound", b"failover_bound", "failover_mode", b"failover_mode", "forced", b"forced", "held_by", b"held_by", "held_for", b"held_for", "hindered", b"hindered", "labels", b"labels", "mode", b"mode", "monitors", b"monitors", "name", b"name", "nodes", b"nodes", "paused", b"paused", "paused_until", b"paused_until", "phase", b"phase", "planned", b"planned", "reason", b"reason", "redundant", b"redundant", "resources", b"resources", "role", b"role", "seats", b"seats", "since", b"since", "stopped", b"stopped"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["active", b"active", "addresses", b"addresses", "alone", b"alone", "codes", b"codes", "drill", b"drill", "drill_overdue", b"drill_overdue", "epoch", b"epoch", "failover_bound", b"failover_bound", "failover_mode", b"failover_mode", "forced", b"forced", "held_by", b"held_by", "held_for", b"held_for", "hindered", b"hindered", "labels", b"labels", "mode", b"mode", "monitors", b"monitors", "name", b"name", "nodes", b"nodes", "paused", b"paused", "paused_until", b"paused_until", "phase", b"phase", "planned", b"planned", "reason", b"reason", "redundant", b"redundant", "resources", b"resources", "role", b"role", "seats", b"seats", "since", b"since", "stopped", b"stopped"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1909,6 +1929,7 @@ class SeatView(_message.Message):
     RELAY_FIELD_NUMBER: _builtins.int
     RESOURCES_FIELD_NUMBER: _builtins.int
     MONITORS_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
     node: _builtins.str
     phase: _builtins.str
     percent: _builtins.int
@@ -1918,6 +1939,8 @@ class SeatView(_message.Message):
     """Why the instance gets no clients, or another remark about it."""
     relay: _builtins.bool
     """The node answers for the farm's address and forwards clients to the others."""
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
     @_builtins.property
     def resources(self) -> _containers.RepeatedCompositeFieldContainer[Global___ResourceView]: ...
     @_builtins.property
@@ -1933,10 +1956,11 @@ class SeatView(_message.Message):
         relay: _builtins.bool = ...,
         resources: _abc.Iterable[Global___ResourceView] | None = ...,
         monitors: _abc.Iterable[Global___MonitorView] | None = ...,
+        codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["monitors", b"monitors", "node", b"node", "percent", b"percent", "phase", b"phase", "relay", b"relay", "resources", b"resources", "weight", b"weight", "why", b"why"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["codes", b"codes", "monitors", b"monitors", "node", b"node", "percent", b"percent", "phase", b"phase", "relay", b"relay", "resources", b"resources", "weight", b"weight", "why", b"why"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1994,6 +2018,7 @@ class MonitorView(_message.Message):
     MESSAGE_FIELD_NUMBER: _builtins.int
     WATCHES_FIELD_NUMBER: _builtins.int
     ACTION_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     node: _builtins.str
     """The node that runs the check."""
@@ -2004,6 +2029,8 @@ class MonitorView(_message.Message):
     """The type of check: process, cpu, ..."""
     action: _builtins.str
     """The action that a failure triggers."""
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
     def __init__(
         self,
         *,
@@ -2013,10 +2040,11 @@ class MonitorView(_message.Message):
         message: _builtins.str = ...,
         watches: _builtins.str = ...,
         action: _builtins.str = ...,
+        codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "message", b"message", "name", b"name", "node", b"node", "state", b"state", "watches", b"watches"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "codes", b"codes", "message", b"message", "name", b"name", "node", b"node", "state", b"state", "watches", b"watches"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2055,11 +2083,14 @@ class ResourceView(_message.Message):
     MESSAGE_FIELD_NUMBER: _builtins.int
     COPIES_FIELD_NUMBER: _builtins.int
     SERVERS_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
     kind: _builtins.str
     name: _builtins.str
     node: _builtins.str
     state: _builtins.str
     message: _builtins.str
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
     @_builtins.property
     def copies(self) -> _containers.RepeatedCompositeFieldContainer[Global___CopyView]:
         """For a replicated directory: its replicas."""
@@ -2078,10 +2109,11 @@ class ResourceView(_message.Message):
         message: _builtins.str = ...,
         copies: _abc.Iterable[Global___CopyView] | None = ...,
         servers: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+        codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["copies", b"copies", "kind", b"kind", "message", b"message", "name", b"name", "node", b"node", "servers", b"servers", "state", b"state"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["codes", b"codes", "copies", b"copies", "kind", b"kind", "message", b"message", "name", b"name", "node", b"node", "servers", b"servers", "state", b"state"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2105,6 +2137,7 @@ class CopyView(_message.Message):
     LISTED_FIELD_NUMBER: _builtins.int
     UNTIL_FIELD_NUMBER: _builtins.int
     AGE_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
     node: _builtins.str
     state: _builtins.str
     """Writing | InStep | Following | Joining | Behind | Broken | Unknown"""
@@ -2116,6 +2149,8 @@ class CopyView(_message.Message):
     """In bytes per second."""
     listed: _builtins.int
     """The approximate number of places where the replica may differ."""
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
     @_builtins.property
     def since(self) -> _timestamp_pb2.Timestamp: ...
     @_builtins.property
@@ -2147,10 +2182,11 @@ class CopyView(_message.Message):
         listed: _builtins.int = ...,
         until: _timestamp_pb2.Timestamp | None = ...,
         age: _duration_pb2.Duration | None = ...,
+        codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["age", b"age", "since", b"since", "still_since", b"still_since", "time_left", b"time_left", "until", b"until"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["age", b"age", "bytes_left", b"bytes_left", "files_left", b"files_left", "listed", b"listed", "node", b"node", "rate", b"rate", "since", b"since", "state", b"state", "still_since", b"still_since", "time_left", b"time_left", "until", b"until", "why", b"why"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["age", b"age", "bytes_left", b"bytes_left", "codes", b"codes", "files_left", b"files_left", "listed", b"listed", "node", b"node", "rate", b"rate", "since", b"since", "state", b"state", "still_since", b"still_since", "time_left", b"time_left", "until", b"until", "why", b"why"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2233,12 +2269,15 @@ class WhatIfResponse(_message.Message):
     MESSAGE_FIELD_NUMBER: _builtins.int
     GROUPS_FIELD_NUMBER: _builtins.int
     NEEDS_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
     refused: _builtins.bool
     """The operation would be refused, for the reason in `message`."""
     message: _builtins.str
     """The result of an operation that would finish immediately."""
     needs: _builtins.str
     """The option that the refused operation would also need: acceptLoss or acceptMixture. Empty if neither would help."""
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
     @_builtins.property
     def groups(self) -> _containers.RepeatedCompositeFieldContainer[Global___GroupForecast]:
         """The groups that would change, and the group that the operation names."""
@@ -2250,10 +2289,11 @@ class WhatIfResponse(_message.Message):
         message: _builtins.str = ...,
         groups: _abc.Iterable[Global___GroupForecast] | None = ...,
         needs: _builtins.str = ...,
+        codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["groups", b"groups", "message", b"message", "needs", b"needs", "refused", b"refused"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["codes", b"codes", "groups", b"groups", "message", b"message", "needs", b"needs", "refused", b"refused"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2314,6 +2354,7 @@ class GroupForecast(_message.Message):
     GATES_FIELD_NUMBER: _builtins.int
     EXPECTED_FIELD_NUMBER: _builtins.int
     LONGEST_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     node: _builtins.str
     """The node that has the group now. Empty if none has it."""
@@ -2323,6 +2364,8 @@ class GroupForecast(_message.Message):
     """Why no node would serve, or why the group would wait or stay."""
     alone: _builtins.str
     """Why the group would then not survive the loss of the target. Empty if it would."""
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
     @_builtins.property
     def obstacles(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
         """For each node that cannot take the group, the reason."""
@@ -2351,10 +2394,11 @@ class GroupForecast(_message.Message):
         gates: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         expected: _duration_pb2.Duration | None = ...,
         longest: _duration_pb2.Duration | None = ...,
+        codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["expected", b"expected", "longest", b"longest"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["alone", b"alone", "expected", b"expected", "gates", b"gates", "longest", b"longest", "name", b"name", "node", b"node", "obstacles", b"obstacles", "reason", b"reason", "target", b"target"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["alone", b"alone", "codes", b"codes", "expected", b"expected", "gates", b"gates", "longest", b"longest", "name", b"name", "node", b"node", "obstacles", b"obstacles", "reason", b"reason", "target", b"target"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2408,9 +2452,12 @@ class InventoryResponse(_message.Message):
     PATHS_FIELD_NUMBER: _builtins.int
     SETTINGS_FIELD_NUMBER: _builtins.int
     MISSING_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
     node: _builtins.str
     settings: _builtins.str
     """The content of node.yaml, which holds no secrets."""
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
     @_builtins.property
     def time(self) -> _timestamp_pb2.Timestamp: ...
     @_builtins.property
@@ -2449,10 +2496,11 @@ class InventoryResponse(_message.Message):
         paths: _abc.Iterable[Global___PathFacts] | None = ...,
         settings: _builtins.str = ...,
         missing: _abc.Iterable[_builtins.str] | None = ...,
+        codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["time", b"time"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["disks", b"disks", "drbd", b"drbd", "file_systems", b"file_systems", "interfaces", b"interfaces", "missing", b"missing", "node", b"node", "paths", b"paths", "settings", b"settings", "time", b"time", "units", b"units", "users", b"users"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["codes", b"codes", "disks", b"disks", "drbd", b"drbd", "file_systems", b"file_systems", "interfaces", b"interfaces", "missing", b"missing", "node", b"node", "paths", b"paths", "settings", b"settings", "time", b"time", "units", b"units", "users", b"users"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2735,11 +2783,14 @@ class TryMonitorResponse(_message.Message):
     TROUBLE_FIELD_NUMBER: _builtins.int
     DETAIL_FIELD_NUMBER: _builtins.int
     TOOK_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
     node: _builtins.str
     trouble: _builtins.str
     """The problem that the check found. Empty if it passed."""
     detail: _builtins.str
     """The measured values."""
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
     @_builtins.property
     def took(self) -> _duration_pb2.Duration: ...
     def __init__(
@@ -2749,10 +2800,11 @@ class TryMonitorResponse(_message.Message):
         trouble: _builtins.str = ...,
         detail: _builtins.str = ...,
         took: _duration_pb2.Duration | None = ...,
+        codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["took", b"took"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["detail", b"detail", "node", b"node", "took", b"took", "trouble", b"trouble"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["codes", b"codes", "detail", b"detail", "node", b"node", "took", b"took", "trouble", b"trouble"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2909,6 +2961,9 @@ class ChangeMemberResponse(_message.Message):
 
     MEMBERS_FIELD_NUMBER: _builtins.int
     WARNINGS_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
     @_builtins.property
     def members(self) -> _containers.RepeatedCompositeFieldContainer[Global___MemberView]: ...
     @_builtins.property
@@ -2918,10 +2973,11 @@ class ChangeMemberResponse(_message.Message):
         *,
         members: _abc.Iterable[Global___MemberView] | None = ...,
         warnings: _abc.Iterable[_builtins.str] | None = ...,
+        codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["members", b"members", "warnings", b"warnings"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["codes", b"codes", "members", b"members", "warnings", b"warnings"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -3071,6 +3127,9 @@ class MoveSiteResponse(_message.Message):
 
     WAITS_FIELD_NUMBER: _builtins.int
     DESTINATIONS_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
     @_builtins.property
     def waits(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The conditions that the switchover waits for. Empty if it is done."""
@@ -3084,10 +3143,11 @@ class MoveSiteResponse(_message.Message):
         *,
         waits: _abc.Iterable[_builtins.str] | None = ...,
         destinations: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+        codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["destinations", b"destinations", "waits", b"waits"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["codes", b"codes", "destinations", b"destinations", "waits", b"waits"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

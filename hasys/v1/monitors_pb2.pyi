@@ -1024,6 +1024,7 @@ class MonitorResult(_message.Message):
     RESTARTS_FIELD_NUMBER: _builtins.int
     SINCE_FIELD_NUMBER: _builtins.int
     OBSERVED_GENERATION_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
     state: _builtins.str
     """Waiting | Ok | Restarting | Failed | Idle"""
     message: _builtins.str
@@ -1035,6 +1036,8 @@ class MonitorResult(_message.Message):
     restarts: _builtins.int
     """The number of consecutive restarts."""
     observed_generation: _builtins.int
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
     @_builtins.property
     def since(self) -> _timestamp_pb2.Timestamp: ...
     def __init__(
@@ -1047,10 +1050,11 @@ class MonitorResult(_message.Message):
         restarts: _builtins.int = ...,
         since: _timestamp_pb2.Timestamp | None = ...,
         observed_generation: _builtins.int = ...,
+        codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["since", b"since"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "epoch", b"epoch", "message", b"message", "observed_generation", b"observed_generation", "restarts", b"restarts", "since", b"since", "state", b"state"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "codes", b"codes", "epoch", b"epoch", "message", b"message", "observed_generation", b"observed_generation", "restarts", b"restarts", "since", b"since", "state", b"state"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1135,6 +1139,7 @@ class NodeFigures(_message.Message):
     SEEN_FIELD_NUMBER: _builtins.int
     UNABLE_FIELD_NUMBER: _builtins.int
     DISK_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
     cpu: _builtins.float
     """The usage of all processors, in percent."""
     memory: _builtins.float
@@ -1142,6 +1147,8 @@ class NodeFigures(_message.Message):
     processes: _builtins.int
     seen: _builtins.int
     """The resourceVersion of the node's own object, as its agent knows it. 0 if not reported."""
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
     @_builtins.property
     def traffic(self) -> _containers.MessageMap[_builtins.str, Global___TrafficFigures]:
         """By interface."""
@@ -1185,10 +1192,11 @@ class NodeFigures(_message.Message):
         seen: _builtins.int = ...,
         unable: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         disk: Global___DiskFigures | None = ...,
+        codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["disk", b"disk", "host", b"host", "time", b"time"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["addresses", b"addresses", "cpu", b"cpu", "disk", b"disk", "host", b"host", "memory", b"memory", "monitors", b"monitors", "own", b"own", "processes", b"processes", "seen", b"seen", "time", b"time", "traffic", b"traffic", "unable", b"unable"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["addresses", b"addresses", "codes", b"codes", "cpu", b"cpu", "disk", b"disk", "host", b"host", "memory", b"memory", "monitors", b"monitors", "own", b"own", "processes", b"processes", "seen", b"seen", "time", b"time", "traffic", b"traffic", "unable", b"unable"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

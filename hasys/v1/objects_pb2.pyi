@@ -787,6 +787,7 @@ class GroupStatus(_message.Message):
     DRILL_FIELD_NUMBER: _builtins.int
     DESTINATION_FIELD_NUMBER: _builtins.int
     DESTINATION_UNTIL_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
     phase: _builtins.str
     """Part of the API contract: Stopped | Starting | Running | Degraded | Stopping | FailingOver | Failed | Blocked"""
     reason: _builtins.str
@@ -808,6 +809,8 @@ class GroupStatus(_message.Message):
     """The target node of an upcoming planned move. Its replicas are brought in sync first."""
     destination_until: _builtins.int
     """When the destination expires, in seconds since 1970."""
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
     @_builtins.property
     def assignment(self) -> Global___Assignment: ...
     @_builtins.property
@@ -860,10 +863,11 @@ class GroupStatus(_message.Message):
         drill: Global___DrillReport | None = ...,
         destination: _builtins.str = ...,
         destination_until: _builtins.int = ...,
+        codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["assignment", b"assignment", "directories", b"directories", "drill", b"drill", "farm", b"farm", "paused_until", b"paused_until", "phase_since", b"phase_since"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["alone", b"alone", "assignment", b"assignment", "copies", b"copies", "destination", b"destination", "destination_until", b"destination_until", "directories", b"directories", "drill", b"drill", "failovers", b"failovers", "failures", b"failures", "farm", b"farm", "paused", b"paused", "paused_until", b"paused_until", "phase", b"phase", "phase_since", b"phase_since", "reason", b"reason", "resources_version", b"resources_version", "starts_at", b"starts_at", "stuck", b"stuck", "waits", b"waits"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["alone", b"alone", "assignment", b"assignment", "codes", b"codes", "copies", b"copies", "destination", b"destination", "destination_until", b"destination_until", "directories", b"directories", "drill", b"drill", "failovers", b"failovers", "failures", b"failures", "farm", b"farm", "paused", b"paused", "paused_until", b"paused_until", "phase", b"phase", "phase_since", b"phase_since", "reason", b"reason", "resources_version", b"resources_version", "starts_at", b"starts_at", "stuck", b"stuck", "waits", b"waits"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -882,9 +886,12 @@ class DrillReport(_message.Message):
     DATA_AGE_FIELD_NUMBER: _builtins.int
     TROUBLE_FIELD_NUMBER: _builtins.int
     STEPS_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
     node: _builtins.str
     trouble: _builtins.str
     """Why the drill did not succeed. Absent if all resources started and all monitors passed."""
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
     @_builtins.property
     def groups(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """In the order in which they were started."""
@@ -911,10 +918,11 @@ class DrillReport(_message.Message):
         data_age: _duration_pb2.Duration | None = ...,
         trouble: _builtins.str = ...,
         steps: _abc.Iterable[Global___DrillStep] | None = ...,
+        codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["began", b"began", "data_age", b"data_age", "took", b"took"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["began", b"began", "data_age", b"data_age", "groups", b"groups", "node", b"node", "steps", b"steps", "took", b"took", "trouble", b"trouble"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["began", b"began", "codes", b"codes", "data_age", b"data_age", "groups", b"groups", "node", b"node", "steps", b"steps", "took", b"took", "trouble", b"trouble"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -932,12 +940,15 @@ class DrillStep(_message.Message):
     OUTCOME_FIELD_NUMBER: _builtins.int
     TOOK_FIELD_NUMBER: _builtins.int
     MESSAGE_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
     group: _builtins.str
     kind: _builtins.str
     name: _builtins.str
     outcome: _builtins.str
     """Ok | Failed | LeftOut | NotReached"""
     message: _builtins.str
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
     @_builtins.property
     def took(self) -> _duration_pb2.Duration: ...
     def __init__(
@@ -949,10 +960,11 @@ class DrillStep(_message.Message):
         outcome: _builtins.str = ...,
         took: _duration_pb2.Duration | None = ...,
         message: _builtins.str = ...,
+        codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["took", b"took"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["group", b"group", "kind", b"kind", "message", b"message", "name", b"name", "outcome", b"outcome", "took", b"took"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["codes", b"codes", "group", b"group", "kind", b"kind", "message", b"message", "name", b"name", "outcome", b"outcome", "took", b"took"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1150,9 +1162,12 @@ class StartFailure(_message.Message):
     MESSAGE_FIELD_NUMBER: _builtins.int
     TIME_FIELD_NUMBER: _builtins.int
     COUNT_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
     epoch: _builtins.int
     message: _builtins.str
     count: _builtins.int
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
     @_builtins.property
     def time(self) -> _timestamp_pb2.Timestamp: ...
     def __init__(
@@ -1162,10 +1177,11 @@ class StartFailure(_message.Message):
         message: _builtins.str = ...,
         time: _timestamp_pb2.Timestamp | None = ...,
         count: _builtins.int = ...,
+        codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["time", b"time"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["count", b"count", "epoch", b"epoch", "message", b"message", "time", b"time"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["codes", b"codes", "count", b"count", "epoch", b"epoch", "message", b"message", "time", b"time"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1193,6 +1209,7 @@ class Assignment(_message.Message):
     LAST_NODE_FIELD_NUMBER: _builtins.int
     EARLIER_FIELD_NUMBER: _builtins.int
     CARRIED_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
     node: _builtins.str
     """Empty if the group is unassigned."""
     epoch: _builtins.int
@@ -1216,6 +1233,8 @@ class Assignment(_message.Message):
     """While the group is unassigned: the node that had it last."""
     carried: _builtins.int
     """An earlier epoch of the same node, which the group never left. The resources that run under it keep running."""
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
     @_builtins.property
     def since(self) -> _timestamp_pb2.Timestamp: ...
     @_builtins.property
@@ -1239,10 +1258,11 @@ class Assignment(_message.Message):
         last_node: _builtins.str = ...,
         earlier: _abc.Iterable[Global___Holder] | None = ...,
         carried: _builtins.int = ...,
+        codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["since", b"since"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["attempt", b"attempt", "carried", b"carried", "cause", b"cause", "earlier", b"earlier", "epoch", b"epoch", "last_node", b"last_node", "node", b"node", "operation", b"operation", "previous_epoch", b"previous_epoch", "previous_node", b"previous_node", "retry_step", b"retry_step", "revoked", b"revoked", "since", b"since", "stopped", b"stopped"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attempt", b"attempt", "carried", b"carried", "cause", b"cause", "codes", b"codes", "earlier", b"earlier", "epoch", b"epoch", "last_node", b"last_node", "node", b"node", "operation", b"operation", "previous_epoch", b"previous_epoch", "previous_node", b"previous_node", "retry_step", b"retry_step", "revoked", b"revoked", "since", b"since", "stopped", b"stopped"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1339,6 +1359,7 @@ class ResourceStatus(_message.Message):
     DEGRADED_FIELD_NUMBER: _builtins.int
     MOVE_BLOCKER_FIELD_NUMBER: _builtins.int
     PROBING_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
     node: _builtins.str
     epoch: _builtins.int
     state: _builtins.str
@@ -1361,6 +1382,8 @@ class ResourceStatus(_message.Message):
     """For a running disk: why it could not be unmounted for a move. Empty if it could."""
     probing: _builtins.bool
     """For a farm's address: the node sends multicast probes although it is not Running. Absent otherwise."""
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
     @_builtins.property
     def since(self) -> _timestamp_pb2.Timestamp: ...
     @_builtins.property
@@ -1391,10 +1414,11 @@ class ResourceStatus(_message.Message):
         degraded: _builtins.bool = ...,
         move_blocker: _builtins.str = ...,
         probing: _builtins.bool | None = ...,
+        codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_probing", b"_probing", "probing", b"probing", "since", b"since"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_probing", b"_probing", "boot", b"boot", "copies", b"copies", "degraded", b"degraded", "epoch", b"epoch", "exit_code", b"exit_code", "exited", b"exited", "gone", b"gone", "message", b"message", "move_blocker", b"move_blocker", "node", b"node", "observed_generation", b"observed_generation", "output", b"output", "probing", b"probing", "restarts", b"restarts", "servers", b"servers", "since", b"since", "state", b"state"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_probing", b"_probing", "boot", b"boot", "codes", b"codes", "copies", b"copies", "degraded", b"degraded", "epoch", b"epoch", "exit_code", b"exit_code", "exited", b"exited", "gone", b"gone", "message", b"message", "move_blocker", b"move_blocker", "node", b"node", "observed_generation", b"observed_generation", "output", b"output", "probing", b"probing", "restarts", b"restarts", "servers", b"servers", "since", b"since", "state", b"state"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__probing: _TypeAlias = _typing.Literal["probing"]  # noqa: Y015
     _WhichOneofArgType__probing: _TypeAlias = _typing.Literal["_probing", b"_probing"]  # noqa: Y015
@@ -2204,9 +2228,12 @@ class CopyStatus(_message.Message):
     MESSAGE_FIELD_NUMBER: _builtins.int
     SINCE_FIELD_NUMBER: _builtins.int
     DIRECTORY_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
     state: _builtins.str
     """Stopped | Crashed | Copying | Rewinding | Starting | Following | InStep | Promoting | Primary | Broken"""
     message: _builtins.str
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
     @_builtins.property
     def since(self) -> _timestamp_pb2.Timestamp: ...
     @_builtins.property
@@ -2220,10 +2247,11 @@ class CopyStatus(_message.Message):
         message: _builtins.str = ...,
         since: _timestamp_pb2.Timestamp | None = ...,
         directory: Global___DirectoryCopy | None = ...,
+        codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["directory", b"directory", "since", b"since"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["directory", b"directory", "message", b"message", "since", b"since", "state", b"state"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["codes", b"codes", "directory", b"directory", "message", b"message", "since", b"since", "state", b"state"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2387,6 +2415,7 @@ class OtherCopy(_message.Message):
     FAR_FIELD_NUMBER: _builtins.int
     UNTIL_FIELD_NUMBER: _builtins.int
     CURRENT_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
     in_step: _builtins.bool
     why: _builtins.str
     """Why the replica is not in sync."""
@@ -2402,6 +2431,8 @@ class OtherCopy(_message.Message):
     """The replica is at another site. It receives changes in asynchronous batches and is never in sync."""
     current: _builtins.bool
     """Nothing has changed since `until`."""
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
     @_builtins.property
     def since(self) -> _timestamp_pb2.Timestamp: ...
     @_builtins.property
@@ -2427,10 +2458,11 @@ class OtherCopy(_message.Message):
         far: _builtins.bool = ...,
         until: _timestamp_pb2.Timestamp | None = ...,
         current: _builtins.bool = ...,
+        codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["since", b"since", "still_since", b"still_since", "until", b"until"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["bytes_left", b"bytes_left", "current", b"current", "far", b"far", "files_left", b"files_left", "in_step", b"in_step", "joining", b"joining", "rate", b"rate", "seconds_left", b"seconds_left", "since", b"since", "still_since", b"still_since", "until", b"until", "why", b"why"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["bytes_left", b"bytes_left", "codes", b"codes", "current", b"current", "far", b"far", "files_left", b"files_left", "in_step", b"in_step", "joining", b"joining", "rate", b"rate", "seconds_left", b"seconds_left", "since", b"since", "still_since", b"still_since", "until", b"until", "why", b"why"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -3556,6 +3588,7 @@ class NodeStatus(_message.Message):
     CERTIFICATE_ENDS_FIELD_NUMBER: _builtins.int
     STAYS_UP_FIELD_NUMBER: _builtins.int
     REBOOT_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
     fence_confirmed: _builtins.bool
     """An operator confirmed that the node is powered off. Cleared when its guard reports a different boot ID."""
     fence_boot_id: _builtins.str
@@ -3569,6 +3602,8 @@ class NodeStatus(_message.Message):
     """Nothing resets the node if it has no leader and cannot release a disk, so its being unreachable does not free any
     disk.
     """
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
     @_builtins.property
     def state_since(self) -> _timestamp_pb2.Timestamp: ...
     @_builtins.property
@@ -3607,10 +3642,11 @@ class NodeStatus(_message.Message):
         certificate_ends: _timestamp_pb2.Timestamp | None = ...,
         stays_up: _builtins.bool = ...,
         reboot: Global___NodeReboot | None = ...,
+        codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["certificate_ends", b"certificate_ends", "reboot", b"reboot", "state_since", b"state_since", "watchdog", b"watchdog"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["certificate_ends", b"certificate_ends", "cut", b"cut", "fence_boot_id", b"fence_boot_id", "fence_confirmed", b"fence_confirmed", "message", b"message", "networks", b"networks", "reboot", b"reboot", "shutdown_boot_id", b"shutdown_boot_id", "state", b"state", "state_since", b"state_since", "stays_up", b"stays_up", "version", b"version", "watchdog", b"watchdog"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["certificate_ends", b"certificate_ends", "codes", b"codes", "cut", b"cut", "fence_boot_id", b"fence_boot_id", "fence_confirmed", b"fence_confirmed", "message", b"message", "networks", b"networks", "reboot", b"reboot", "shutdown_boot_id", b"shutdown_boot_id", "state", b"state", "state_since", b"state_since", "stays_up", b"stays_up", "version", b"version", "watchdog", b"watchdog"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -3627,6 +3663,7 @@ class NodeReboot(_message.Message):
     EPOCH_FIELD_NUMBER: _builtins.int
     CAUSE_FIELD_NUMBER: _builtins.int
     DUE_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
     boot_id: _builtins.str
     """The boot ID of the guard that had the group. A different ID means that the node has rebooted."""
     group: _builtins.str
@@ -3635,6 +3672,8 @@ class NodeReboot(_message.Message):
     cause: _builtins.str
     due: _builtins.bool
     """The node's agent should run the reboot command now."""
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
     def __init__(
         self,
         *,
@@ -3643,10 +3682,11 @@ class NodeReboot(_message.Message):
         epoch: _builtins.int = ...,
         cause: _builtins.str = ...,
         due: _builtins.bool = ...,
+        codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["boot_id", b"boot_id", "cause", b"cause", "due", b"due", "epoch", b"epoch", "group", b"group"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["boot_id", b"boot_id", "cause", b"cause", "codes", b"codes", "due", b"due", "epoch", b"epoch", "group", b"group"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -3785,19 +3825,23 @@ class FencingStatus(_message.Message):
 
     OPERATION_FIELD_NUMBER: _builtins.int
     FAILED_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
     operation: _builtins.str
     """The Fence operation that is in progress."""
     failed: _builtins.str
     """Why the last attempt failed. No further attempt is made until the node is reachable again."""
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
     def __init__(
         self,
         *,
         operation: _builtins.str = ...,
         failed: _builtins.str = ...,
+        codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["failed", b"failed", "operation", b"operation"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["codes", b"codes", "failed", b"failed", "operation", b"operation"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -4442,10 +4486,13 @@ class OperationStatus(_message.Message):
     DURATION_FIELD_NUMBER: _builtins.int
     EPOCH_FIELD_NUMBER: _builtins.int
     RUN_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
     state: _builtins.str
     """Pending | Running | Succeeded | Failed"""
     message: _builtins.str
     epoch: _builtins.int
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
     @_builtins.property
     def started(self) -> _timestamp_pb2.Timestamp: ...
     @_builtins.property
@@ -4466,10 +4513,11 @@ class OperationStatus(_message.Message):
         duration: _duration_pb2.Duration | None = ...,
         epoch: _builtins.int = ...,
         run: Global___RunResult | None = ...,
+        codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["duration", b"duration", "finished", b"finished", "run", b"run", "started", b"started"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["duration", b"duration", "epoch", b"epoch", "finished", b"finished", "message", b"message", "run", b"run", "started", b"started", "state", b"state"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["codes", b"codes", "duration", b"duration", "epoch", b"epoch", "finished", b"finished", "message", b"message", "run", b"run", "started", b"started", "state", b"state"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -4485,6 +4533,7 @@ class RunResult(_message.Message):
     EXIT_CODE_FIELD_NUMBER: _builtins.int
     EXITED_FIELD_NUMBER: _builtins.int
     OUTPUT_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
     outcome: _builtins.str
     """A readable summary, such as "exit status 0"."""
     exit_code: _builtins.int
@@ -4493,6 +4542,8 @@ class RunResult(_message.Message):
     """`exit_code` is valid."""
     output: _builtins.str
     """The end of the output, at most 4 KiB."""
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
     def __init__(
         self,
         *,
@@ -4500,10 +4551,11 @@ class RunResult(_message.Message):
         exit_code: _builtins.int = ...,
         exited: _builtins.bool = ...,
         output: _builtins.str = ...,
+        codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["exit_code", b"exit_code", "exited", b"exited", "outcome", b"outcome", "output", b"output"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["codes", b"codes", "exit_code", b"exit_code", "exited", b"exited", "outcome", b"outcome", "output", b"output"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -4529,6 +4581,7 @@ class Event(_message.Message):
     AGE_FIELD_NUMBER: _builtins.int
     CLOCK_FIELD_NUMBER: _builtins.int
     BEFORE_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
     type: _builtins.str
     """Normal | Warning | Critical"""
     reason: _builtins.str
@@ -4543,6 +4596,8 @@ class Event(_message.Message):
     """The leader that wrote the event. If empty, `time` is from the reporter's wall clock."""
     before: _builtins.str
     """For a changed or deleted object: its previous manifest as JSON. Empty if that was too large."""
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
     @_builtins.property
     def metadata(self) -> Global___Metadata: ...
     @_builtins.property
@@ -4576,10 +4631,11 @@ class Event(_message.Message):
         age: _duration_pb2.Duration | None = ...,
         clock: _builtins.str = ...,
         before: _builtins.str = ...,
+        codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["age", b"age", "duration", b"duration", "metadata", b"metadata", "regarding", b"regarding", "time", b"time"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["actor", b"actor", "age", b"age", "before", b"before", "cause", b"cause", "clock", b"clock", "duration", b"duration", "epoch", b"epoch", "message", b"message", "metadata", b"metadata", "node", b"node", "reason", b"reason", "regarding", b"regarding", "time", b"time", "type", b"type"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["actor", b"actor", "age", b"age", "before", b"before", "cause", b"cause", "clock", b"clock", "codes", b"codes", "duration", b"duration", "epoch", b"epoch", "message", b"message", "metadata", b"metadata", "node", b"node", "reason", b"reason", "regarding", b"regarding", "time", b"time", "type", b"type"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

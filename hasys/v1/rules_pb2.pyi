@@ -277,8 +277,14 @@ class Shorthand(_message.Message):
 Global___Shorthand: _TypeAlias = Shorthand  # noqa: Y015
 
 RULE_FIELD_NUMBER: _builtins.int
+PROSE_FIELD_NUMBER: _builtins.int
 UNION_FIELD_NUMBER: _builtins.int
 SHORTHAND_FIELD_NUMBER: _builtins.int
 rule: _extension_dict._ExtensionFieldDescriptor[_descriptor_pb2.FieldOptions, Global___Rule]
+prose: _extension_dict._ExtensionFieldDescriptor[_descriptor_pb2.FieldOptions, _builtins.bool]
+"""The field holds English text for users. Its wording may change in any release, so programs must not parse it. The
+field `codes` of the same message identifies the text and its arguments, so that hasys can display it in another
+language. hasys/model/text.py defines that encoding. `codes` is empty if an older version wrote the text.
+"""
 union: _extension_dict._ExtensionFieldDescriptor[_descriptor_pb2.MessageOptions, _containers.RepeatedCompositeFieldContainer[Global___Union]]
 shorthand: _extension_dict._ExtensionFieldDescriptor[_descriptor_pb2.MessageOptions, Global___Shorthand]

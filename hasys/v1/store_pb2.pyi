@@ -118,11 +118,14 @@ class Outcome(_message.Message):
     CODE_FIELD_NUMBER: _builtins.int
     MESSAGE_FIELD_NUMBER: _builtins.int
     RESOURCE_VERSION_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
     done: _builtins.bool
     code: _builtins.str
     """Conflict | NotFound | Exists | Invalid | TooLarge"""
     message: _builtins.str
     resource_version: _builtins.int
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
     def __init__(
         self,
         *,
@@ -130,10 +133,11 @@ class Outcome(_message.Message):
         code: _builtins.str = ...,
         message: _builtins.str = ...,
         resource_version: _builtins.int = ...,
+        codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["code", b"code", "done", b"done", "message", b"message", "resource_version", b"resource_version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["code", b"code", "codes", b"codes", "done", b"done", "message", b"message", "resource_version", b"resource_version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -15,6 +15,7 @@ from hasys.model import compat
 from hasys.model.errors import Conflict, HasysError, NoMajority, NotFound, Refused, TimedOut, Unavailable, Unknown
 from hasys.model.log_format import one_line
 from hasys.model.message_codes import Code
+from hasys.model.text import encode_codes, join_texts, map_pieces, restore_codes
 from hasys.v1 import api_pb2
 
 FAULTS = "hasys-faults-bin"
@@ -29,9 +30,13 @@ An immediate retry will not help.
 REASON = "hasys-reason"
 """The trailing metadata key for the :class:`Code` of a refusal. A percent-encoded argument may follow after a slash."""
 
+CODES = "hasys-codes"
+"""The trailing metadata key for the codes of the status text (see :mod:`hasys.model.text`)."""
+
 _MAX_DETAILS_BYTES = 4_000
 """The size limit of the status text. It is sent in HTTP/2 trailers, which other implementations limit to 8 KiB."""
 _MAX_FAULTS_BYTES = 2_500
+_MAX_CODES_BYTES = 800
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,17 +52,18 @@ class Fault:
     """A :class:`Code` for the faults that programs must recognize, or ""."""
 
     def to_proto(self) -> api_pb2.Fault:
-        return api_pb2.Fault(key=self.ref.key(), field=self.field, message=self.message, code=self.code)
+        codes = encode_codes(self.message)
+        return api_pb2.Fault(key=self.ref.key(), field=self.field, message=self.message, code=self.code, codes=codes)
 
     def __str__(self) -> str:
-        return one_line(f"{self.ref}: {self.field}: {self.message}" if self.field else f"{self.ref}: {self.message}")
+        return one_line(join_texts(": ", filter(None, (str(self.ref), self.field, self.message))))
 
 
 class Invalid(Refused):
     """The input is invalid, and nothing was changed. ``faults`` lists the problems."""
 
     def __init__(self, faults: Sequence[Fault], text: str = "") -> None:
-        super().__init__(text or "\n".join(map(str, faults)))
+        super().__init__(text or join_texts("\n", faults))
         self.faults = tuple(faults)
 
 
@@ -116,7 +122,10 @@ def to_status(error: HasysError) -> tuple[grpc.StatusCode, str, Trailing]:
         trailing.append((REASON, f"{Code.UNKNOWN_KIND}/{quote(error.kind)}"))
     if isinstance(error, NotAMember):
         trailing.append((REASON, Code.NOT_A_MEMBER.value))
-    return code, _truncate(str(error)), tuple(trailing)
+    text = _truncate(str(error))
+    if 0 < len(codes := encode_codes(text)) <= _MAX_CODES_BYTES:
+        trailing.append((CODES, codes))
+    return code, text, tuple(trailing)
 
 
 NO_ROLE = "the client certificate names no role of hasys"
@@ -134,6 +143,7 @@ def from_status(error: grpc.aio.AioRpcError) -> HasysError:
     code, text = error.code(), error.details() or "no reason given"
     pairs: Any = error.trailing_metadata() or ()
     trailing: dict[str, str | bytes] = dict(pairs)
+    text = restore_codes(text, str(trailing.get(CODES, "")))
     if text == NO_ROLE:
         return Older(f"{text}, or one that a later version knows: finish the upgrade first")
     reason, _, argument = str(trailing.get(REASON) or compat.parse_reason(text)).partition("/")
@@ -161,7 +171,7 @@ def from_status(error: grpc.aio.AioRpcError) -> HasysError:
 def _truncate(text: str) -> str:
     data = text.encode("utf-8", "replace")
     if len(data) <= _MAX_DETAILS_BYTES:
-        return data.decode("utf-8")
+        return map_pieces(text, lambda piece: piece.encode("utf-8", "replace").decode("utf-8"))
     head = data[:_MAX_DETAILS_BYTES].decode("utf-8", "ignore").rpartition("\n")[0] or data[:_MAX_DETAILS_BYTES].decode(
         "utf-8", "ignore"
     )
@@ -189,6 +199,11 @@ def decode_faults(data: str | bytes | None) -> list[Fault]:
     except DecodeError:
         return []
     return [
-        Fault(Ref.of_key(entry.key), entry.field, entry.message, entry.code or compat.parse_fault_code(entry.message))
+        Fault(
+            Ref.of_key(entry.key),
+            entry.field,
+            restore_codes(entry.message, entry.codes),
+            entry.code or compat.parse_fault_code(entry.message),
+        )
         for entry in message.faults
     ]

@@ -12,8 +12,10 @@ from google.protobuf.message import Message
 
 from hasys.api.schema.field_rules import FieldInfo, fields_of, fill_defaults, shorthand_of
 from hasys.api.schema.kinds import API_VERSION, copy_object, kind_of, spec_of, unwrap
+from hasys.api.schema.prose_fields import CODES_FIELD, prose_fields
 from hasys.api.schema.protobuf_conversion import format_duration, format_time
 from hasys.api.schema.yaml_tree import scalar_type
+from hasys.model.text import CodedText
 from hasys.v1 import objects_pb2 as pb
 
 _Dumper: Any = getattr(yaml, "CSafeDumper", yaml.SafeDumper)
@@ -29,6 +31,7 @@ def _represent_text(dumper: Any, text: str) -> Any:
 
 
 _ManifestDumper.add_representer(str, _represent_text)
+_ManifestDumper.add_representer(CodedText, lambda dumper, text: _represent_text(dumper, str.__str__(text)))
 
 
 def to_json(obj: pb.Object, *, status: bool = True) -> dict[str, Any]:
@@ -103,10 +106,9 @@ _Formatter = Callable[[Any], Any]
 
 @cache
 def _field_formats(descriptor: Descriptor) -> tuple[tuple[FieldDescriptor, str, Any, _Formatter | None], ...]:
-    """Return each field's descriptor, manifest name, value when unset, and formatter (None to leave the value as
-    is).
-    """
-    return tuple((f.descriptor, f.json_name, _unset_value(f, descriptor), _formatter(f)) for f in fields_of(descriptor))
+    """Return the descriptor, manifest name, value when unset and optional formatter of each field that is rendered."""
+    shown = [f for f in fields_of(descriptor) if not (prose_fields(descriptor) and f.descriptor.name == CODES_FIELD)]
+    return tuple((f.descriptor, f.json_name, _unset_value(f, descriptor), _formatter(f)) for f in shown)
 
 
 def _unset_value(field: FieldInfo, parent: Descriptor) -> Any:

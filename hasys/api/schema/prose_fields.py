@@ -1,0 +1,91 @@
+"""Read and write the protobuf fields that hold messages for users, together with their codes.
+
+Such a field has the option ``(prose)``. Its protobuf message has a field ``codes`` with the result of
+:func:`hasys.model.text.encode_codes` for all of its prose fields.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from functools import cache
+from typing import Any
+
+from google.protobuf.descriptor import Descriptor, FieldDescriptor
+from google.protobuf.message import Message
+
+from hasys.model.text import encode_codes, restore_codes
+from hasys.v1 import rules_pb2
+
+CODES_FIELD = "codes"
+
+
+@cache
+def prose_fields(descriptor: Descriptor) -> tuple[str, ...]:
+    """Return the names of a message type's own prose fields."""
+    option: Any = rules_pb2.prose
+    return tuple(field.name for field in descriptor.fields if field.GetOptions().Extensions[option])
+
+
+def get_prose(message: Message, field: str) -> Any:
+    """Return the value of a prose field with its codes: a string, a list or a dictionary, depending on the field."""
+    codes = getattr(message, CODES_FIELD)
+    return _map_value(getattr(message, field), lambda text: restore_codes(text, codes))
+
+
+def set_prose(message: Message, **values: Any) -> None:
+    """Replace the values of prose fields, and update the codes. The other prose fields keep theirs."""
+    current = {name: get_prose(message, name) for name in prose_fields(message.DESCRIPTOR) if name not in values}
+    values = {name: _map_value(value, str) for name, value in values.items()}  # A value may be the field itself.
+    for name, value in values.items():
+        _assign(message, name, value)
+    setattr(message, CODES_FIELD, encode_codes(*(t for value in (current | values).values() for t in _texts(value))))
+
+
+def all_prose(message: Message) -> Iterator[tuple[str, str]]:
+    """Yield the full field name and the text, with its codes, of all non-empty prose in a message, at any depth."""
+    for part in _with_descendants(message):
+        for name in prose_fields(part.DESCRIPTOR):
+            yield from ((f"{part.DESCRIPTOR.name}.{name}", text) for text in _texts(get_prose(part, name)) if text)
+
+
+def replace_prose(message: Message, function: Callable[[str], str]) -> None:
+    """Replace all prose in a message, at any depth, with ``function(text)``. The function gets the text with codes."""
+    for part in _with_descendants(message):
+        names = [name for name in prose_fields(part.DESCRIPTOR) if getattr(part, name)]
+        if names:
+            set_prose(part, **{name: _map_value(get_prose(part, name), function) for name in names})
+
+
+def _with_descendants(message: Message) -> Iterator[Message]:
+    yield message
+    for field, value in message.ListFields():
+        if field.type == FieldDescriptor.TYPE_MESSAGE:
+            children = (
+                [value] if isinstance(value, Message) else value.values() if isinstance(value, Mapping) else value
+            )
+            for child in children:
+                if isinstance(child, Message):
+                    yield from _with_descendants(child)
+
+
+def _map_value(value: Any, function: Callable[[str], str]) -> Any:
+    if isinstance(value, str):
+        return function(value)
+    if isinstance(value, Mapping):
+        return {key: function(text) for key, text in sorted(value.items())}
+    return [function(text) for text in value]
+
+
+def _texts(value: Any) -> list[str]:
+    return [value] if isinstance(value, str) else list(value.values() if isinstance(value, Mapping) else value)
+
+
+def _assign(message: Message, name: str, value: Any) -> None:
+    if isinstance(value, str):
+        setattr(message, name, value)
+        return
+    message.ClearField(name)
+    if isinstance(value, Mapping):
+        getattr(message, name).update(value)
+    else:
+        getattr(message, name).extend(value)
