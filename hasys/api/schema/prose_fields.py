@@ -32,7 +32,7 @@ def get_prose(message: Message, field: str) -> Any:
     return _map_value(getattr(message, field), lambda text: restore_codes(text, codes))
 
 
-def set_prose(message: Message, **values: Any) -> None:
+def set_prose(message: Message, /, **values: Any) -> None:
     """Replace the values of prose fields, and update the codes. The other prose fields keep theirs."""
     current = {name: get_prose(message, name) for name in prose_fields(message.DESCRIPTOR) if name not in values}
     values = {name: _map_value(value, str) for name, value in values.items()}  # A value may be the field itself.
