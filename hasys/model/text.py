@@ -13,16 +13,18 @@ from __future__ import annotations
 import json
 import zlib
 from collections.abc import Callable, Iterable, Iterator
-from functools import cache
+from functools import cache, lru_cache
 from string import Formatter
 from typing import Any, SupportsIndex
 
-MAX_CODES_CHARS = 4096
+MAX_CODES_CHARS = 2048
 """The maximum length of the result of :func:`encode_codes`. Texts whose codes do not fit are sent without them."""
 
 Piece = tuple[str, str]
 """A part of a message, as an argument's name and its text. The name is empty for a part that is not an argument."""
 
+_MAX_DEPTH = 32
+"""The deepest nesting of messages that is accepted from another process."""
 _CONVERSIONS: dict[str, Callable[[object], str]] = {"r": repr, "s": str, "a": ascii}
 
 
@@ -171,14 +173,17 @@ def restore_codes(text: str, codes: str) -> str:
     """Return the text with the structure that ``codes`` records for it. Without a valid entry, return it unchanged."""
     if not text or not codes or len(codes) > MAX_CODES_CHARS:
         return text
-    _, found, rest = f" {codes}".partition(f" {_checksum(text)}")
-    if not found:
-        return text
+    return _restore(str.__str__(text), codes) or text
+
+
+@lru_cache(1024)  # The leader reads the same statuses again after every change.
+def _restore(text: str, codes: str) -> str | None:
+    entry = f" {codes}".partition(f" {_checksum(text)}")[2].partition(" ")[0]
     try:
-        restored = _rebuild(json.loads(rest.partition(" ")[0]), str.__str__(text), 0)
+        restored = _rebuild(json.loads(entry), text, 0, 0)
     except (ValueError, RecursionError):
-        return text
-    return restored if restored == text else text
+        return None
+    return restored if restored == text else None
 
 
 def _checksum(text: str) -> str:
@@ -191,16 +196,16 @@ def _structure(text: str) -> object:
     return [text.code, *({name: _structure(piece)} if name else _structure(piece) for name, piece in text.pieces)]
 
 
-def _rebuild(structure: object, text: str, start: int) -> str:
+def _rebuild(structure: object, text: str, start: int, depth: int) -> str:
     """Return the part of ``text`` that begins at ``start`` and has this structure, or raise ``ValueError``."""
     match structure:
         case int(length) if 0 <= length <= len(text) - start:
             return text[start : start + length]
-        case [str(code), *items]:
+        case [str(code), *items] if depth < _MAX_DEPTH:
             pieces = []
             for item in items:
                 [(name, inner)] = item.items() if isinstance(item, dict) else [("", item)]
-                pieces.append((name, _rebuild(inner, text, start)))
+                pieces.append((name, _rebuild(inner, text, start, depth + 1)))
                 start += len(pieces[-1][1])
             return CodedText(code, pieces)
     raise ValueError("not the structure of a message")

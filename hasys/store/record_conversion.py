@@ -182,9 +182,9 @@ def _field_values(value: Any) -> dict[str, Any]:
 def set_fields(message: Message, values: dict[str, Any]) -> None:
     """Replace the given fields of a message and leave the others unchanged. None clears a field."""
     prose = prose_fields(message.DESCRIPTOR)
-    plain = {name: value for name, value in values.items() if name not in prose}
+    plain = {name: value for name, value in values.items() if name not in prose or value is None}
     for name in plain:
         message.ClearField(name)
     message.MergeFrom(type(message)(**plain))
     if len(plain) < len(values):
-        set_prose(message, **{name: value for name, value in values.items() if name in prose})
+        set_prose(message, **{name: value for name, value in values.items() if name not in plain})

@@ -52,7 +52,7 @@ class Catalog:
         if not isinstance(text, CodedText):
             return self._labels.get(text) or self._translate_uncoded(text)
         if not text.code:
-            return "".join(self.translate(piece) for _, piece in text.pieces)
+            return "".join(piece if _is_name(piece) else self.translate(piece) for _, piece in text.pieces)
         arguments = {
             name: self.translate(value) if isinstance(value, CodedText) or name in TRANSLATED_ARGUMENTS else value
             for name, value in text.arguments.items()
@@ -61,7 +61,7 @@ class Catalog:
         if translation is None or not arguments.keys() >= set(PLACEHOLDER.findall(translation)):
             # Another version of hasys wrote the message.
             return "".join(arguments[name] if name else piece for name, piece in text.pieces)
-        return translation.format_map(arguments)
+        return PLACEHOLDER.sub(lambda placeholder: arguments[placeholder[1]], translation)
 
     def _translate_uncoded(self, text: str) -> str:
         return self._fallback.translate(text) if any(map(str.isalpha, text)) else text
@@ -75,6 +75,11 @@ class Catalog:
         }
         legacy = _read_entries(self._legacy_path) if self._legacy_path else {}
         return TemplateMatcher(legacy | current | self._labels)
+
+
+def _is_name(piece: str) -> bool:
+    """Return whether a part of a concatenation may be a name, which must stay as it is even if it equals a label."""
+    return not isinstance(piece, CodedText) and " " not in piece.strip() and not piece[:1].isupper()
 
 
 def _read_entries(path: Path) -> dict[str, str]:

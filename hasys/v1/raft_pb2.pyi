@@ -289,7 +289,7 @@ class Sight(_message.Message):
     REACHED_FIELD_NUMBER: _builtins.int
     TOLD_FIELD_NUMBER: _builtins.int
     told: _builtins.bytes
-    """Data from other parts of the process. See hasys/store/leader/reachability.py."""
+    """Data from other parts of the process. See hasys/store/leader/guard_reachability.py."""
     @_builtins.property
     def reached(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The members whose stores accept this member's messages."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from string import punctuation
 from typing import Any
 from urllib.parse import quote, unquote
 
@@ -36,7 +37,8 @@ CODES = "hasys-codes"
 _MAX_DETAILS_BYTES = 4_000
 """The size limit of the status text. It is sent in HTTP/2 trailers, which other implementations limit to 8 KiB."""
 _MAX_FAULTS_BYTES = 2_500
-_MAX_CODES_BYTES = 800
+_MAX_TRAILERS_BYTES = 7_000
+"""Codes are added only while the text, the faults and the codes together stay below this size."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,15 +118,22 @@ def to_status(error: HasysError) -> tuple[grpc.StatusCode, str, Trailing]:
         trailing.append((NOTHING_CHANGED, "1"))
     if isinstance(error, NoMajority):
         trailing.append((NO_MAJORITY, "1"))
+    text = _truncate(str(error))
+    faults = _select_faults(error.faults if isinstance(error, Invalid) else ())
+    free = _MAX_TRAILERS_BYTES - len(quote(text, safe=punctuation + " ")) - faults.ByteSize() * 4 // 3
+    if 0 < len(codes := encode_codes(text)) <= free:
+        trailing.append((CODES, codes))
+        free -= len(codes)
     if isinstance(error, Invalid) and error.faults:
-        trailing.append((FAULTS, _encode_faults(error.faults)))
+        for entry, fault in zip(faults.faults, error.faults, strict=False):
+            codes = encode_codes(fault.message)
+            if (free := free - (len(codes) + 4) * 4 // 3) >= 0:  # Binary metadata is sent in base64.
+                entry.codes = codes
+        trailing.append((FAULTS, faults.SerializeToString()))
     if isinstance(error, UnknownKind):
         trailing.append((REASON, f"{Code.UNKNOWN_KIND}/{quote(error.kind)}"))
     if isinstance(error, NotAMember):
         trailing.append((REASON, Code.NOT_A_MEMBER.value))
-    text = _truncate(str(error))
-    if 0 < len(codes := encode_codes(text)) <= _MAX_CODES_BYTES:
-        trailing.append((CODES, codes))
     return code, text, tuple(trailing)
 
 
@@ -179,15 +188,17 @@ def _truncate(text: str) -> str:
     return f"{head}\n... and {omitted} more" if omitted else f"{head} ..."
 
 
-def _encode_faults(faults: Sequence[Fault]) -> bytes:
+def _select_faults(faults: Sequence[Fault]) -> api_pb2.Faults:
+    """Return as many faults as fit into the trailer, without their codes."""
     message, size = api_pb2.Faults(), 0
     for fault in faults:
         entry = fault.to_proto()
+        entry.ClearField("codes")
         size += entry.ByteSize() + 4
         if size > _MAX_FAULTS_BYTES:
             break
         message.faults.append(entry)
-    return message.SerializeToString()
+    return message
 
 
 def decode_faults(data: str | bytes | None) -> list[Fault]:

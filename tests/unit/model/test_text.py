@@ -108,7 +108,8 @@ def test_codes_of_a_replaced_text_are_ignored():
         '["a.b",{}]',
         '["a.b",{"a":1,"b":26}]',
         "null",
-        "[" * 3000,
+        "[" * 1500,
+        '["a",' * 100 + "27" + "]" * 100,
     ],
     ids=lambda structure: structure[:20],
 )

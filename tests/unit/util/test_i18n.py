@@ -12,6 +12,7 @@ CATALOG = Catalog(
         "test.exit\x04exit status {status}: {output}": "종료 코드 {status}: {output}",
         "test.state\x04{name} is {state}": "{name}: {state}",
         "Running": "실행 중",
+        "paused": "일시 중지",
     }
 )
 
@@ -31,6 +32,7 @@ def test_names_and_program_output_are_not_translated():
     assert CATALOG.translate(printed) == "종료 코드 1: node {x} is lost"
     named = msg("test.state", "{name} is {state}", name="Running", state="Running")
     assert CATALOG.translate(named) == "Running: 실행 중"
+    assert CATALOG.translate(join_texts(": ", ["paused", named])) == "paused: Running: 실행 중"
 
 
 def test_unknown_code_or_missing_argument_stays_english():
