@@ -13,12 +13,14 @@ from hasys.api.schema.kinds import Ref, copy_object, metadata, ref_of
 from hasys.api.schema.manifest import Manifests, load, to_json, to_yaml
 from hasys.cli.cluster_connection import ClusterClient, run_with_client, timeout_option
 from hasys.cli.context import context_option
+from hasys.cli.language import warn
 from hasys.cli.lazy_group import KubectlFlagsCommand
 from hasys.cli.manifest_sources import file_option, read_manifest_files
 from hasys.cli.name_completion import group_option
 from hasys.cli.object_selection import Selection, complete_selection, parse_targets, raise_if_not_found
 from hasys.cli.output.printing import output_option, print_json
 from hasys.model.errors import NotFound
+from hasys.model.text import join_texts, msg
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.apply import apply_manifests, delete_objects, fetch_current
 from hasys.workflows.manifest_warnings import find_warnings
@@ -50,7 +52,7 @@ def apply(
     released it.
     """
     if not (files or names):
-        raise click.UsageError("say what to apply: -f FILE, or -f - for standard input")
+        raise click.UsageError(msg("cli_apply.no_input", "no manifest given; use -f FILE, or -f - for standard input"))
     manifests = load(read_manifest_files([*names, *files]))
     request = ApplyRequest(manifests, dry_run=dry_run, prune=prune, wait=wait, timeout=timeout)
     run_with_client(
@@ -83,7 +85,7 @@ def delete(
     resources, which are stopped gracefully first.
     """
     if bool(what) == bool(names):
-        raise click.UsageError("give KIND NAME..., or -f FILE")
+        raise click.UsageError(msg("cli_delete.names_or_file", "specify either KIND NAME... or -f FILE"))
     request = DeleteRequest(gone_is_fine, dry_run, timeout=timeout if wait else 0.0, output=output)
     if names:
         refs = [ref_of(obj) for obj in load(read_manifest_files(names), names_only=True).objects]
@@ -91,7 +93,7 @@ def delete(
         return
     selection = Selection(parse_targets(what), group)
     if not selection.has_names:
-        raise click.UsageError("delete needs a NAME")
+        raise click.UsageError(msg("cli_delete.name_required", "specify the NAME of the object to delete"))
     run_with_client(lambda cluster: request.delete_selection(cluster, selection))
 
 
@@ -117,10 +119,10 @@ class ApplyRequest:
             if self.dry_run:
                 _print_diff(action, before.get(ref), desired.get(ref))
         for line in find_warnings(self.manifests.objects):
-            click.echo(line, err=True)
+            warn(line)
         if self.wait and not self.dry_run:
             for line in await wait_until_running(cluster, desired, self.timeout):
-                click.echo(line, err=True)
+                warn(line)
 
     async def run_with_json_output(self, cluster: ClusterClient) -> None:
         """Apply the manifests, then print one JSON object with the old and new version of every object."""
@@ -134,7 +136,12 @@ class ApplyRequest:
             groups = (await cluster.list("Group")).objects
             stopped = {obj.group.metadata.name for obj in groups if obj.group.status.assignment.stopped}
             warnings += [
-                f"{name} stays stopped: 'hasys start {name}'" for name in sorted(stopped & _group_names(desired))
+                msg(
+                    "cli_apply.group_stays_stopped",
+                    "group {group} remains stopped; start it with 'hasys start {group}'",
+                    group=name,
+                )
+                for name in sorted(stopped & _group_names(desired))
             ]
             awaited = [ref for ref in desired if not _group_names([ref]) <= stopped]
             warnings += await wait_until_running(cluster, awaited, self.timeout)
@@ -226,5 +233,7 @@ async def _delete_dry_run(refs: Sequence[Ref], existing: Collection[Ref]) -> Asy
     for ref in refs:
         if ref in existing:
             yield ref
-    if not_found := [f"{ref}: no such object" for ref in refs if ref not in existing]:
-        raise NotFound("\n".join(not_found))
+    if not_found := [
+        msg("cli_delete.not_found", "{ref}: no such object", ref=ref) for ref in refs if ref not in existing
+    ]:
+        raise NotFound(join_texts("\n", not_found))

@@ -11,8 +11,10 @@ import click
 
 from hasys.cli import cluster_connection
 from hasys.cli.context import context_option
+from hasys.cli.language import echo
 from hasys.config.node_yaml_parser import load
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 from hasys.util.files import replace_file
 from hasys.v1.api_pb2 import BackupHeader
 
@@ -29,7 +31,16 @@ def backup(file: Path) -> None:
     from hasys.store.backup_restore import Backup, encode_backup
 
     _write_file(file, encode_backup(Backup(header, data)))
-    click.echo(f"{file}: cluster {header.cluster} at version {header.resource_version}, {len(data)} bytes")
+    echo(
+        msg(
+            "cli_backup.written",
+            "{file}: cluster {cluster} at version {version}, {count} bytes",
+            file=file,
+            cluster=header.cluster,
+            version=header.resource_version,
+            count=len(data),
+        )
+    )
 
 
 async def _download_backup() -> tuple[BackupHeader, bytes]:
@@ -42,7 +53,7 @@ async def _download_backup() -> tuple[BackupHeader, bytes]:
             data += chunk.data
             digest = chunk.sha256 or digest
     if len(data) != header.size or hashlib.sha256(data).digest() != digest:
-        raise Refused("the backup did not arrive whole: try again")
+        raise Refused(msg("cli_backup.incomplete", "the downloaded backup is incomplete or corrupt; try again"))
     return header, bytes(data)
 
 
@@ -83,12 +94,32 @@ def restore(files: Sequence[Path], path: Path) -> None:
         raise Refused(f"{e.filename or path}: {e.strerror}") from None
     header = snapshot.header
     destination = f"etcd, {config.etcd.space}" if config.etcd is not None else config.data_dir
-    click.echo(f"{destination}: cluster {header.cluster} as of version {header.resource_version}")
+    echo(
+        msg(
+            "cli_restore.restored",
+            "{destination}: restored cluster {cluster} at version {version}",
+            destination=destination,
+            cluster=header.cluster,
+            version=header.resource_version,
+        )
+    )
     if config.etcd is None:
-        click.echo(f"start {config.name} first: alone it leads")
+        echo(msg("cli_restore.start_first", "start {node} first; it becomes the leader on its own", node=config.name))
     else:
-        click.echo("start hasys on every member")
+        echo(msg("cli_restore.start_all", "start hasys on every member"))
     if others:
-        click.echo(f"then, on {', '.join(others)}: remove the data folder, and start; each votes once it has caught up")
+        echo(
+            msg(
+                "cli_restore.start_others",
+                "then, on {names}: remove the data directory and start hasys; each member votes once it has caught up",
+                names=", ".join(others),
+            )
+        )
     if not header.held and (managers := list_managers(snapshot)):
-        click.echo(f"at last let in again the web managers that may be: hasys manager invite {'|'.join(managers)}")
+        echo(
+            msg(
+                "cli_restore.reenroll_managers",
+                "finally, re-enroll the web managers that should have access: hasys manager invite {names}",
+                names="|".join(managers),
+            )
+        )

@@ -14,10 +14,12 @@ from cryptography import x509
 
 from hasys.api.schema import string_formats
 from hasys.cli.context import context_option, context_path
+from hasys.cli.language import echo
 from hasys.cli.output.printing import output_option, print_json, print_table, stdout_console
 from hasys.config import DNS_LABEL
 from hasys.config.node_yaml_parser import load, read_yaml
 from hasys.model.errors import ConfigRefused, Refused
+from hasys.model.text import msg
 from hasys.node.certificate_renewal import renew_and_report
 from hasys.node.member_directories import write_client_dir
 from hasys.node.pki import (
@@ -68,7 +70,13 @@ def show(paths: Sequence[Path], output: str) -> None:
         print_table(columns, [[str(row[key]) for key in keys] for row in rows], optional=("CLUSTER", "ROLE"))
     expired = [row["file"] for row in rows if row["state"] == "expired"]
     if expired:
-        raise Refused(f"expired: {', '.join(expired)}: hasys cert renew FOLDER --ca DIR")
+        raise Refused(
+            msg(
+                "cli_cert.expired",
+                "expired: {names}; renew with 'hasys cert renew FOLDER --ca DIR'",
+                names=", ".join(expired),
+            )
+        )
 
 
 @cert.command(short_help="Renew certificates for two years, with new keys.")
@@ -90,14 +98,28 @@ def _renew_certificate(certificate: Path, key: Path, ca_file: Path, ca_dir: Path
     authority = CertificateAuthority.load(ca_dir)
     old = read_certificate(certificate)
     if organization(old) != authority.organization:
-        raise Refused(f"{certificate} is of another cluster than {ca_dir}")
+        raise Refused(
+            msg(
+                "cli_cert.other_cluster",
+                "{certificate} belongs to a different cluster than the CA in {ca_dir}",
+                certificate=certificate,
+                ca_dir=ca_dir,
+            )
+        )
     new = _reissue(authority, old, certificate)
     replace_files({
         key: (new.key_pem, 0o600),
         certificate: (new.certificate_pem, 0o644),
         ca_file: (authority.issued.certificate_pem, 0o644),
     })  # fmt: skip
-    click.echo(f"{certificate} renewed until {_format_date(new.certificate.not_valid_after_utc)}")
+    echo(
+        msg(
+            "cli_cert.renewed",
+            "{certificate} renewed until {date}",
+            certificate=certificate,
+            date=_format_date(new.certificate.not_valid_after_utc),
+        )
+    )
 
 
 def _reissue(authority: CertificateAuthority, old: x509.Certificate, file: Path) -> IssuedCertificate:
@@ -110,7 +132,14 @@ def _reissue(authority: CertificateAuthority, old: x509.Certificate, file: Path)
             return authority.issue_admin(name)
         case "person":
             return authority.issue_person(name)
-    raise Refused(f"{file} is a web manager's: 'hasys manager invite {name}' gives it a new one")
+    raise Refused(
+        msg(
+            "cli_cert.belongs_to_manager",
+            "{file} is a web manager's certificate; issue a new one with 'hasys manager invite {name}'",
+            file=file,
+            name=name,
+        )
+    )
 
 
 @cert.command(hidden=True)
@@ -157,19 +186,41 @@ def issue(name: str, person: bool, ca: Path, out: Path) -> None:
     if person:
         _check_user_name(name)
     elif not DNS_LABEL.match(name):
-        raise ConfigRefused(f"{name!r} is no DNS label: use a-z, 0-9 and '-', at most 63 characters")
+        raise ConfigRefused(
+            msg(
+                "cli_cert.invalid_name",
+                "{name!r} is not a valid DNS label; use at most 63 characters from a-z, 0-9 and '-'",
+                name=name,
+            )
+        )
     settings_file = _find_client_settings(ca)
     try:
         settings = read_yaml(read_text(settings_file))
         cluster, servers = str(settings["cluster"]), [str(server) for server in settings["servers"]]
     except (yaml.YAMLError, KeyError, TypeError):
-        raise ConfigRefused(f"{settings_file}: not client settings: cluster and servers are needed") from None
+        raise ConfigRefused(
+            msg(
+                "cli_cert.invalid_client_settings",
+                "{path} is not a client settings file: 'cluster' and 'servers' are required",
+                path=settings_file,
+            )
+        ) from None
     authority = CertificateAuthority.load(ca)
     if out.exists():
-        raise ConfigRefused(f"{out} exists: nothing is overwritten, choose another folder")
+        raise ConfigRefused(
+            msg("cli_cert.directory_exists", "{path} already exists; choose another directory", path=out)
+        )
     issued = authority.issue_person(name) if person else authority.issue_admin(name)
     write_client_dir(out, authority, issued, cluster, servers)
-    click.echo(f"{out}/client.yaml written for {name}: export HASYS_CONTEXT={(out / 'client.yaml').resolve()}")
+    echo(
+        msg(
+            "cli_cert.issued",
+            "{directory}/client.yaml written for {name}; to use it: export HASYS_CONTEXT={path}",
+            directory=out,
+            name=name,
+            path=(out / "client.yaml").resolve(),
+        )
+    )
 
 
 def _check_user_name(name: str) -> None:
@@ -177,7 +228,13 @@ def _check_user_name(name: str) -> None:
     if fault := string_formats.check_user_name(name):
         raise ConfigRefused(fault)
     if len(name) > 64 or {*name} & {*"=#/"}:
-        raise ConfigRefused(f"{name!r}: a certificate holds a name of at most 64 characters, without '=', '#' and '/'")
+        raise ConfigRefused(
+            msg(
+                "cli_cert.invalid_user_name",
+                "{name!r} cannot be used in a certificate; use at most 64 characters, without '=', '#' or '/'",
+                name=name,
+            )
+        )
 
 
 def time_until_expiry(certificate: x509.Certificate) -> datetime.timedelta:
@@ -196,7 +253,9 @@ def _find_certificates(path: Path) -> list[Path]:
         return [path]
     files = sorted(path.glob("*.crt"))
     if not files:
-        raise ConfigRefused(f"{path}: no certificate (*.crt) in this folder")
+        raise ConfigRefused(
+            msg("cli_cert.none_in_directory", "{path}: no certificate (*.crt) in this directory", path=path)
+        )
     return files
 
 

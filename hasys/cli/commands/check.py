@@ -47,7 +47,7 @@ def find_problems(status: api.StatusResponse, now: datetime) -> Iterator[tuple[P
     A problem is critical if a group does not serve its clients or if no failover is possible.
     """
     if not status.cluster.quorum:
-        yield PluginStatus.CRITICAL, "no majority: nothing would fail over"
+        yield PluginStatus.CRITICAL, "no majority: failover is not possible"
     for group in status.groups:
         if group.stopped:
             continue
@@ -62,16 +62,16 @@ def find_problems(status: api.StatusResponse, now: datetime) -> Iterator[tuple[P
                 f"{group.name} would not survive the loss of its node: {group.alone or 'no other node'}",
             )
         if group.paused:
-            yield PluginStatus.WARNING, f"{group.name}: automatic failover is off"
+            yield PluginStatus.WARNING, f"{group.name}: automatic failover is disabled"
         if group.drill.trouble:
-            yield PluginStatus.WARNING, f"{group.name} would not come up on {group.drill.node}: {group.drill.trouble}"
+            yield PluginStatus.WARNING, f"{group.name} failed its drill on {group.drill.node}: {group.drill.trouble}"
         if group.drill_overdue:
             yield PluginStatus.WARNING, f"{group.name}: {DRILL_OVERDUE_MESSAGE}"
         for resource_view in group.resources:
             for replica in resource_view.copies:
                 if problem := _replica_problem(replica):
                     detail = f": {replica.why}" if replica.why else ""
-                    yield PluginStatus.WARNING, f"the copy of {group.name} on {replica.node} is {problem}{detail}"
+                    yield PluginStatus.WARNING, f"the replica of {group.name} on {replica.node} is {problem}{detail}"
         for monitor in group.monitors:
             if monitor.state == "Failed":
                 yield (
@@ -86,7 +86,7 @@ def find_problems(status: api.StatusResponse, now: datetime) -> Iterator[tuple[P
             yield PluginStatus.WARNING, f"{node.name}: {node.message}"
         expires_at = node.certificate_ends.ToDatetime(UTC) if node.HasField("certificate_ends") else None
         if expires_at is not None and expires_at - now < CERTIFICATE_WARNING_PERIOD:
-            yield PluginStatus.WARNING, f"the certificate of {node.name} ends on {expires_at:%Y-%m-%d}"
+            yield PluginStatus.WARNING, f"the certificate of {node.name} expires on {expires_at:%Y-%m-%d}"
 
 
 def _replica_problem(replica: api.CopyView) -> str:
@@ -96,7 +96,7 @@ def _replica_problem(replica: api.CopyView) -> str:
     """
     if replica.state == "Following" and replica.age.seconds >= MAX_REPLICA_LAG_SECONDS:
         return f"{format_seconds(replica.age.seconds)} old"
-    return "of no use" if replica.state == "Broken" else ""
+    return "unusable" if replica.state == "Broken" else ""
 
 
 def format_result(status: api.StatusResponse, now: datetime) -> tuple[PluginStatus, str]:
@@ -109,7 +109,7 @@ def format_result(status: api.StatusResponse, now: datetime) -> tuple[PluginStat
     groups, nodes = status.groups, status.nodes
     running = sum(group.phase == Phase.RUNNING for group in groups)
     ready = sum(node.state == "Ready" for node in nodes)
-    summary = "; ".join(text for _, text in problems) or f"{running} groups run on {ready} nodes"
+    summary = "; ".join(text for _, text in problems) or f"{running} groups running on {ready} nodes"
     performance_data = f"groups={running};;;0;{len(groups)} nodes={ready};;;0;{len(nodes)}"
     return level, f"HASYS {level.name} - {' '.join(summary.replace('|', '/').split())} | {performance_data}"
 
@@ -142,7 +142,7 @@ def check(group: str, timeout: float) -> None:
     try:
         status = run_with_client(lambda cluster: cluster.status(group, timeout=timeout))
         if group and not any(view.name == group for view in status.groups):
-            raise NotFound(f"there is no group {group!r}")
+            raise NotFound(f"group {group!r} not found")
         level, text = format_result(status, datetime.now(UTC))
     except Refused as e:
         level, text = _format_error(PluginStatus.UNKNOWN, str(e))

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 import click
 
 from hasys.api.schema.json_output import replica_json
+from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_conversion import format_duration
 from hasys.cli.cluster_connection import ClusterClient, DurationParam, run_with_client
 from hasys.cli.context import context_option
@@ -21,10 +22,11 @@ from hasys.cli.output.printing import (
 )
 from hasys.model.errors import NotFound, Refused
 from hasys.model.rates import format_bytes
+from hasys.model.text import join_texts, msg
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
-COLUMNS = ("DIRECTORY", "NODE", "COPY", "SINCE", "LEFT", "RATE", "TIME LEFT", "WHY")
+COLUMNS = ("DIRECTORY", "NODE", "REPLICA", "SINCE", "REMAINING", "RATE", "TIME LEFT", "REASON")
 TIMEOUT_MARGIN_SECONDS = 10.0
 """How much longer than the comparison's own timeout the client waits for the result."""
 
@@ -89,7 +91,9 @@ def status(name: str, output: str) -> None:
             ],
         )
     else:
-        print_message("no replicated directories: hasys new directory writes the manifest for one")
+        print_message(
+            msg("cli_directory.none", "no replicated directories; write a manifest for one with 'hasys new directory'")
+        )
 
 
 @directory.command()
@@ -116,7 +120,13 @@ def compare(name: str, timeout: float) -> None:
         group, resource_view = _find_directories(await cluster.status(), name)[0]
         if resource_view.state != "Running":
             raise Refused(
-                f"{group.name}/{resource_view.name} is {resource_view.state}: it is compared while its group runs"
+                msg(
+                    "cli_directory.not_running",
+                    "cannot compare {group}/{name}: it is {state}, and its group must be running",
+                    group=group.name,
+                    name=resource_view.name,
+                    state=resource_view.state,
+                )
             )
         argv = ["hasys", "directory", "compare", group.name]
         spec = pb.OperationSpec(
@@ -128,7 +138,7 @@ def compare(name: str, timeout: float) -> None:
     operation = run_with_client(run_comparison)
     output = operation.status.run.output.strip()
     if operation.status.state == "Failed" or operation.status.run.exit_code:
-        raise Refused(output or operation.status.message)
+        raise Refused(output or get_prose(operation.status, "message"))
     print_message(output)
 
 
@@ -147,10 +157,23 @@ def _find_directories(status: api.StatusResponse, name: str) -> Sequence[tuple[a
         and group_name in ("", group.name)
     ]
     if name and not matches:
-        raise NotFound(f"there is no replicated directory {name}: hasys directory status lists them")
+        raise NotFound(
+            msg(
+                "cli_directory.not_found",
+                "replicated directory {name} not found; list them with 'hasys directory status'",
+                name=name,
+            )
+        )
     if name and len(matches) > 1:
         names = ", ".join(f"{group.name}/{resource_view.name}" for group, resource_view in matches)
-        raise Refused(f"{name} is in several groups: choose one of {names}")
+        raise Refused(
+            msg(
+                "cli_directory.ambiguous",
+                "{name} exists in several groups; choose one of {names}",
+                name=name,
+                names=names,
+            )
+        )
     return matches
 
 
@@ -172,5 +195,9 @@ def _replica_rows(
 
 def _format_reason(replica: api.CopyView) -> str:
     """Return the reason for a replica's state, preceded by the age of its data if it is a remote replica."""
-    age = f"as the files were {format_duration(replica.age)} ago" if replica.age.seconds else ""
-    return "; ".join(filter(None, (age, replica.why))) or "-"
+    age = (
+        msg("cli_directory.data_age", "data is {age} old", age=format_duration(replica.age))
+        if replica.age.seconds
+        else ""
+    )
+    return join_texts("; ", filter(None, (age, get_prose(replica, "why")))) or "-"

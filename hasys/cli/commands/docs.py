@@ -10,6 +10,7 @@ import click
 
 from hasys.cli.output.markdown import reflow_markdown
 from hasys.model.errors import NotFound
+from hasys.model.text import msg
 
 PACKAGE_DIR = Path(__file__).parents[2]
 _DIRECTORIES = {"": PACKAGE_DIR / "pages", "examples/": PACKAGE_DIR / "examples"}
@@ -63,7 +64,11 @@ def docs(page: str, listed: bool) -> None:
         return
     name = _resolve_page(page.removeprefix("docs/").removesuffix(".md").strip("/"))
     if name is None:
-        raise NotFound(f"no page {page!r}: 'hasys docs --list' prints the name of each")
+        raise NotFound(
+            msg(
+                "cli_docs.page_not_found", "page {page!r} not found; list the pages with 'hasys docs --list'", page=page
+            )
+        )
     prefix = "examples/" if name.startswith("examples/") else ""
     path = _DIRECTORIES[prefix] / name.removeprefix(prefix)
     text = (path if path.suffix in _SUFFIXES[1:] else path.with_name(f"{path.name}.md")).read_text("utf-8")

@@ -17,6 +17,7 @@ from hasys.config.node_yaml_parser import load
 from hasys.guard.arbiter_disk import slot_from_config
 from hasys.lease.group_hold_rules import LOCK_LIFETIME_TTLS
 from hasys.model.errors import ConfigRefused, Refused
+from hasys.model.text import msg
 from hasys.node import paths as node_paths
 from hasys.node.doctor import host_checks
 from hasys.node.doctor.async_replica_free_space import check_batch_space
@@ -61,7 +62,15 @@ def doctor(path: Path | None, output: str) -> None:
                 print_all([Text(f"{_state_label(finding)}: {translate(finding.check)}: {translate(finding.fix)}")])
     failed = [f.check for f in findings if f.state == BAD]
     if failed:
-        raise Refused(f"{len(failed)} of {len(findings)} checks failed: {', '.join(failed)}")
+        raise Refused(
+            msg(
+                "cli_doctor.checks_failed",
+                "{count} of {total} checks failed: {names}",
+                count=len(failed),
+                total=len(findings),
+                names=", ".join(translate(check, err=True) for check in failed),
+            )
+        )
 
 
 def _state_label(finding: Finding) -> Text:
@@ -91,16 +100,37 @@ def run_checks(path: Path | None) -> Iterable[Finding]:
     yield from host_checks.check_network_managers()
     yield host_checks.check_nonlocal_bind()
     if path is None:
-        yield Finding(WARN, "node settings", "not given", "add --config node.yaml to check a node's settings too")
+        yield Finding(
+            WARN,
+            "node settings",
+            msg("cli_doctor.config_not_given", "not specified"),
+            msg("cli_doctor.add_config", "add --config node.yaml to check a node's settings too"),
+        )
         return
     try:
         config = load(path)
     except ConfigRefused as error:
         yield Finding(
-            BAD, "node settings", str(error), "mend the file, or copy the folder that 'hasys init' wrote again"
+            BAD,
+            "node settings",
+            str(error),
+            msg(
+                "cli_doctor.fix_config",
+                "fix the file, or copy the directory that 'hasys init' wrote to this machine again",
+            ),
         )
         return
-    yield Finding(GOOD, "node settings", f"{config.name} of {config.cluster}, {len(config.members)} members")
+    yield Finding(
+        GOOD,
+        "node settings",
+        msg(
+            "cli_doctor.config_summary",
+            "{node} of {cluster}, {count} members",
+            node=config.name,
+            cluster=config.cluster,
+            count=len(config.members),
+        ),
+    )
     yield from _run_node_checks(config)
 
 
@@ -147,9 +177,18 @@ def has_directory_replica(config: NodeConfig) -> bool:
 
 def _check_quarantine(config: NodeConfig) -> Iterable[Finding]:
     if entries := Quarantine(config.quarantine_index).entries():
-        detail = f"entries: {len(entries)}; disk space in use until they are deleted"
+        detail = msg(
+            "cli_doctor.quarantine_entries",
+            "entries: {count}; disk space in use until they are deleted",
+            count=len(entries),
+        )
         yield Finding(
-            WARN, "quarantine", detail, "recover what you need and delete the rest; see 'hasys quarantine list'"
+            WARN,
+            "quarantine",
+            detail,
+            msg(
+                "cli_doctor.clear_quarantine", "recover what you need and delete the rest; see 'hasys quarantine list'"
+            ),
         )
 
 
@@ -157,7 +196,10 @@ def _check_free_space(directory: Path) -> Finding:
     free_mib = shutil.disk_usage(directory).free / 2**20
     state = GOOD if free_mib > 1024 else WARN if free_mib > 100 else BAD
     return Finding(
-        state, "disk space", f"{free_mib:.0f} MiB free at {directory}", "" if state == GOOD else "make room: 1 GiB"
+        state,
+        "disk space",
+        msg("cli_doctor.free_space", "{free_mib:.0f} MiB free at {directory}", free_mib=free_mib, directory=directory),
+        "" if state == GOOD else msg("cli_doctor.free_up_space", "make at least 1 GiB available"),
     )
 
 

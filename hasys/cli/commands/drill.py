@@ -7,6 +7,7 @@ from collections.abc import Sequence
 import click
 
 from hasys.api.schema.json_output import drill_json
+from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_conversion import format_elapsed
 from hasys.cli.cluster_connection import DurationParam, run_with_client
 from hasys.cli.context import context_option
@@ -14,10 +15,11 @@ from hasys.cli.name_completion import GROUP, NODE
 from hasys.cli.output.printing import output_option, print_json, print_message, print_table
 from hasys.cli.terminal_encoding import decode_argument
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.drill import run_drill
 
-COLUMNS = ("STEP", "KIND", "RESULT", "AFTER", "WHY")
+COLUMNS = ("STEP", "KIND", "RESULT", "AFTER", "REASON")
 
 
 @click.command()
@@ -53,14 +55,34 @@ def drill(groups: tuple[str, ...], node: str, limit: float, reason: str, output:
         print_json(drill_json(report))
     else:
         print_table(COLUMNS, [_step_row(step, len(report.groups) > 1) for step in report.steps])
-    names = " and ".join(groups)
+    names = ", ".join(groups)
     if report.trouble:
-        raise Refused(f"{names} would not come up on {report.node}: {report.trouble}")
+        raise Refused(
+            msg(
+                "cli_drill.failed",
+                "the drill of {names} failed on {node}: {cause}",
+                names=names,
+                node=report.node,
+                cause=get_prose(report, "trouble"),
+            )
+        )
     if output != "json":
-        print_message(f"{names} came up on {report.node} in {format_elapsed(report.took)}")
+        print_message(
+            msg(
+                "cli_drill.passed",
+                "{names} started on {node} in {duration}",
+                names=names,
+                node=report.node,
+                duration=format_elapsed(report.took),
+            )
+        )
         if not any(step.kind == "Monitor" and step.outcome == "Ok" for step in report.steps):
             print_message(
-                "no monitor asked for its data: that its programs start is all that this shows ('hasys docs monitors')"
+                msg(
+                    "cli_drill.no_monitor",
+                    "no monitor checked the data, so this drill shows only that the programs start; see 'hasys "
+                    "docs monitors'",
+                )
             )
 
 
@@ -71,5 +93,5 @@ def _step_row(step: pb.DrillStep, with_group: bool) -> Sequence[str]:
         step.kind,
         step.outcome,
         format_elapsed(step.took) if step.outcome == "Ok" else "-",
-        step.message or "-",
+        get_prose(step, "message") or "-",
     )

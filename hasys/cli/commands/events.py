@@ -17,10 +17,11 @@ from hasys.api.schema.event_filter import EVENT_TYPES, compile_filter
 from hasys.api.schema.failover_timeline import START_REASONS, Timeline, build_timelines
 from hasys.api.schema.json_output import event_json
 from hasys.api.schema.kinds import metadata, wrap
+from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_conversion import format_elapsed, format_time
 from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.context import context_option
-from hasys.cli.language import translate
+from hasys.cli.language import translate, warn
 from hasys.cli.name_completion import GROUP, NODE, argument_or_option, group_option
 from hasys.cli.object_selection import Selection, Target, complete_event_subject, parse_targets, raise_if_not_found
 from hasys.cli.output.failover_timelines import (
@@ -44,6 +45,7 @@ from hasys.cli.output.printing import (
 from hasys.cli.output.status import EVENT_COLUMNS, EVENT_OPTIONAL_COLUMNS, event_row
 from hasys.cli.time_arguments import TimeParam, to_timestamp
 from hasys.model.errors import NotFound
+from hasys.model.text import join_texts, msg
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
@@ -160,7 +162,9 @@ def history(name: str, group: str, limit: int, exact: bool, output: str, svg: Pa
     """
     group = argument_or_option(name, group)
     if svg is not None and not group:
-        raise click.UsageError("--svg draws the timelines of one group: name it")
+        raise click.UsageError(
+            msg("cli_history.svg_needs_group", "--svg draws the timelines of one group; specify GROUP")
+        )
     run_with_client(lambda cluster: _show_history(cluster, group, limit, output, svg, make_time_formatter(exact=exact)))
 
 
@@ -189,9 +193,13 @@ class _EventQuery:
         response = await cluster.list("Event", self.group, limit=0 if needs_all else limit, events=self.event_filter)
         matching = [o.event for o in response.objects if self.matches(o.event)]
         if response.missed_events:
-            click.echo(
-                translate(f"{response.missed_events} events after {self.event_filter.after} are no longer kept"),
-                err=True,
+            warn(
+                msg(
+                    "cli_events.missed",
+                    "{count} events after {version} are no longer stored",
+                    count=response.missed_events,
+                    version=self.event_filter.after,
+                )
             )
         if not matching and self.selection is not None and self.selection.has_names:
             raise_if_not_found((await self.selection.fetch_named(cluster))[1])
@@ -241,7 +249,9 @@ async def _require_known_group(cluster: ClusterClient, group: str, records: Sequ
     if group and not records:
         groups = [o.group.metadata.name for o in (await cluster.list("Group")).objects]
         if group not in groups:
-            raise NotFound(f"Group/{group}: no such group, and nothing is recorded about one")
+            raise NotFound(
+                msg("cli_events.group_not_found", "Group/{group}: no such group, and no records of one", group=group)
+            )
 
 
 def _print_new_event(event: pb.Event, output: str, printer: RowPrinter, time_formatter: TimeFormatter) -> None:
@@ -295,7 +305,7 @@ def _operation_json(operation: pb.Operation) -> dict[str, Any]:
         "duration": format_elapsed(status.duration),
         "actor": spec.actor,
         "reason": spec.reason,
-        "message": status.message,
+        "message": get_prose(status, "message"),
         "operation": operation.metadata.name,
     }
 
@@ -313,14 +323,16 @@ def _change_json(event: pb.Event, by_epoch: Mapping[tuple[str, int], Timeline]) 
         "duration": format_elapsed(event.duration),
         "actor": event.actor,
         "reason": "",
-        "message": event.message,
+        "message": get_prose(event, "message"),
         "operation": "",
         **({"timeline": timeline_json(timeline)} if timeline is not None else {}),
     }
 
 
 def _history_row(time: str, row: dict[str, Any]) -> list[str | Text]:
-    message = f"{row['reason']}: {row['message']}".strip(": ") if row["reason"] else row["message"]
+    message = (
+        join_texts(": ", filter(None, (row["reason"], row["message"]))).strip(": ") if row["reason"] else row["message"]
+    )
     plain_cells = [str(row[key] or "-") for key in ("node", "epoch", "duration", "actor")]
     return [
         Text(time), Text(row["group"] or "-"), Text(translate(row["what"])), styled_state(row["state"] or "-"),

@@ -6,13 +6,13 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 import click
-from google.protobuf.message import Message
 
 from hasys.api.schema.kinds import KINDS, Ref, copy_object, metadata, ref_of, unwrap
 from hasys.api.schema.manifest import to_json, to_yaml
+from hasys.api.schema.prose_fields import replace_prose
 from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.context import context_option
-from hasys.cli.language import translate
+from hasys.cli.language import translate, warn
 from hasys.cli.lazy_group import KubectlFlagsCommand
 from hasys.cli.name_completion import group_option
 from hasys.cli.object_selection import (
@@ -36,12 +36,11 @@ from hasys.cli.output.printing import (
     print_wrapped,
 )
 from hasys.cli.output.status import EVENT_COLUMNS, EVENT_OPTIONAL_COLUMNS, PROCESS_COLUMNS, event_row, process_row
+from hasys.model.text import msg
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
 _MAX_DESCRIBED_EVENTS = 20
-_TRANSLATED_FIELDS = ("reason", "message", "cause")
-"""The status fields that hold a message from hasys itself."""
 _OPTIONAL_COLUMNS = {"Event": (*EVENT_OPTIONAL_COLUMNS, "AGE")}
 
 
@@ -168,9 +167,18 @@ def _print_tables(all_objects: list[pb.Object], selection: Selection, *, wide: b
         print_table(headings, rows, _OPTIONAL_COLUMNS.get(kind, ()), english=True)
         printed_any = True
     if not printed_any:
-        scope = f" in group {selection.group}" if selection.group else ""
-        noun = "objects" if several_kinds else KINDS[selection.kinds[0]].plural
-        click.echo(f"no {noun}{scope}", err=True)
+        warn(_describe_empty_result("" if several_kinds else KINDS[selection.kinds[0]].plural, selection.group))
+
+
+def _describe_empty_result(kind: str, group: str) -> str:
+    """Return the message for a query without results. ``kind`` is a plural, or "" if several kinds were queried."""
+    if kind and group:
+        return msg("cli_get.none_of_kind_in_group", "no {kind} in group {group}", kind=kind, group=group)
+    if kind:
+        return msg("cli_get.none_of_kind", "no {kind}", kind=kind)
+    if group:
+        return msg("cli_get.no_objects_in_group", "no objects in group {group}", group=group)
+    return msg("cli_get.no_objects", "no objects")
 
 
 def _make_row_printers(objects: list[pb.Object], output: str) -> dict[str, RowPrinter]:
@@ -235,19 +243,10 @@ async def _describe_object(cluster: ClusterClient, obj: pb.Object, time_formatte
 
 
 def _translated_copy(obj: pb.Object) -> pb.Object:
-    """Return a copy of the object whose status messages are translated into the user's language."""
+    """Return a copy of the object whose messages are translated into the user's language."""
     result = copy_object(obj)
-    if isinstance(status := getattr(unwrap(result), "status", None), Message):
-        _translate_fields(status)
+    replace_prose(result, translate)
     return result
-
-
-def _translate_fields(message: Message) -> None:
-    for field, value in message.ListFields():
-        if isinstance(value, str) and field.name in _TRANSLATED_FIELDS:
-            setattr(message, field.name, translate(value))
-        elif isinstance(value, Message):
-            _translate_fields(value)
 
 
 async def _describe_processes(cluster: ClusterClient, node: str) -> None:

@@ -9,10 +9,12 @@ import click
 
 from hasys.api.schema.manifest import load
 from hasys.cli.context import CommandFunction
+from hasys.cli.language import translate, warn
 from hasys.cli.manifest_sources import read_manifest_files
 from hasys.importing import hasys_v5, keepalived
 from hasys.importing.result import MAX_INPUT_CHARS, ImportResult, node_fault, to_comment_text
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 
 _SAMPLE_LINES = 10
 """The number of untranslated lines that are shown for a file from which nothing could be imported."""
@@ -55,8 +57,12 @@ def keepalived_(file: str, nodes: Sequence[str]) -> None:
     if not result.objects:
         _report_untranslated(result.skipped[:_SAMPLE_LINES])
         raise Refused(
-            f"{name} has no usable vrrp_instance or virtual_server, so nothing was imported; name a keepalived.conf,"
-            " or the file that it includes"
+            msg(
+                "cli_import.no_keepalived_instance",
+                "{name} has no usable vrrp_instance or virtual_server, so nothing was imported; name a "
+                "keepalived.conf, or the file that it includes",
+                name=name,
+            )
         )
     _print_manifest(result, name)
 
@@ -76,7 +82,13 @@ def hasys_v5_(
     """
     name, text = _read_input(file)
     if not hasys_v5.is_settings_file(text):
-        raise Refused(f"{name} sets no variable of HA_SYS, so nothing was imported; name its hasys_variable_opt.sh")
+        raise Refused(
+            msg(
+                "cli_import.no_hasys_variables",
+                "{name} sets no HA_SYS variable, so nothing was imported; specify the file hasys_variable_opt.sh",
+                name=name,
+            )
+        )
     options = hasys_v5.ImportOptions(group, nodes, cluster, device, mount_point)
     _print_manifest(hasys_v5.translate(text, options), name)
 
@@ -86,7 +98,14 @@ def _read_input(file: str) -> tuple[str, str]:
     inputs = read_manifest_files([file])
     name, text = inputs[0]
     if len(inputs) > 1 or len(text) > MAX_INPUT_CHARS:
-        raise Refused(f"{file}: expected one settings file of at most {MAX_INPUT_CHARS >> 10} KiB")
+        raise Refused(
+            msg(
+                "cli_import.invalid_input",
+                "{file}: expected one settings file of at most {limit} KiB",
+                file=file,
+                limit=MAX_INPUT_CHARS >> 10,
+            )
+        )
     return name, text
 
 
@@ -106,7 +125,7 @@ def _read_script(path: str) -> str | None:
 
 def _report_untranslated(untranslated: Sequence[str]) -> None:
     for line in untranslated:
-        click.echo(f"not translated: {to_comment_text(line)}", err=True)
+        warn(msg("cli_import.skipped", "not translated: {message}", message=to_comment_text(translate(line, err=True))))
 
 
 def _print_manifest(result: ImportResult, source: str) -> None:
@@ -116,8 +135,14 @@ def _print_manifest(result: ImportResult, source: str) -> None:
     on the command line.
     """
     manifest = result.render_manifest(source)
-    load([("what was made", manifest)])
+    load([("generated manifest", manifest)])
     _report_untranslated(result.skipped)
     for line in result.notes:
-        click.echo(f"different from now on: {to_comment_text(line)}", err=True)
+        warn(
+            msg(
+                "cli_import.behavior_differs",
+                "behavior change: {message}",
+                message=to_comment_text(translate(line, err=True)),
+            )
+        )
     click.echo(manifest, nl=False)

@@ -14,8 +14,9 @@ import click
 
 from hasys.api.join.token import JOIN_PORT
 from hasys.cli.join_token_output import JOIN_PORT_OPTION, print_tokens
-from hasys.cli.language import echo, warn
+from hasys.cli.language import echo, translate, warn
 from hasys.config import ALONE_ALLOWED, ARBITER, POLICIES, SAFE
+from hasys.model.text import msg
 from hasys.model.timing import PROFILES
 from hasys.node import paths as node_paths
 from hasys.node import systemd
@@ -26,9 +27,15 @@ from hasys.node.member_directories import check_not_written, start_command, writ
 from hasys.util.files import PUBLIC_MODE, write_new
 
 _POLICY_NOTICES = {
-    SAFE: "a lost node is not taken over by itself",
-    ARBITER: "a lock on a shared disk decides who goes on; hasys doctor checks the disk on each node",
-    ALONE_ALLOWED: "a lost node is taken over, and BOTH serve while only the link between them is cut",
+    SAFE: msg("cli_init.policy_safe", "the groups of a lost node do not fail over automatically"),
+    ARBITER: msg(
+        "cli_init.policy_arbiter",
+        "a lock on a shared disk decides which node continues; 'hasys doctor' checks the disk on each node",
+    ),
+    ALONE_ALLOWED: msg(
+        "cli_init.policy_alone_allowed",
+        "the groups of a lost node fail over, and BOTH nodes serve if only the link between them fails",
+    ),
 }
 """What an operator must know about each two-node policy, in one line."""
 
@@ -141,7 +148,9 @@ def init(
         check_etcd_compatibility(profile, policy, sites)
         etcd, profile = access_from_options(etcd_servers, etcd_ca, etcd_cert, etcd_key), ETCD_PROFILE
     elif etcd_servers or etcd_ca or etcd_cert or etcd_key:
-        raise click.UsageError("--etcd and its files go with --store etcd")
+        raise click.UsageError(
+            msg("cli_init.etcd_options_need_store", "--etcd and its file options require --store etcd")
+        )
     if cluster and (nodes or observers) and (out is not None or os.geteuid() == 0):
         plan, first_group = plan_cluster(cluster, members, profile or "default", policy, arbiter, etcd), None
         if out is None:
@@ -155,13 +164,23 @@ def init(
         options = InitOptions(cluster, tuple(members), profile, policy, arbiter, out)
         plan, out, first_group = prompt_for_cluster(options, check_not_written)
     else:
-        raise click.UsageError("--cluster, --node and --out are needed (on a terminal, init asks for them)")
+        raise click.UsageError(
+            msg(
+                "cli_init.options_required",
+                "--cluster, --node and --out are required; on a terminal, 'hasys init' prompts for them",
+            )
+        )
     local_member = find_local_member(plan) if start is not False else None
     if local_member and start is None and _is_interactive():
-        question = "Install its service and start it now" if systemd.is_running() else "Let the others join from here"
-        local_member = (
-            local_member if click.confirm(f"This machine is {local_member.name}. {question}", default=True) else None
+        question = (
+            msg("cli_init.ask_install", "Install its service and start it now")
+            if systemd.is_running()
+            else msg("cli_init.ask_serve_joins", "Let the other members join through this machine")
         )
+        question = msg(
+            "cli_init.this_machine", "This machine is {node}. {question}", node=local_member.name, question=question
+        )
+        local_member = local_member if click.confirm(translate(question), default=True) else None
     if local_member:
         check_ports_free(local_member, door_port or JOIN_PORT)
     write_cluster(plan, out)
@@ -174,7 +193,7 @@ def init(
     else:
         _print_copy_instructions(plan, out)
     if first_group:
-        echo(f"  then: hasys apply -f {out / first_group.filename} --wait")
+        echo(msg("cli_init.then_apply", "  then: hasys apply -f {path} --wait", path=out / first_group.filename))
 
 
 def _is_interactive() -> bool:
@@ -182,18 +201,52 @@ def _is_interactive() -> bool:
 
 
 def _print_summary(plan: ClusterPlan, out: Path) -> None:
-    echo(f"cluster {plan.cluster}: {len(plan.members)} members, {len(plan.voters)} of them vote; written to {out}")
+    echo(
+        msg(
+            "cli_init.summary",
+            "cluster {cluster}: {count} members, {voters} voting; written to {path}",
+            cluster=plan.cluster,
+            count=len(plan.members),
+            voters=len(plan.voters),
+            path=out,
+        )
+    )
     if plan.etcd is not None:
-        echo(f"  its state is kept by etcd at {', '.join(plan.etcd.servers)}; 'hasys doctor' on a member tries it")
+        echo(
+            msg(
+                "cli_init.etcd_summary",
+                "  the state is stored in etcd at {names}; run 'hasys doctor' on a member to test the connection",
+                names=", ".join(plan.etcd.servers),
+            )
+        )
     if plan.policy:
         echo(
-            f"  two nodes, policy {plan.policy}: {_POLICY_NOTICES[plan.policy]} ('hasys docs two-nodes');"
-            " --witness NAME=ADDR makes failover automatic and safe"
+            msg(
+                "cli_init.two_node_summary",
+                "  two nodes, policy {policy}: {notice} ('hasys docs two-nodes'); --witness NAME=ADDR makes "
+                "failover automatic and safe",
+                policy=plan.policy,
+                notice=_POLICY_NOTICES[plan.policy],
+            )
         )
 
 
 def _print_copy_instructions(plan: ClusterPlan, out: Path) -> None:
     for member in plan.members:
-        echo(f"  on {member.name}: copy {out / member.name}/, then: {start_command(member)}")
-    echo(f"  here: export HASYS_CONTEXT={(out / 'client' / 'client.yaml').resolve()}; hasys status -w")
-    echo(f"  keep {out / 'ca'}/ in a safe place, off the servers")
+        echo(
+            msg(
+                "cli_init.copy_directory",
+                "  on {node}: copy {path}/, then: {command}",
+                node=member.name,
+                path=out / member.name,
+                command=start_command(member),
+            )
+        )
+    echo(
+        msg(
+            "cli_init.use_context",
+            "  here: export HASYS_CONTEXT={path}; hasys status -w",
+            path=(out / "client" / "client.yaml").resolve(),
+        )
+    )
+    echo(msg("cli_init.protect_ca", "  keep {path}/ in a safe place, off the servers", path=out / "ca"))

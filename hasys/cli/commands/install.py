@@ -13,6 +13,7 @@ import click
 from hasys.cli.context import context_option, context_path
 from hasys.cli.language import echo, warn
 from hasys.config.node_yaml_parser import load
+from hasys.model.text import msg
 from hasys.node.installer import (
     UNIT_DIR,
     CommandFiles,
@@ -49,9 +50,20 @@ def install(path: Path, write: bool, start: bool, remove: bool, directory: Path 
     """
     if remove:
         if write or start or directory:
-            raise click.UsageError("--remove stands alone: leave --apply, --start and --command-files out")
+            raise click.UsageError(
+                msg(
+                    "cli_install.remove_is_exclusive",
+                    "--remove cannot be combined with --apply, --start or --command-files",
+                )
+            )
         remove_service(load(path), echo, unit_dir)
-        echo(f"left as it is: {load(path).path.parent} (keys and data); 'hasys install --start' uses it again")
+        echo(
+            msg(
+                "cli_install.data_kept",
+                "the keys and data in {path} were kept; 'hasys install --start' uses them again",
+                path=load(path).path.parent,
+            )
+        )
         return
     command_files = CommandFiles(directory, context_path()) if directory else None
     if write or start:
@@ -62,11 +74,11 @@ def install(path: Path, write: bool, start: bool, remove: bool, directory: Path 
             unit_dir=unit_dir,
             on_progress=echo,
             on_warning=warn,
-            on_written=lambda unit: click.echo(f"{unit} written"),
+            on_written=lambda unit: echo(msg("cli_install.unit_written", "{unit} written", unit=unit)),
         )
         return
     config = load(path)
     units = render_units(config, render_command_files_unit(config, command_files) if command_files else "")
     for name, text in units.items():
         click.echo(f"# {unit_dir / name}\n{text}")
-    click.echo("# dry run: nothing was written; add --apply, or --start", err=True)
+    warn(msg("cli_install.dry_run", "# dry run: nothing was written; add --apply or --start"))

@@ -11,6 +11,7 @@ from hasys.api.join.token import parse_token
 from hasys.cli.language import echo, warn
 from hasys.config import NodeConfig
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 from hasys.node import systemd
 from hasys.node.installer import install_service
 from hasys.node.join import (
@@ -32,7 +33,12 @@ def join(token: str | None, home: Path | None) -> None:
     """
     parsed_token = parse_token(token or click.prompt("Token"))
     if home is None and os.geteuid() != 0:
-        raise Refused("only root can install the service of a node: type it as root, or with sudo")
+        raise Refused(
+            msg(
+                "cli_join.root_required",
+                "only root can install the service of a node; run this command as root or with sudo",
+            )
+        )
     config = JoinAttempt(parsed_token, home, warn).run()
     _start_member(config)
 
@@ -40,10 +46,25 @@ def join(token: str | None, home: Path | None) -> None:
 def _start_member(config: NodeConfig) -> None:
     """Install and start the member's service, or print how to start it if systemd is not running."""
     directory = config.path.parent
-    echo(f"this machine is {config.name} of cluster {config.cluster}; its keys are in {directory} and nowhere else")
+    echo(
+        msg(
+            "cli_join.joined",
+            "this machine is {node} of cluster {cluster}; its keys are stored only in {directory}",
+            node=config.name,
+            cluster=config.cluster,
+            directory=directory,
+        )
+    )
     if not systemd.is_running():
         verb = "node" if config.me.runs_groups else "witness"
-        echo(f"systemd does not run here; start it with: hasys {verb} run --config {config.path}")
+        echo(
+            msg(
+                "cli_join.no_systemd",
+                "systemd is not running on this machine; start hasys with: hasys {verb} run --config {path}",
+                verb=verb,
+                path=config.path,
+            )
+        )
         return
     install_service(config.path, start=True, on_progress=echo, on_warning=warn)
     echo(wait_for_cluster(config))

@@ -6,7 +6,8 @@ from pathlib import Path
 
 import click
 
-from hasys.cli.language import echo
+from hasys.cli.language import echo, translate
+from hasys.model.text import msg
 from hasys.node.config_discovery import load_local_config
 from hasys.node.leave import check_quarantine_empty, leave_cluster
 
@@ -27,6 +28,11 @@ def leave(path: Path | None, yes: bool) -> None:
     config = load_local_config(path)
     check_quarantine_empty(config)
     if not yes:
-        question = f"{config.name} leaves cluster {config.cluster}: its keys and data here are removed. Go on"
-        click.confirm(question, abort=True, err=True)
+        question = msg(
+            "cli_leave.confirm",
+            "{node} will leave cluster {cluster}, and its keys and data on this machine will be deleted. Continue",
+            node=config.name,
+            cluster=config.cluster,
+        )
+        click.confirm(translate(question, err=True), abort=True, err=True)
     leave_cluster(config, echo)

@@ -8,9 +8,10 @@ import click
 
 from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.context import context_option
-from hasys.cli.language import translate
+from hasys.cli.language import warn
 from hasys.cli.name_completion import NODE
 from hasys.model.farm_names import node_of
+from hasys.model.text import msg
 
 
 @click.command()
@@ -41,9 +42,12 @@ def logs(node: str, follow: bool, lines: int) -> None:
             sys.stdout.buffer.write(response.text)
             sys.stdout.buffer.flush()
         if not received:
-            click.echo(
-                translate(f"{node} has no log: neither 'hasys node run' nor a unit of 'hasys install' runs there"),
-                err=True,
+            warn(
+                msg(
+                    "cli_logs.no_log",
+                    "{node} has no log: neither 'hasys node run' nor a unit from 'hasys install' is running there",
+                    node=node,
+                )
             )
 
     run_with_client(stream_logs)

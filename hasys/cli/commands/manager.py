@@ -8,8 +8,10 @@ from pathlib import Path
 import click
 
 from hasys.cli.commands import manager_enrollment, manager_install_and_link, notifier
+from hasys.cli.language import echo
 from hasys.cli.optional_dependencies import requires_extra
 from hasys.model.log_format import log_to_stderr
+from hasys.model.text import msg
 
 
 @click.group()
@@ -75,9 +77,13 @@ def run(listen: str, data: Path | None, database: str, certificate: Path | None,
     """
     address, _, port = listen.rpartition(":")
     if not port.isdecimal() or not 0 < int(port) < 65536:
-        raise click.BadParameter("give ADDRESS:PORT, for example 0.0.0.0:7443", param_hint="--listen")
+        raise click.BadParameter(
+            msg("cli_manager.invalid_listen", "expected ADDRESS:PORT, such as 0.0.0.0:7443"), param_hint="--listen"
+        )
     if (certificate is None) != (key is None):
-        raise click.UsageError("give --certificate and --key together, or neither")
+        raise click.UsageError(
+            msg("cli_manager.certificate_needs_key", "--certificate and --key must be used together")
+        )
     with requires_extra("manager"):
         from hasys.manager.data_directory import DataDirectory, default_data_directory
         from hasys.manager.server import ManagerSettings, serve
@@ -85,4 +91,4 @@ def run(listen: str, data: Path | None, database: str, certificate: Path | None,
     data_dir = DataDirectory((data or default_data_directory()).expanduser().resolve())
     tls_files = (certificate, key) if certificate and key else None
     settings = ManagerSettings(data_dir, address.strip("[]") or "0.0.0.0", int(port), database, tls_files, proxy)  # noqa: S104
-    asyncio.run(serve(settings, click.echo))
+    asyncio.run(serve(settings, echo))

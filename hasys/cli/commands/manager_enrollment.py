@@ -22,6 +22,7 @@ from hasys.cli.output.printing import output_option, print_json, print_table
 from hasys.config import DNS_LABEL
 from hasys.config.member_conversion import member_from
 from hasys.model.errors import ConfigRefused, NotFound
+from hasys.model.text import msg
 from hasys.node.init_validation import api_endpoints
 from hasys.node.invitations import MANAGER_SUFFIX
 from hasys.node.join_server_launcher import invite_members
@@ -59,10 +60,22 @@ def invite(name: str | None, ceiling: str, ca: Path | None, door_port: int | Non
     cluster_dir = current_cluster_dir()
     ca = ca or cluster_dir / "ca"
     if not (ca / "ca.key").is_file():
-        raise ConfigRefused(f"{ca / 'ca.key'} is not here: type it where 'hasys init' was typed, or give --ca FOLDER")
+        raise ConfigRefused(
+            msg(
+                "cli_manager.no_ca_key",
+                "{path} not found; run this command on the machine where 'hasys init' ran, or specify --ca FOLDER",
+                path=ca / "ca.key",
+            )
+        )
     authority = CertificateAuthority.load(ca)
     if name is not None and not DNS_LABEL.match(name):
-        raise ConfigRefused(f"{name!r} is no DNS label: use a-z, 0-9 and '-', at most 63 characters")
+        raise ConfigRefused(
+            msg(
+                "cli_manager.invalid_name",
+                "{name!r} is not a valid DNS label; use at most 63 characters from a-z, 0-9 and '-'",
+                name=name,
+            )
+        )
     cluster = run_with_client(_fetch_cluster_info)
     manager_name = name or next(candidate for candidate in _DEFAULT_NAMES if candidate not in cluster.managers)
     issued = authority.issue_manager(manager_name)
@@ -72,15 +85,28 @@ def invite(name: str | None, ceiling: str, ca: Path | None, door_port: int | Non
     write_client_dir(directory / "client", authority, issued, cluster.name, cluster.servers)
     ((_, token),) = invite_members(cluster_dir, [directory.name], door_port)
     if cluster.level < KINDS["Manager"].level:
-        echo("look: this cluster is being upgraded: until that has ended the manager may look at everything, and change"
-             " nothing; then type this again", err=True)  # fmt: skip
+        echo(
+            msg(
+                "cli_manager.read_only_during_upgrade",
+                "warning: the cluster is being upgraded, so the web manager has read-only access; run this "
+                "command again after the upgrade",
+            ),
+            err=True,
+        )
     else:
         run_with_client(
             lambda client: client.apply(
                 [_manager_object(manager_name, Role[ceiling.upper()], fingerprint(issued.certificate))]
             )
         )
-    echo(f"Paste this into the manager {manager_name} within an hour, or type there: hasys manager join TOKEN")
+    echo(
+        msg(
+            "cli_manager.paste_token",
+            "Paste this token into the web manager {name} within an hour, or run this on its machine: hasys "
+            "manager join TOKEN",
+            name=manager_name,
+        )
+    )
     click.echo(str(token))
 
 
@@ -140,10 +166,12 @@ def revoke(name: str) -> None:
     try:
         run_with_client(lambda cluster: cluster.delete(Ref("Manager", "", name)))
     except NotFound:
-        raise NotFound(f"no manager {name!r} is let in: 'hasys manager list' shows those that are") from None
+        raise NotFound(
+            msg("cli_manager.not_enrolled", "web manager {name!r} is not enrolled; see 'hasys manager list'", name=name)
+        ) from None
     if directory := next(current_cluster_dir().glob(f"{name}{MANAGER_SUFFIX}"), None):
         shutil.rmtree(directory, ignore_errors=True)
-    echo(f"{name} is shut out")
+    echo(msg("cli_manager.revoked", "revoked the access of web manager {name}", name=name))
 
 
 @click.command(short_help="Enroll this machine's web manager in a cluster.")
@@ -163,7 +191,10 @@ def join(token: str | None, out: Path | None) -> None:
     from hasys.api.client import join_manager
 
     directory = asyncio.run(join_manager(token or click.prompt("Token"), out or _default_settings_dir))
-    echo(f"{directory / 'client.yaml'} written" + ("" if out else ": a manager that runs shows the cluster now"))
+    echo(
+        msg("cli_manager.settings_written", "{path} written", path=directory / "client.yaml")
+        + ("" if out else ("; " + msg("cli_manager.cluster_visible", "a running web manager now shows the cluster")))
+    )
 
 
 def _default_settings_dir(cluster: str) -> Path:

@@ -9,6 +9,7 @@ import click
 
 from hasys.cli.language import echo, warn
 from hasys.cli.optional_dependencies import requires_extra
+from hasys.model.text import msg
 from hasys.node.manager_systemd_units import SandboxedService
 
 MANAGER_SERVICE = SandboxedService("hasys-manager", "manager: the web page for people")
@@ -40,7 +41,9 @@ def install(listen: str, certificate: Path | None, key: Path | None, proxy: str,
     /var/lib/hasys-manager.
     """
     if (certificate is None) != (key is None):
-        raise click.UsageError("give --certificate and --key together, or neither")
+        raise click.UsageError(
+            msg("cli_manager.certificate_needs_key", "--certificate and --key must be used together")
+        )
     if remove:
         MANAGER_SERVICE.remove(echo)
         return
@@ -84,5 +87,5 @@ def _print_link(data_dir: object, database: str, name: str) -> None:
     assert isinstance(data_dir, DataDirectory)
     login_link = asyncio.run(create_login_link(data_dir, database, name))
     if login_link.token:
-        echo("Open this once, within a day:")
+        echo(msg("cli_manager.login_link", "Open this one-time link within a day:"))
     click.echo(login_link.url)

@@ -11,6 +11,7 @@ from typing import Any
 import click
 
 from hasys.api.schema.json_output import pick_fields
+from hasys.api.schema.prose_fields import get_prose
 from hasys.cli import cluster_connection
 from hasys.cli.cluster_connection import timeout_option
 from hasys.cli.context import context_option, context_path, current_cluster_dir
@@ -21,6 +22,7 @@ from hasys.cli.output.printing import format_role, output_option, print_json, pr
 from hasys.config import Member, endpoint
 from hasys.config.member_conversion import member_from
 from hasys.model.errors import Refused, Unavailable
+from hasys.model.text import msg
 from hasys.node import paths as node_paths
 from hasys.node.init_validation import check_label, parse_member
 from hasys.node.join_server_launcher import invite_members, load_local_member
@@ -135,7 +137,12 @@ def add(name: str, role: str, site: str, address: str, ca: Path | None, out: Pat
         return
     _print_instructions(new)
     if new.member.is_voter:
-        echo("it votes once it has caught up: 'hasys member list' shows Joining until then")
+        echo(
+            msg(
+                "cli_member.votes_after_sync",
+                "the member votes once it has caught up; until then, 'hasys member list' shows it as Joining",
+            )
+        )
 
 
 @member.command()
@@ -148,7 +155,9 @@ def remove(name: str) -> None:
     member.
     """
     _print_membership(asyncio.run(_remove_member(name)))
-    echo(f"{name} is no member any more: stop hasys there, and delete its folder")
+    echo(
+        msg("cli_member.removed", "{node} is no longer a member; stop hasys on it and delete its directory", node=name)
+    )
 
 
 @member.command()
@@ -193,7 +202,13 @@ def _prepare_new_member(new: Member, ca: Path | None, out: Path | None, secret: 
     if ca is None:
         ca = current_cluster_dir() / "ca"
         if not (ca / "ca.key").exists():
-            raise Refused(f"{ca}: no authority here: type it where 'hasys init' was typed, or name it with --ca")
+            raise Refused(
+                msg(
+                    "cli_member.no_ca",
+                    "no CA found in {path}; run this command on the machine where 'hasys init' ran, or specify --ca",
+                    path=ca,
+                )
+            )
     return NewMember(new, ca, out or current_cluster_dir(), secret or ca / "lease.secret", uses_token=out is None)
 
 
@@ -225,9 +240,21 @@ async def recreate_member_dir(name: str) -> None:
             alive = {m.name for m in local_config.voters if m.name == name and not probe_raft_port(m)}
     view = next((view for view in membership.members if view.name == name), None)
     if view is None:
-        raise Refused(f"{name} is no member of this cluster: 'hasys member add {name} --address ADDR' adds it")
+        raise Refused(
+            msg(
+                "cli_member.not_a_member",
+                "{node} is not a member of this cluster; add it with 'hasys member add {node} --address ADDR'",
+                node=name,
+            )
+        )
     if name in alive or view.state in ("Leader", "Follower"):
-        raise Refused(f"{name} has joined and runs: a new token is for a machine that lost its keys")
+        raise Refused(
+            msg(
+                "cli_member.already_running",
+                "{node} has already joined and is running; a new token is only for a machine that has lost its keys",
+                node=name,
+            )
+        )
     _create_member_dir(_prepare_new_member(member_from(view.name, view), None, None, None), membership)
 
 
@@ -278,16 +305,24 @@ def _print_instructions(new: NewMember) -> None:
     if new.uses_token:
         print_tokens(invite_members(new.out, [name]))
     else:
-        echo(f"copy {new.out / name}/ to {name} and start it there: {start_command(new.member)}")
+        echo(
+            msg(
+                "cli_member.copy_directory",
+                "copy {path}/ to {node} and start it there: {command}",
+                path=new.out / name,
+                node=name,
+                command=start_command(new.member),
+            )
+        )
 
 
 def _print_membership(response: api.ChangeMemberResponse) -> None:
     if not response.members:  # An earlier attempt succeeded; its response was lost in a leader change.
         return
     names: Sequence[str] = [f"{view.name} ({view.state})" for view in response.members]
-    echo(f"members: {', '.join(names)}")
-    for warning in response.warnings:
-        echo(f"warning: {warning}", err=True)
+    echo(msg("cli_member.members", "members: {names}", names=", ".join(names)))
+    for warning in get_prose(response, "warnings"):
+        warn(msg("cli_member.warning", "warning: {message}", message=warning))
 
 
 def _member_json(view: api.MemberView) -> dict[str, object]:

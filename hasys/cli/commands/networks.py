@@ -17,15 +17,16 @@ from hasys.cli.context import context_option
 from hasys.cli.language import translate
 from hasys.cli.output.printing import exact_option, make_time_formatter, output_option, print_json, print_table
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 from hasys.v1 import api_pb2 as api
 
 VOTING_ROLES = ("Voter", "Witness")
 """The roles that answer heartbeats. A witness answers them but sends none."""
 _STATE_DESCRIPTIONS = {
-    "Well": "heartbeats pass",
-    "Small": "only small packets pass: the MTU differs on the way",
-    "Silent": "no heartbeat is answered",
-    "Unknown": "nobody there says how it is",
+    "Well": msg("cli_networks.healthy", "healthy"),
+    "Small": msg("cli_networks.small_packets_only", "only small packets pass: MTU mismatch on the path"),
+    "Silent": msg("cli_networks.no_response", "no response to heartbeats"),
+    "Unknown": msg("cli_networks.unknown", "unknown: neither node reports on this path"),
 }
 
 
@@ -51,7 +52,13 @@ def networks(output: str, exact: bool) -> None:
     """
     status = run_with_client(lambda cluster: cluster.status())
     if not status.cluster.quorum:
-        raise Refused("there is no leader who could say it: 'hasys status' shows whom this server reaches")
+        raise Refused(
+            msg(
+                "cli_networks.no_leader",
+                "cannot show the networks: the cluster has no leader; 'hasys status' shows which members this "
+                "server can reach",
+            )
+        )
     paths = list(heartbeat_paths(status))
     if output == "json":
         print_json([_path_json(path) for path in paths])

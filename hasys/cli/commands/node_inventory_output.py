@@ -8,9 +8,11 @@ import click
 from rich.text import Text
 
 from hasys.api.schema.json_output import inventory_json
+from hasys.api.schema.prose_fields import get_prose
 from hasys.cli.cluster_connection import run_with_client
-from hasys.cli.language import translate
+from hasys.cli.language import translate, warn
 from hasys.cli.output.printing import print_all, print_json, print_table
+from hasys.model.text import msg
 from hasys.v1 import api_pb2 as api
 
 
@@ -30,8 +32,8 @@ def print_inventory(node: str, paths: Sequence[str], output: str) -> None:
     for label, names in (("services", units), ("users", inventory.users), ("DRBD", inventory.drbd)):
         if names:
             print_all([Text(f"{translate(label)}: {', '.join(names)}")])
-    for line in inventory.missing:
-        click.echo(translate(f"not found out: {line}"), err=True)
+    for line in get_prose(inventory, "missing"):
+        warn(msg("cli_inventory.not_determined", "could not determine: {message}", message=line))
 
 
 def _describe_path(entry: api.PathFacts) -> str:
@@ -71,7 +73,7 @@ def _build_tables(inventory: api.InventoryResponse) -> list[tuple[tuple[str, ...
     ]
     return [
         (("INTERFACE", "LINK", "SPEED", "ADDRESSES"), interfaces),
-        (("DISK", "KIND", "SIZE", "HOLDS", "MOUNTED", "MODEL", "STABLE NAME"), disks),
+        (("DISK", "KIND", "SIZE", "FILE SYSTEM", "MOUNTED", "MODEL", "STABLE NAME"), disks),
         (("MOUNTED", "TYPE", "SIZE", "USED"), file_systems),
     ]
 

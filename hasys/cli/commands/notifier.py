@@ -9,11 +9,12 @@ from pathlib import Path
 
 import click
 
-from hasys.cli.language import echo, warn
+from hasys.cli.language import echo, translate, warn
 from hasys.cli.optional_dependencies import requires_extra
 from hasys.cli.output.printing import output_option, print_json, print_table
 from hasys.model.errors import Refused
 from hasys.model.log_format import log_to_stderr
+from hasys.model.text import msg
 from hasys.node.manager_systemd_units import SandboxedService
 
 NOTIFIER_DIR = Path("/var/lib/hasys-notifier")
@@ -59,15 +60,29 @@ def invite(member: str, cluster: str, url: str, port: int, data: Path | None) ->
     The token gives access to the passwords and URLs of the cluster's contacts. Keep it secret.
     """
     if url and not url.startswith("https://"):
-        raise click.BadParameter("give an address such as https://manager:7443", param_hint="--url")
+        raise click.BadParameter(
+            msg("cli_notifier.invalid_url", "expected a URL such as https://manager:7443"), param_hint="--url"
+        )
     with requires_extra("manager"):
         from hasys.manager.data_directory import DataDirectory, default_data_directory
         from hasys.manager.notifier.registry import NotifierRegistry
     invitation = NotifierRegistry(DataDirectory(_switch_to_owner(data or default_data_directory()))).invite(
         member, cluster, url, port
     )
-    echo(f"Create a cluster token: hasys manager invite notifier-{member} --ceiling viewer")
-    echo(f"Then run this on {member} with both tokens: hasys manager notifier join")
+    echo(
+        msg(
+            "cli_notifier.create_cluster_token",
+            "Create a cluster token: hasys manager invite notifier-{member} --ceiling viewer",
+            member=member,
+        )
+    )
+    echo(
+        msg(
+            "cli_notifier.run_join",
+            "Then run this on {member} with both tokens: hasys manager notifier join",
+            member=member,
+        )
+    )
     click.echo(invitation.token())
 
 
@@ -101,7 +116,7 @@ def revoke(member: str, cluster: str, data: Path | None) -> None:
         from hasys.manager.data_directory import DataDirectory, default_data_directory
         from hasys.manager.notifier.registry import NotifierRegistry
     NotifierRegistry(DataDirectory(_switch_to_owner(data or default_data_directory()))).revoke(member, cluster)
-    echo(f"The notifier on {member} is revoked.")
+    echo(msg("cli_notifier.revoked", "The notifier on {member} is revoked.", member=member))
 
 
 @notifier.command(short_help="On a member: set up its notifier.")
@@ -116,9 +131,12 @@ def join(notifier_token: str | None, cluster_token: str | None, data: Path) -> N
     """
     with requires_extra("manager"):
         from hasys.manager.notifier import process
-    tokens = notifier_token or click.prompt("Notifier token"), cluster_token or click.prompt("Cluster token")
+    tokens = (
+        notifier_token or click.prompt(translate(msg("cli_notifier.ask_notifier_token", "Notifier token"))),
+        cluster_token or click.prompt(translate(msg("cli_notifier.ask_cluster_token", "Cluster token"))),
+    )
     asyncio.run(process.join(data, *tokens))
-    echo("The notifier is set up. Start it: hasys manager notifier install --start")
+    echo(msg("cli_notifier.joined", "The notifier is set up. Start it: hasys manager notifier install --start"))
 
 
 @notifier.command(short_help="On a member: run its notifier in the foreground.")
@@ -160,13 +178,23 @@ def test(data: Path) -> None:
         from hasys.manager.notifier.process import send_test_messages
     results = asyncio.run(send_test_messages(_switch_to_owner(data)))
     print_table(
-        ("CONTACT", "RESULT", "ANSWER"),
+        ("CONTACT", "RESULT", "RESPONSE"),
         [(name, "sent" if sent else "failed", answer) for name, (sent, answer) in results.items()],
     )
     if not results:
-        raise Refused("this notifier has no contacts: start it, and add a contact with a rule in the web manager")
+        raise Refused(
+            msg(
+                "cli_notifier.no_contacts",
+                "this notifier has no contacts: start it, and add a contact with a rule in the web manager",
+            )
+        )
     if not all(sent for sent, _ in results.values()):
-        raise Refused("some contacts cannot be reached from this machine: check the answers above")
+        raise Refused(
+            msg(
+                "cli_notifier.contacts_unreachable",
+                "some contacts cannot be reached from this machine: check the answers above",
+            )
+        )
 
 
 def _switch_to_owner(directory: Path) -> Path:
@@ -178,7 +206,13 @@ def _switch_to_owner(directory: Path) -> Path:
     try:
         owner = directory.expanduser().stat()
     except FileNotFoundError:
-        raise Refused(f"{directory} does not exist: name the directory with --data") from None
+        raise Refused(
+            msg(
+                "cli_notifier.directory_not_found",
+                "{directory} does not exist: name the directory with --data",
+                directory=directory,
+            )
+        ) from None
     if os.geteuid() != 0 or owner.st_uid == 0:
         return directory.expanduser()
     os.chdir(directory.expanduser())

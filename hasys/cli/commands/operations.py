@@ -12,6 +12,7 @@ import click
 
 from hasys.api.schema.errors import Invalid
 from hasys.api.schema.kinds import RESOURCE_KINDS
+from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_conversion import duration, format_elapsed, nanoseconds
 from hasys.cli.cluster_connection import ClusterClient, DurationParam, run_with_client, timeout_option
 from hasys.cli.context import CommandFunction, context_option
@@ -22,6 +23,7 @@ from hasys.cli.terminal_encoding import decode_argument
 from hasys.cli.time_arguments import TimeParam, to_timestamp
 from hasys.model import compat
 from hasys.model.errors import HasysError, NoMajority, Refused, Unavailable, Unreached
+from hasys.model.text import concat, join_texts, msg
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.operations import (
@@ -98,7 +100,13 @@ def switchover(group: str, target: str, node: str, at: datetime | None, reason: 
         scheduled = run_with_client(lambda cluster: cluster.create_operation(spec))
     name = scheduled.metadata.name
     print_message(
-        f"{describe_operation(spec)} is planned for {at:%Y-%m-%d %H:%M:%S}: 'hasys cancel {name}' takes it back"
+        msg(
+            "cli_switchover.scheduled",
+            "{operation} is scheduled for {time:%Y-%m-%d %H:%M:%S}; to withdraw it, run 'hasys cancel {name}'",
+            operation=describe_operation(spec),
+            time=at,
+            name=name,
+        )
     )
 
 
@@ -142,7 +150,7 @@ def pause(group: str, until: datetime | None, lasts: float | None, reason: str, 
     Running resources keep running.
     """
     if until is not None and lasts is not None:
-        raise click.UsageError("--until or --for? say one")
+        raise click.UsageError(msg("cli_pause.until_or_for", "--until and --for cannot be combined"))
     spec = pb.OperationSpec(type=_OperationType.Pause, group=group, reason=reason)
     if until is not None:
         spec.until.CopyFrom(to_timestamp(until))
@@ -194,7 +202,13 @@ def failover(
     """
     if not force:
         raise click.UsageError(
-            f"failover is the forced move: add --force, or use 'hasys switchover {group} --to {node}'"
+            msg(
+                "cli_failover.force_required",
+                "failover forces the move and requires --force; for a graceful move, use 'hasys switchover "
+                "{group} --to {node}'",
+                group=group,
+                node=node,
+            )
         )
     spec = pb.OperationSpec(type=_OperationType.Failover, group=group, node=node, force=True, reason=reason)
     spec.accept_loss, spec.accept_mixture = accept_loss, accept_mixture
@@ -215,7 +229,14 @@ def _confirm_inconsistent_replica(spec: pb.OperationSpec) -> bool:
     """
     with contextlib.suppress(HasysError):  # The failover itself reports the error.
         if run_with_client(lambda cluster: cluster.what_if(api.WhatIfRequest(operation=spec))).needs == "acceptMixture":
-            _confirm(f"In the copy on {spec.node} old and new files are mixed. Start {spec.group} from them")
+            _confirm(
+                msg(
+                    "cli_failover.confirm_inconsistent",
+                    "The replica on {node} is inconsistent: it has a mix of old and new files. Start {group} from it",
+                    node=spec.node,
+                    group=spec.group,
+                )
+            )
             return True
     return False
 
@@ -252,7 +273,13 @@ def fence_confirm(node: str, yes: bool, reason: str, timeout: float) -> None:
     write the same data. Check the machine first.
     """
     if not (yes or _is_dry_run()):
-        _confirm(f"Is {node} switched off, and does it stay off? A wrong yes can destroy data")
+        _confirm(
+            msg(
+                "cli_fence_confirm.confirm",
+                "Is {node} powered off, and will it stay off? A wrong answer can destroy data",
+                node=node,
+            )
+        )
     _execute(pb.OperationSpec(type=_OperationType.FenceConfirm, node=node, reason=reason), timeout)
 
 
@@ -284,7 +311,7 @@ def stop(group: str, yes: bool, reason: str, timeout: float) -> None:
     spec = pb.OperationSpec(type=_OperationType.Stop, group=group, reason=reason)
     if not yes and not _is_dry_run() and _is_interactive() and (warning := _dependents_warning(spec)):
         print_message(warning)
-        _confirm(f"Stop {group} all the same")
+        _confirm(msg("cli_stop.confirm", "Stop {group} anyway", group=group))
     _execute(spec, timeout)
 
 
@@ -292,7 +319,7 @@ def _dependents_warning(spec: pb.OperationSpec) -> str:
     """Return the leader's warning about groups that depend on the group to be stopped, or "" if there is none."""
     with contextlib.suppress(HasysError):  # The stop itself reports the error.
         response = run_with_client(lambda cluster: cluster.what_if(api.WhatIfRequest(operation=spec)))
-        return "" if response.refused else response.message
+        return "" if response.refused else get_prose(response, "message")
     return ""
 
 
@@ -385,7 +412,14 @@ def _execute(spec: pb.OperationSpec, timeout: float) -> None:
 
 def print_operation_progress(operation: pb.Operation) -> None:
     """Print the progress of a rolling restart."""
-    print_message(f"{translate(operation.status.message)}: 'hasys cancel {operation.metadata.name}' spares the rest")
+    print_message(
+        msg(
+            "cli_restart.progress",
+            "{message}; to skip the remaining nodes, run 'hasys cancel {name}'",
+            message=get_prose(operation.status, "message"),
+            name=operation.metadata.name,
+        )
+    )
 
 
 @contextlib.contextmanager
@@ -395,23 +429,54 @@ def operation_errors(spec: pb.OperationSpec) -> Iterator[None]:
     try:
         yield
     except Invalid as invalid:
-        reason = "; ".join(fault.message for fault in invalid.faults) or str(invalid)
-        raise Refused(f"{description} is refused: {reason}") from None
+        reason = join_texts("; ", (fault.message for fault in invalid.faults)) or str(invalid)
+        raise Refused(
+            msg("cli_operation.refused", "{operation} was refused: {reason}", operation=description, reason=reason)
+        ) from None
     except Unreached:
         raise
     except NoMajority as error:
         raise NoMajority(
-            f"{compat.NO_MAJORITY}{description} needs one: {compat.strip_no_majority(str(error))}"
+            msg(
+                "cli_operation.no_majority",
+                "{en_phrase}{operation} requires a majority: {error}",
+                en_phrase=compat.NO_MAJORITY,
+                operation=description,
+                error=compat.strip_no_majority(str(error)),
+            )
         ) from None
     except Unavailable as error:
-        raise Unavailable(f"{compat.NO_MAJORITY}{description} needs one: {error}") from None
+        raise Unavailable(
+            msg(
+                "cli_operation.no_majority",
+                "{en_phrase}{operation} requires a majority: {error}",
+                en_phrase=compat.NO_MAJORITY,
+                operation=description,
+                error=error,
+            )
+        ) from None
 
 
 def format_outcome(spec: pb.OperationSpec, operation: pb.Operation) -> str:
     """Return a line such as ``switchover of web done in 140ms``. Raise ``Refused`` if the operation failed."""
     description = describe_operation(spec)
-    elapsed = f" in {format_elapsed(operation.status.duration)}" if nanoseconds(operation.status.duration) else ""
+    message = get_prose(operation.status, "message")
+    elapsed = format_elapsed(operation.status.duration) if nanoseconds(operation.status.duration) else ""
     if operation.status.state == "Failed":
-        raise Refused(f"{description} failed{elapsed}: {operation.status.message}")
-    note = f": {operation.status.message}" if operation.status.message else ""
-    return f"{description} done{elapsed}{note}"
+        raise Refused(
+            msg(
+                "cli_operation.failed_after",
+                "{operation} failed after {duration}: {message}",
+                operation=description,
+                duration=elapsed,
+                message=message,
+            )
+            if elapsed
+            else msg("cli_operation.failed", "{operation} failed: {message}", operation=description, message=message)
+        )
+    done = (
+        msg("cli_operation.done_in", "{operation} done in {duration}", operation=description, duration=elapsed)
+        if elapsed
+        else msg("cli_operation.done", "{operation} done", operation=description)
+    )
+    return concat(done, ": ", message) if message else done

@@ -13,6 +13,7 @@ from hasys.cli.context import context_option
 from hasys.cli.terminal_encoding import decode_argument
 from hasys.config.node_yaml_parser import load
 from hasys.model.errors import ConfigRefused
+from hasys.model.text import msg
 from hasys.node.process_entry import run_guard, run_role
 from hasys.node.process_roles import supervise
 
@@ -77,7 +78,14 @@ def node_run(path: Path) -> int:
     """
     config = load(path)
     if config.me.role == "Witness":
-        raise ConfigRefused(f"{config.path}: {config.name} is a witness: use 'hasys witness run'")
+        raise ConfigRefused(
+            msg(
+                "cli_node.is_witness",
+                "{path}: {node} is a witness; use 'hasys witness run'",
+                path=config.path,
+                node=config.name,
+            )
+        )
     return supervise(config)
 
 
@@ -129,7 +137,14 @@ def witness_run(path: Path) -> int:
     """Run the witness in the foreground until SIGTERM or Ctrl-C."""
     config = load(path)
     if config.me.role != "Witness":
-        raise ConfigRefused(f"{config.path}: {config.name} is no witness: use 'hasys node run'")
+        raise ConfigRefused(
+            msg(
+                "cli_witness.not_a_witness",
+                "{path}: {node} is not a witness; use 'hasys node run'",
+                path=config.path,
+                node=config.name,
+            )
+        )
     return supervise(config)
 
 

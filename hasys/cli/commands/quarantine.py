@@ -17,9 +17,10 @@ import click
 from rich.text import Text
 
 from hasys.cli.context import CommandFunction
-from hasys.cli.language import echo
+from hasys.cli.language import echo, translate
 from hasys.cli.output.printing import output_option, print_json, print_message, print_table
 from hasys.model.rates import format_bytes
+from hasys.model.text import msg
 from hasys.node.quarantine_access import access_data, export_entry, open_index
 from hasys.util.quarantine import QuarantineEntry, disk_usage
 
@@ -55,12 +56,19 @@ def list_entries(output: str, config: Path | None) -> None:
     index = open_index(config)
     described = [_entry_json(entry) for entry in index.entries()]
     for record in index.damaged():
-        echo(f"{record} is damaged; the data that it describes is still on the disk", err=True)
+        echo(
+            msg(
+                "cli_quarantine.record_damaged",
+                "{record} is damaged; the data that it describes is still on the disk",
+                record=record,
+            ),
+            err=True,
+        )
     if output == "json":
         print_json(described)
     elif described:
         print_table(
-            ("ID", "RESOURCE", "STATE", "SIZE", "WHY"),
+            ("ID", "RESOURCE", "STATE", "SIZE", "REASON"),
             [
                 (
                     info["id"],
@@ -73,7 +81,7 @@ def list_entries(output: str, config: Path | None) -> None:
             ],
         )
     else:
-        print_message("this node has no quarantined data")
+        print_message(msg("cli_quarantine.empty", "this node has no quarantined data"))
 
 
 @quarantine.command()
@@ -90,16 +98,51 @@ def inspect(entry_id: str, limit: int, output: str, config: Path | None) -> None
     if output == "json":
         print_json({**described, "files": files[:limit], "moreFiles": len(files) > limit})
         return
-    print_message(f"entry {entry.id}: {entry.origin.kind} {entry.origin.group}/{entry.origin.resource}")
-    print_message(f"quarantined at {described['time']}: {entry.origin.reason}")
-    print_message(f"original path: {entry.origin.path}")
-    print_message(f"stored in {entry.location} ({format_bytes(described['bytes'])})")
+    print_message(
+        msg(
+            "cli_quarantine.entry",
+            "entry {id}: {kind} {group}/{resource}",
+            id=entry.id,
+            kind=entry.origin.kind,
+            group=entry.origin.group,
+            resource=entry.origin.resource,
+        )
+    )
+    print_message(
+        msg(
+            "cli_quarantine.quarantined_at",
+            "quarantined at {time}: {reason}",
+            time=described["time"],
+            reason=entry.origin.reason,
+        )
+    )
+    print_message(msg("cli_quarantine.original_path", "original path: {path}", path=entry.origin.path))
+    print_message(
+        msg(
+            "cli_quarantine.location",
+            "stored in {path} ({size})",
+            path=entry.location,
+            size=format_bytes(described["bytes"]),
+        )
+    )
     if described["state"] == MISSING:
-        print_message("the data is missing; it was removed by hand, or its disk is not mounted")
+        print_message(
+            msg(
+                "cli_quarantine.data_missing", "the data is missing; it was removed by hand, or its disk is not mounted"
+            )
+        )
     elif described["state"] == INCOMPLETE:
-        print_message("the entry is incomplete; hasys is still writing it, or was interrupted")
+        print_message(
+            msg("cli_quarantine.incomplete", "the entry is incomplete; hasys is still writing it, or was interrupted")
+        )
     elif entry.covered_by:
-        print_message(f"a mount hides this path; to read the files, run 'hasys quarantine export {entry.id} DIRECTORY'")
+        print_message(
+            msg(
+                "cli_quarantine.hidden_by_mount",
+                "a mount hides this path; to read the files, run 'hasys quarantine export {id} DIRECTORY'",
+                id=entry.id,
+            )
+        )
     if files[:limit]:
         rows = [
             (Text(_escape_unprintable(file["path"])), format_bytes(file["bytes"]), file["modified"])
@@ -107,7 +150,7 @@ def inspect(entry_id: str, limit: int, output: str, config: Path | None) -> None
         ]
         print_table(("FILE", "SIZE", "MODIFIED"), rows)
     if len(files) > limit:
-        print_message("more files follow; raise --limit to see them")
+        print_message(msg("cli_quarantine.more_files", "more files follow; raise --limit to see them"))
 
 
 @quarantine.command()
@@ -118,7 +161,7 @@ def export(entry_id: str, target: Path, config: Path | None) -> None:
     """Copy an entry to PATH, which must not exist, with owners and modes. The entry stays."""
     entry, target = open_index(config).get(entry_id), target.absolute()
     export_entry(entry, target)
-    print_message(f"entry {entry.id} was copied to {target}")
+    print_message(msg("cli_quarantine.exported", "entry {id} was copied to {target}", id=entry.id, target=target))
 
 
 @quarantine.command()
@@ -131,11 +174,17 @@ def delete(entry_ids: tuple[str, ...], yes: bool, config: Path | None) -> None:
     for entry in [index.get(entry_id) for entry_id in dict.fromkeys(entry_ids)]:
         if not yes:
             size = format_bytes(_entry_json(entry)["bytes"])
-            question = f"Permanently delete entry {entry.id} ({size} from {entry.origin.path})"
-            click.confirm(question, abort=True, err=True)
+            question = msg(
+                "cli_quarantine.confirm_delete",
+                "Permanently delete entry {id} ({size} from {path})",
+                id=entry.id,
+                size=size,
+                path=entry.origin.path,
+            )
+            click.confirm(translate(question, err=True), abort=True, err=True)
         with access_data(entry) as data:
             index.delete(entry, data)
-        print_message(f"entry {entry.id} was deleted")
+        print_message(msg("cli_quarantine.deleted", "entry {id} was deleted", id=entry.id))
 
 
 def _entry_json(entry: QuarantineEntry) -> dict[str, Any]:

@@ -16,23 +16,12 @@ import click
 
 from hasys.api.client import load_context
 from hasys.cli.context import context_path
+from hasys.cli.language import echo, translate, warn
 from hasys.config import NodeConfig
 from hasys.model import compat
 from hasys.model.errors import HasysError, Refused, Unreached
+from hasys.model.text import msg
 from hasys.node.quorum_override import OverrideRequest, guard_socket_path, load_guard_config, send_to_guard
-
-OVERRIDE_WARNING = """\
-WARNING: there is no majority, so nothing but your word keeps a second node from running {group}.
-  Say yes only if no other node runs it, and none can get a majority that {node} does not hear: they are switched off,
-  or their cables to {node} work. If a majority exists elsewhere, both sides serve the same address and write the
-  same data: what one of them writes will be lost.
-  {node} runs {group} as it last knew it, until a majority answers; then the majority decides."""
-
-TWO_NODES_WARNING = """\
-WARNING: two nodes, policy {policy}: {others} serves {group} as long as it has power, whether {node} hears it or not.
-  Say yes only if {others} is off, or its {group} is stopped, and stays so until the link to {node} works again:
-  else both serve the same address and write the same data, and what one of them writes will be lost.
-  {node} runs {group} as it last knew it, until both see each other; then it stays where it serves."""
 
 
 def override_quorum(request: OverrideRequest, store_error: HasysError) -> None:
@@ -47,25 +36,83 @@ def override_quorum(request: OverrideRequest, store_error: HasysError) -> None:
         if isinstance(store_error, Unreached):
             raise store_error
         raise Refused(
-            f"no majority ({cause}): then {request.group} can only be moved on {request.node} itself,"
-            f" and no guard of {request.node} is here ({socket_path})"
+            msg(
+                "cli_failover.no_local_guard",
+                "no majority ({cause}): {group} can be moved only by running this command on {node} itself, "
+                "but the guard of {node} is not on this machine ({path})",
+                cause=cause,
+                group=request.group,
+                node=request.node,
+                path=socket_path,
+            )
         )
     if os.geteuid() != 0:
-        raise Refused(f"no majority ({cause}): without one this works as root only")
+        raise Refused(
+            msg(
+                "cli_failover.override_needs_root",
+                "no majority ({cause}): only root can override the quorum",
+                cause=cause,
+            )
+        )
     if request.active:
         _warn_and_confirm(request, cause, asyncio.run(load_guard_config(socket_path)))
-    click.echo(asyncio.run(send_to_guard(request, socket_path, lambda line: click.echo(line, err=True))))
+    echo(asyncio.run(send_to_guard(request, socket_path, warn)))
 
 
 def _warn_and_confirm(request: OverrideRequest, cause: str, config: NodeConfig | None) -> None:
     """Print the split-brain warning and ask for confirmation, unless ``--yes`` was given."""
-    others = ", ".join(m.name for m in config.members if m.name != request.node) if config else ""
-    template = TWO_NODES_WARNING if config and config.policy else OVERRIDE_WARNING
-    click.echo(f"no majority: {cause}", err=True)
-    policy = config.policy if config else ""
-    click.echo(template.format(group=request.group, node=request.node, others=others, policy=policy), err=True)
+    warn(msg("cli_failover.no_majority", "no majority: {cause}", cause=cause))
+    warn(_split_brain_warning(request, config))
     if request.confirmed:
         return
     if not sys.stdin.isatty():
-        raise Refused("not confirmed: nothing was done; on a terminal it asks, in a script add --yes")
-    click.confirm(f"Run {request.group} on {request.node} on your word", abort=True, err=True)
+        raise Refused(
+            msg(
+                "cli_failover.not_confirmed",
+                "not confirmed, so nothing was done; run this command on a terminal, or add --yes in a script",
+            )
+        )
+    click.confirm(
+        translate(
+            msg(
+                "cli_failover.confirm_override",
+                "Override the quorum and run {group} on {node}",
+                group=request.group,
+                node=request.node,
+            ),
+            err=True,
+        ),
+        abort=True,
+        err=True,
+    )
+
+
+def _split_brain_warning(request: OverrideRequest, config: NodeConfig | None) -> str:
+    """Return the conditions under which the override is safe, which depend on the cluster's two-node policy."""
+    if config and config.policy:
+        return msg(
+            "cli_failover.two_node_warning",
+            "WARNING: two nodes, policy {policy}: {others} serves {group} as long as it has power, "
+            "even if {node} cannot reach it.\n"
+            "  Confirm only if {others} is off or has stopped {group}, "
+            "and stays that way until its link to {node} works again.\n"
+            "  Otherwise both nodes serve the same address and write the same data, "
+            "and the writes of one will be lost.\n"
+            "  {node} runs {group} with its last known settings until the nodes reconnect; "
+            "the group then stays where it is serving.",
+            policy=config.policy,
+            others=", ".join(member.name for member in config.members if member.name != request.node),
+            group=request.group,
+            node=request.node,
+        )
+    return msg(
+        "cli_failover.override_warning",
+        "WARNING: there is no majority, so only your confirmation prevents a second node from running {group}.\n"
+        "  Confirm only if no other node runs it, and the other nodes cannot form a majority "
+        "that {node} cannot reach:\n"
+        "  they are powered off, or their links to {node} work. If a majority exists elsewhere, both sides serve the\n"
+        "  same address and write the same data, and the writes of one side will be lost.\n"
+        "  {node} runs {group} with its last known settings until a majority responds; the majority then decides.",
+        group=request.group,
+        node=request.node,
+    )

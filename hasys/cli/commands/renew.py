@@ -10,6 +10,7 @@ import click
 
 from hasys.cli.language import echo, warn
 from hasys.cli.output.printing import output_option, print_json
+from hasys.model.text import msg
 from hasys.node import upgrade_restart
 from hasys.node.installer import UNIT_DIR
 
@@ -35,7 +36,7 @@ def renew(unit_dir: Path, for_level: int | None, remove: bool, needed: bool, dry
     are Ready and the groups are redundant again. The programs of the groups are not affected. The packages run this
     command automatically after an upgrade.
     """
-    members = upgrade_restart.find_installed_members(unit_dir, lambda line: click.echo(line, err=True))
+    members = upgrade_restart.find_installed_members(unit_dir, warn)
     if remove:
         upgrade_restart.remove_all_services(unit_dir, members, echo)
         return
@@ -48,7 +49,7 @@ def renew(unit_dir: Path, for_level: int | None, remove: bool, needed: bool, dry
             _print_installation_advice(unit_dir)
         replaced = {
             member.config.name: upgrade_restart.renew_member(
-                member, unit_dir, click.echo, warn, needed=needed, dry_run=dry_run
+                member, unit_dir, echo, warn, needed=needed, dry_run=dry_run
             )
             for member in members
         }
@@ -57,8 +58,26 @@ def renew(unit_dir: Path, for_level: int | None, remove: bool, needed: bool, dry
 
 
 def _print_installation_advice(unit_dir: Path) -> None:
-    click.echo(f"no node here is a service of this installation ({sys.executable}): nothing to replace")
+    echo(
+        msg(
+            "cli_renew.no_service",
+            "no node on this machine runs as a service of this installation ({path}); nothing to restart",
+            path=sys.executable,
+        )
+    )
     for path in upgrade_restart.configs_of_other_installations(unit_dir):
-        click.echo(f"to change a node to it: hasys install --config {path} --apply && hasys renew")
+        echo(
+            msg(
+                "cli_renew.switch_installation",
+                "to switch a node to this installation: hasys install --config {path} --apply && hasys renew",
+                path=path,
+            )
+        )
     for idle_path in upgrade_restart.configs_without_service(unit_dir):
-        click.echo(f"to start the node that was set up here before: hasys install --config {idle_path} --start")
+        echo(
+            msg(
+                "cli_renew.start_existing_node",
+                "to start the node that was previously set up here: hasys install --config {path} --start",
+                path=idle_path,
+            )
+        )

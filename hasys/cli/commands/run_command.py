@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import click
 
+from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_conversion import parse_duration
 from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.context import context_option
 from hasys.cli.name_completion import NODE
 from hasys.cli.terminal_encoding import decode_argument
 from hasys.model.errors import Refused
+from hasys.model.text import concat, msg
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.operations import TIMEOUT_MARGIN_SECONDS, run_operation
 
@@ -35,10 +37,10 @@ def run_command(node: str, command: tuple[str, ...], timeout: str, user: str, re
     try:
         limit = parse_duration(timeout)
     except ValueError as e:
-        raise click.UsageError(f"--timeout: {e}") from None
+        raise click.UsageError(concat("--timeout: ", e)) from None
     argv = command[1:] if command[0] == "--" else command
     if not argv:
-        raise click.UsageError("name a command: hasys run NODE -- COMMAND")
+        raise click.UsageError(msg("cli_run.command_required", "specify a command: hasys run NODE -- COMMAND"))
     spec = pb.OperationSpec(type=pb.OperationSpec.Run, node=node, command=argv, user=user, reason=reason)
     spec.timeout.CopyFrom(limit)
     operation = run_with_client(
@@ -46,4 +48,11 @@ def run_command(node: str, command: tuple[str, ...], timeout: str, user: str, re
     )
     click.echo(operation.status.run.output, nl=False)
     if operation.status.state == "Failed":
-        raise Refused(f"run of {node} failed: {operation.status.message}")
+        raise Refused(
+            msg(
+                "cli_run.failed",
+                "the command failed on {node}: {message}",
+                node=node,
+                message=get_prose(operation.status, "message"),
+            )
+        )

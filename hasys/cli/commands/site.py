@@ -13,8 +13,9 @@ from hasys.cli.cluster_connection import run_with_client, timeout_option
 from hasys.cli.commands.site_checklist import checklist
 from hasys.cli.commands.site_move import move
 from hasys.cli.context import context_option, require_context_path
-from hasys.cli.language import echo
+from hasys.cli.language import echo, translate
 from hasys.config import NodeConfig
+from hasys.model.text import concat, msg
 from hasys.node.site_takeover import execute_takeover, load_recovering_member, plan_takeover
 from hasys.v1 import api_pb2 as api
 from hasys.workflows.site_recovery import (
@@ -30,9 +31,10 @@ from hasys.workflows.site_switchover import (
     stop_and_yield,
 )
 
-_KEEP_OFF_WARNING = (
-    "The other sites form a majority without this one. Keep them off until they can reach this site, "
-    "or they will serve too."
+_KEEP_OFF_WARNING = msg(
+    "cli_site.keep_others_off",
+    "The other sites form a majority without this one. Keep them off until they can reach this site, or "
+    "they will serve too.",
 )
 _YES_OPTION = click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 
@@ -71,21 +73,28 @@ def recover(path: Path | None, others_are_off: bool, yes: bool, timeout: float) 
     config = load_recovering_member(path)
     context_path = require_context_path()
     plan = plan_takeover(context_path, config, others_are_off=others_are_off)
+    site_name = config.me.site or msg("cli_site.this_site", "this site")
     group_forecasts = forecast_takeover(plan.state, config)
     for line in _takeover_warning(plan.status, plan.state.successor, config, plan.unreachable_seconds):
         echo(line, err=True)
     if plan.others_have_quorum:
         echo(_KEEP_OFF_WARNING, err=True)
     for group in group_forecasts:
-        line = f"  {group.group} {group.text}"
+        line = concat("  ", group.group, " ", group.text)
         echo(line, err=True)
     if not yes:
-        click.confirm(f"Let {config.me.site or 'this site'} take over", abort=True, err=True)
+        click.confirm(
+            translate(msg("cli_site.confirm_takeover", "Let {site} take over", site=site_name), err=True),
+            abort=True,
+            err=True,
+        )
         # Another operator may have started a takeover during the prompt.
         asyncio.run(check_takeover_allowed(context_path, config))
     unusable_groups = {group.group for group in group_forecasts if not group.local_is_usable}
     execute_takeover(context_path, config, unusable_groups, timeout)
-    echo(f"{config.me.site or 'this site'} has taken over: 'hasys status' shows the groups start")
+    echo(
+        msg("cli_site.taken_over", "{site} has taken over; watch the groups start with 'hasys status'", site=site_name)
+    )
 
 
 @site.command()
@@ -97,10 +106,24 @@ def confirm(yes: bool) -> None:
     Groups that could run at another site wait until that site answers or until you run this command.
     """
     if not yes:
-        echo("If another site serves, both will, and what one of them writes is lost.", err=True)
-        click.confirm("No other site serves", abort=True, err=True)
+        echo(
+            msg(
+                "cli_site.confirm_warning",
+                "If another site is serving, both sites will serve, and the writes of one of them will be lost.",
+            ),
+            err=True,
+        )
+        click.confirm(
+            translate(msg("cli_site.confirm_no_other_site", "Confirm that no other site is serving"), err=True),
+            abort=True,
+            err=True,
+        )
     unreachable = run_with_client(lambda cluster: cluster.confirm_site()).silent
-    echo(f"confirmed in place of {', '.join(unreachable)}" if unreachable else "nothing waited for it")
+    echo(
+        msg("cli_site.confirmed", "confirmed on behalf of {names}", names=", ".join(unreachable))
+        if unreachable
+        else msg("cli_site.nothing_to_confirm", "nothing was waiting for confirmation")
+    )
 
 
 @site.command("yield")
@@ -118,17 +141,53 @@ def yield_(site: str, yes: bool, timeout: float) -> None:
     """
     context_path = require_context_path()
     servers, status = asyncio.run(find_yielding_site(context_path, site))
-    site_name, groups = status.cluster.home or FIRST_SITE_LABEL, ", ".join(serving_groups(status)) or "no group"
+    site_name, groups = (
+        status.cluster.home or FIRST_SITE_LABEL,
+        ", ".join(serving_groups(status)) or msg("cli_site.no_group", "none"),
+    )
     if status.cluster.rival:
-        echo(f"{site_name} ends, where {groups} runs now; {status.cluster.rival} goes on at the other site.", err=True)
-        echo("What clients wrote there since both serve is set aside.", err=True)
+        echo(
+            msg(
+                "cli_site.yield_plan",
+                "{site} will step down (groups running there: {groups}); {node} continues at the other site.",
+                site=site_name,
+                groups=groups,
+                node=status.cluster.rival,
+            ),
+            err=True,
+        )
+        echo(
+            msg(
+                "cli_site.yield_data_warning",
+                "Data that clients wrote there while both sites were serving will be set aside.",
+            ),
+            err=True,
+        )
     surviving_servers = asyncio.run(surviving_servers_if_behind(context_path, servers)) if status.cluster.rival else ()
     if surviving_servers:
-        echo(f"Then the groups at the other site stop and start once: else {site_name} could not follow it.", err=True)
+        echo(
+            msg(
+                "cli_site.yield_restart_warning",
+                "The groups at the other site will then restart once, so that {site} can replicate from it.",
+                site=site_name,
+            ),
+            err=True,
+        )
     if not yes:
-        click.confirm(f"End {site_name}", abort=True, err=True)
+        click.confirm(
+            translate(msg("cli_site.confirm_yield", "Make {site} step down", site=site_name), err=True),
+            abort=True,
+            err=True,
+        )
     successor = asyncio.run(run_on_servers(context_path, servers, lambda cluster: stop_and_yield(cluster, timeout))).to
-    echo(f"{site_name} makes room for {successor}: in a minute 'hasys status' shows it from there too")
+    echo(
+        msg(
+            "cli_site.yielded",
+            "{site} is yielding to {successor}; within a minute, 'hasys status' shows this there too",
+            site=site_name,
+            successor=successor,
+        )
+    )
     if surviving_servers:
         asyncio.run(
             run_on_servers(context_path, surviving_servers, lambda cluster: advance_generation(cluster, timeout, echo))
@@ -143,8 +202,21 @@ def _takeover_warning(
     status: api.StatusResponse, successor: str, config: NodeConfig, unreachable_seconds: float
 ) -> Iterator[str]:
     if successor:
-        yield f"Nothing was changed since all was to go on with {successor}. If it serves, both sites will."
+        yield msg(
+            "cli_site.switchover_pending",
+            "Nothing has changed since the site switchover to {successor} began. If {successor} is "
+            "serving, both sites will serve.",
+            successor=successor,
+        )
         return
     last_contact = status.cluster.time.ToDatetime() - timedelta(seconds=unreachable_seconds)
-    yield f"{config.name} has not heard the others since {last_contact:%Y-%m-%d %H:%M:%S} UTC by its clock, or longer."
-    yield "Lost is whatever changed since: if they went on, all of it. If they still serve, both sites will."
+    yield msg(
+        "cli_site.last_contact",
+        "{node} has had no contact with the other sites since at least {time:%Y-%m-%d %H:%M:%S} UTC, by its own clock.",
+        node=config.name,
+        time=last_contact,
+    )
+    yield msg(
+        "cli_site.takeover_loss_warning",
+        "All changes made there since then will be lost. If the other sites are still serving, both sites will serve.",
+    )

@@ -14,6 +14,7 @@ from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.context import context_option
 from hasys.cli.language import translate
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.site_switchover import FIRST_SITE_LABEL
@@ -63,9 +64,12 @@ def _choose_recovery_node(status: api.StatusResponse, site: str) -> api.NodeView
     if len({node.site for node in candidates}) != 1:
         sites = ", ".join(sorted({node.site or node.name for node in remote_nodes}))
         raise Refused(
-            f"which site shall take over: {sites}?"
+            msg("cli_checklist.choose_site", "specify the site that is to take over: {sites}", sites=sites)
             if sites
-            else "all nodes stand at one site: 'hasys member add --site'"
+            else msg(
+                "cli_checklist.single_site",
+                "all nodes are at one site; add a node at another site with 'hasys member add --site'",
+            )
         )
     return candidates[0]
 
@@ -79,7 +83,7 @@ def render_checklist(
 ) -> Iterator[str]:
     """Yield the lines of the checklist, which has at most 80 columns and 60 lines, also in Korean."""
     cluster, primary_site = status.cluster, status.cluster.home or FIRST_SITE_LABEL
-    yield f"{translate('A SITE IS LOST: CHECKLIST')}   {cluster.name}   {cluster.time.ToDatetime():%Y-%m-%d}"
+    yield f"{translate('SITE LOSS CHECKLIST')}   {cluster.name}   {cluster.time.ToDatetime():%Y-%m-%d}"
     yield "=" * PAGE_COLUMNS
     for site in (cluster.home, recovery_node.site):
         site_nodes = [f"{node.name} {', '.join(node.addresses[:1])}" for node in status.nodes if node.site == site]
@@ -88,33 +92,63 @@ def render_checklist(
     yield from _truncate(f"{set_cell_size(translate('Call first'), 16)}  {'   '.join(contact_fields)}")
     yield ""
     yield f"1. {translate('IS IT REALLY LOST?')}"
-    yield from _step_lines(f"Call {primary_site}. Is it off, or is only the line between the sites cut?")
     yield from _step_lines(
-        f"If {primary_site} still serves its clients: stop here, do nothing.", f"On {recovery_node.name}:"
+        msg(
+            "cli_checklist.call_primary", "Call {site}. Is it down, or has only the WAN link failed?", site=primary_site
+        )
+    )
+    yield from _step_lines(
+        msg(
+            "cli_checklist.stop_if_serving",
+            "If {site} still serves its clients, stop here and do nothing.",
+            site=primary_site,
+        ),
+        msg("cli_checklist.on_node", "On {node}:", node=recovery_node.name),
     )
     yield "        hasys status"
-    yield from _note_lines("If somebody leads: stop here, nothing is lost.")
+    yield from _note_lines(msg("cli_checklist.stop_if_leader", "If it shows a leader, stop here. Nothing is lost."))
     yield ""
     yield f"2. {translate('ANOTHER SITE TAKES OVER')}"
-    yield from _step_lines(f"On {recovery_node.name}, as root. It says what is lost, and asks:")
+    yield from _step_lines(
+        msg(
+            "cli_checklist.recover",
+            "On {node}, as root. It shows what will be lost and asks first:",
+            node=recovery_node.name,
+        )
+    )
     yield "        hasys site recover"
-    yield from _note_lines("It waits for 10 minutes of silence. If you know that the others are off:")
+    yield from _note_lines(
+        msg("cli_checklist.recover_early", "It requires 10 minutes without contact. If you know the others are off:")
+    )
     yield "        hasys site recover --others-are-off"
-    yield from _step_lines("Each of these must be Running in 'hasys status':")
+    yield from _step_lines(msg("cli_checklist.check_groups", "Each of these must be Running in 'hasys status':"))
     yield from _service_lines(status, recovery_node, addresses, dns_names)
     yield ""
     yield f"3. {translate('THE LOST SITE RETURNS')}"
-    yield from _step_lines("Switch its servers on. They make room by themselves, and copy.")
-    yield from _note_lines("While the line is cut its groups wait: no 'hasys site confirm' now.")
-    yield from _step_lines("If 'hasys status' says that both sites serve: on the one that shall end")
+    yield from _step_lines(
+        msg("cli_checklist.power_on", "Power on its servers. They step down and resync automatically.")
+    )
+    yield from _note_lines(
+        msg("cli_checklist.do_not_confirm", "While the link is down, its groups wait. Do not run 'hasys site confirm'.")
+    )
+    yield from _step_lines(
+        msg("cli_checklist.yield", "If 'hasys status' shows both sites serving, on the site that is to stop:")
+    )
     yield "        hasys site yield"
-    yield from _step_lines("When all nodes are Ready, at a quiet hour. It asks first:")
+    yield from _step_lines(
+        msg("cli_checklist.move_back", "When all nodes are Ready, move back at a quiet time. It asks first:")
+    )
     primary_node = next(
         (node.name for node in status.nodes if node.site == cluster.home and node.role != "Witness"), ""
     )
     yield f"        hasys site move {cluster.home or primary_node}"
     yield ""
-    yield translate("Done by ____________________   at ____________   decided by ____________________")
+    yield translate(
+        msg(
+            "cli_checklist.signatures",
+            "Done by ____________________   at ____________   decided by ____________________",
+        )
+    )
 
 
 def _service_lines(
@@ -136,10 +170,13 @@ def _service_lines(
             f"{'  '.join([*group_names, *(address.partition('/')[0] for address in group_addresses)])}"
         )
     if len(recoverable) > _MAX_SERVICES:
-        yield f"        [ ] {translate(f'and {len(recoverable) - _MAX_SERVICES} more')}"
+        yield (
+            "        [ ] "
+            + translate(msg("cli_checklist.more_groups", "and {count} more", count=len(recoverable) - _MAX_SERVICES))
+        )
     unrecoverable = [group.name for group in status.groups if group not in recoverable]
     if unrecoverable:
-        yield from _truncate(f"    {translate('Not there:')} {', '.join(unrecoverable)}")
+        yield from _truncate(f"    {translate('Cannot run at this site:')} {', '.join(unrecoverable)}")
 
 
 def _step_lines(*texts: str) -> Iterator[str]:

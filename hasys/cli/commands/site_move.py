@@ -8,7 +8,8 @@ import click
 
 from hasys.cli.cluster_connection import DurationParam, run_with_client, timeout_option
 from hasys.cli.context import context_option
-from hasys.cli.language import echo
+from hasys.cli.language import echo, translate
+from hasys.model.text import msg
 from hasys.model.timing import format_seconds
 from hasys.workflows.site_switchover import (
     FIRST_SITE_LABEL,
@@ -45,11 +46,22 @@ def move(site: str, stop_time: float, yes: bool, timeout: float) -> None:
     site_name = plan.leader.site or FIRST_SITE_LABEL
     for line in _describe_plan(plan):
         echo(line, err=True)
-    echo(f"If they have not stopped within {format_seconds(stop_time)}, they start again where they were.", err=True)
+    echo(
+        msg(
+            "cli_site_move.stop_timeout",
+            "If the groups have not stopped within {duration}, they start again on their current nodes.",
+            duration=format_seconds(stop_time),
+        ),
+        err=True,
+    )
     if not yes:
-        click.confirm(f"Move everything to {site_name}", abort=True, err=True)
+        click.confirm(
+            translate(msg("cli_site_move.confirm", "Move the cluster to {site}", site=site_name), err=True),
+            abort=True,
+            err=True,
+        )
     run_with_client(lambda cluster: execute_move(cluster, plan, stop_time, timeout, echo))
-    echo(f"everything has moved to {site_name}")
+    echo(msg("cli_site_move.done", "the cluster has moved to {site}", site=site_name))
 
 
 def _describe_plan(plan: MovePlan) -> Iterator[str]:
@@ -60,9 +72,31 @@ def _describe_plan(plan: MovePlan) -> Iterator[str]:
             if group.name in plan.destinations
             else sorted(site_nodes & set(group.nodes))
         )
+        names = ", ".join(destinations)
+        if len(destinations) > 1:
+            names = msg("cli_site_move.one_of", "one of {names}", names=names)
         if should_stay_stopped(group):
-            yield f"  {group.name} is stopped, and stays so"
+            yield msg("cli_site_move.group_stays_stopped", "  {group} is stopped and stays stopped", group=group.name)
         elif destinations:
-            yield f"  {group.name} stops on {group.active or 'no node'} and starts on {' or '.join(destinations)}"
+            yield (
+                msg(
+                    "cli_site_move.group_moves",
+                    "  {group} stops on {node} and starts on {names}",
+                    group=group.name,
+                    node=group.active,
+                    names=names,
+                )
+                if group.active
+                else msg(
+                    "cli_site_move.group_starts",
+                    "  {group} is not running and starts on {names}",
+                    group=group.name,
+                    names=names,
+                )
+            )
         else:
-            yield f"  {group.name} stops and starts again where it is: no node there may run it"
+            yield msg(
+                "cli_site_move.group_stays",
+                "  {group} restarts on its current node: no node at the new site can run it",
+                group=group.name,
+            )

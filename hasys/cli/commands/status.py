@@ -15,11 +15,12 @@ from rich.text import Text
 from hasys.api.schema.json_output import status_json
 from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.context import context_option
-from hasys.cli.language import translate
+from hasys.cli.language import translate, warn
 from hasys.cli.name_completion import GROUP, argument_or_option, group_option
 from hasys.cli.output.printing import make_time_formatter, output_option, print_all, print_json, stdout_console
 from hasys.cli.output.status import render_status
 from hasys.model.errors import HasysError, NotFound
+from hasys.model.text import msg
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
@@ -43,7 +44,7 @@ def status(name: str, group: str, watch: bool, repeat: bool, output: str) -> Non
     """
     group = argument_or_option(name, group)
     if repeat and not (watch and output == "json"):
-        raise click.UsageError("--repeat is for -w -o json")
+        raise click.UsageError(msg("cli_status.repeat_needs_watch", "--repeat requires -w -o json"))
     if not watch:
         run_with_client(lambda cluster: _print_once(cluster, group, output))
     elif output == "json" or not stdout_console().is_terminal:
@@ -55,7 +56,7 @@ def status(name: str, group: str, watch: bool, repeat: bool, output: str) -> Non
 def _require_group(status: api.StatusResponse, group: str) -> api.StatusResponse:
     """Return ``status``. Raise ``NotFound`` if ``group`` is given and does not exist."""
     if group and not any(g.name == group for g in status.groups):
-        raise NotFound(f"Group/{group}: no such group")
+        raise NotFound(msg("cli_status.group_not_found", "Group/{group}: no such group", group=group))
     return status
 
 
@@ -68,7 +69,12 @@ async def _print_once(cluster: ClusterClient, group: str, output: str) -> None:
     if output == "json":
         print_json(status_json(current))
         if not current.cluster.quorum:
-            click.echo("hasys: warning: no majority: this is what one server has stored", err=True)
+            warn(
+                msg(
+                    "cli_status.no_majority",
+                    "hasys: warning: no majority: showing the state that one server has stored",
+                )
+            )
     else:
         print_all([render_status(current, time_formatter=make_time_formatter())])
 
@@ -119,7 +125,17 @@ class _LiveView:
         """Add a warning to the display if the next update is overdue."""
         elapsed = self._clock() - self._updated_at
         if elapsed > _STALE_AFTER_SECONDS:
-            note = Text("\n" + translate(f"no server has answered for {elapsed:.0f} s; trying on"), style="bold red")
+            note = Text(
+                "\n"
+                + translate(
+                    msg(
+                        "cli_status.no_response",
+                        "no server has responded for {seconds:.0f} s; retrying",
+                        seconds=elapsed,
+                    )
+                ),
+                style="bold red",
+            )
             self._live.update(Stack(self._page, note), refresh=True)
 
 

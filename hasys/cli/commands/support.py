@@ -10,9 +10,10 @@ import click
 from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.commands.node_inventory_output import format_size
 from hasys.cli.context import context_option
-from hasys.cli.language import translate
+from hasys.cli.language import warn
 from hasys.cli.output.printing import print_message
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 from hasys.node.support_bundle import (
     collect_files,
     pack_archive,
@@ -32,12 +33,19 @@ def support(file: Path | None) -> None:
     now = datetime.now(UTC).astimezone()
     file = file or Path(f"hasys-support-{now:%Y%m%d-%H%M%S}.tar.gz")
     if file.exists():
-        raise Refused(f"{file}: is there already: name another one")
+        raise Refused(msg("cli_support.file_exists", "{path} already exists; choose another name", path=file))
     files, failures = run_with_client(collect_files)
     try:
         write_new(file, pack_archive(files, file.name.partition(".")[0]))
     except OSError as e:
         raise Refused(f"{file}: {e.strerror}") from None
-    print_message(f"{file}: {format_size(file.stat().st_size)}; look into it before you send it")
+    print_message(
+        msg(
+            "cli_support.written",
+            "{path}: {size}; review its contents before you send it",
+            path=file,
+            size=format_size(file.stat().st_size),
+        )
+    )
     for line in failures:
-        click.echo(translate(line), err=True)
+        warn(line)

@@ -12,6 +12,7 @@ from rich.text import Text
 from hasys.api.schema.json_output import pick_fields
 from hasys.api.schema.manifest import load
 from hasys.api.schema.monitor_validation import monitored_nodes
+from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_conversion import format_duration, format_elapsed
 from hasys.cli import exit_codes
 from hasys.cli.cluster_connection import ClusterClient, run_with_client
@@ -22,6 +23,7 @@ from hasys.cli.name_completion import NODE, ObjectNameParam, group_option
 from hasys.cli.object_selection import Selection, parse_targets, raise_if_not_found
 from hasys.cli.output.printing import output_option, print_json, print_table
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
@@ -46,7 +48,7 @@ def try_(monitors: Sequence[str], names: Sequence[str], group: str, node: str, o
     means that at least one monitor failed.
     """
     if bool(monitors) == bool(names):
-        raise click.UsageError("give MONITOR..., or -f FILE")
+        raise click.UsageError(msg("cli_try.names_or_file", "specify either MONITOR... or -f FILE"))
     return run_with_client(lambda cluster: _try_monitors(cluster, monitors, names, group, node, output))
 
 
@@ -56,7 +58,7 @@ async def _try_monitors(
     if files:
         monitors = [obj.monitor for obj in load(read_manifest_files(files)).objects if obj.HasField("monitor")]
         if not monitors:
-            raise Refused("there is no monitor in this input")
+            raise Refused(msg("cli_try.no_monitor", "the input contains no monitor"))
     else:
         objects, not_found = await Selection(parse_targets(["monitor", *names]), group).fetch_named(cluster)
         raise_if_not_found(not_found)
@@ -95,10 +97,10 @@ async def _monitor_nodes(cluster: ClusterClient, monitor: pb.Monitor) -> list[st
 
 
 def _result_cell(response: api.TryMonitorResponse) -> Text:
-    message = translate(response.trouble) if response.trouble else translate("all is well")
-    return Text(
-        f"{message} ({response.detail})" if response.detail else message, style="red" if response.trouble else "green"
-    )
+    message = translate(get_prose(response, "trouble") or msg("cli_try.passed", "passed"))
+    if response.detail:
+        message += f" ({translate(get_prose(response, 'detail'))})"
+    return Text(message, style="red" if response.trouble else "green")
 
 
 def _result_json(monitor: pb.Monitor, response: api.TryMonitorResponse) -> dict[str, Any]:

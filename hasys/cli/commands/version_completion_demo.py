@@ -62,7 +62,7 @@ def completion(shell: str) -> None:
     from hasys.cli.main import app
 
     completion_class = get_completion_class(shell)
-    assert completion_class is not None, "click knows every shell of the choice"
+    assert completion_class is not None, "click supports every shell that the argument accepts"
     click.echo(f"# {_INSTALL_HINTS[shell]}")
     click.echo(completion_class(app, {}, "hasys", "_HASYS_COMPLETE").source())
 

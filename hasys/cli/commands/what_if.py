@@ -9,6 +9,7 @@ import click
 from rich.text import Text
 
 from hasys.api.schema.json_output import pick_fields
+from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_conversion import format_duration, format_elapsed
 from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.context import context_option
@@ -16,6 +17,7 @@ from hasys.cli.language import translate
 from hasys.cli.name_completion import NODE
 from hasys.cli.output.printing import output_option, print_json, print_message, print_table
 from hasys.model.errors import Refused
+from hasys.model.text import concat, join_texts, msg
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.site_switchover import FIRST_SITE_LABEL
@@ -41,9 +43,16 @@ def what_if(node: str, interface: str, site: bool, output: str) -> None:
     To predict the effect of an operation, use its --dry-run option: hasys switchover GROUP --dry-run.
     """
     if interface and not node:
-        raise click.UsageError("--interface needs the NODE that has it")
+        raise click.UsageError(
+            msg("cli_what_if.interface_needs_node", "--interface requires the NODE that has the interface")
+        )
     if site and (interface or not node):
-        raise click.UsageError("--site needs a NODE that stands there, and no --interface")
+        raise click.UsageError(
+            msg(
+                "cli_what_if.site_needs_node",
+                "--site requires a NODE at that site and cannot be combined with --interface",
+            )
+        )
     responses = run_with_client(lambda cluster: _forecast_failures(cluster, node, interface, site=site))
     if output == "json":
         forecasts = [(name, [_forecast_json(group) for group in response.groups]) for name, response in responses]
@@ -57,8 +66,18 @@ def print_dry_run(spec: pb.OperationSpec, title: str) -> None:
     """Print what an operation would do. Raise ``Refused`` if the operation would be refused."""
     response = run_with_client(lambda cluster: cluster.what_if(api.WhatIfRequest(operation=spec)))
     if response.refused:
-        raise Refused(f"{title} is refused: {response.message}")
-    print_message(f"dry run, nothing was changed: {title}" + (f": {response.message}" if response.message else ""))
+        raise Refused(
+            msg(
+                "cli_operation.refused",
+                "{operation} was refused: {reason}",
+                operation=title,
+                reason=get_prose(response, "message"),
+            )
+        )
+    print_message(
+        msg("cli_operation.dry_run", "dry run, nothing was changed: {operation}", operation=title)
+        + ((": " + get_prose(response, "message")) if response.message else "")
+    )
     if response.groups:
         print_table(_COLUMNS, [_forecast_row(group) for group in response.groups])
         moving = {group.name for group in response.groups if group.target and group.target != group.node}
@@ -69,7 +88,7 @@ def print_dry_run(spec: pb.OperationSpec, title: str) -> None:
 async def _database_notes(cluster: ClusterClient, groups: Collection[str]) -> list[str]:
     """Return the status messages of the groups' databases, which name what a move loses, such as replication slots."""
     return [
-        f"{resource.name}: {resource.message}"
+        concat(resource.name, ": ", get_prose(resource, "message"))
         for group in (await cluster.status()).groups
         for resource in group.resources
         if group.name in groups and resource.kind == "PostgreSQL" and resource.message
@@ -92,20 +111,30 @@ async def _forecast_failures(
 
 def _failure_rows(node: str, response: api.WhatIfResponse) -> Iterator[list[str | Text]]:
     if not response.groups:
-        yield [Text(node), *["-"] * (len(_COLUMNS) - 1), Text(translate("nothing would change"))]
+        yield [
+            Text(node),
+            *["-"] * (len(_COLUMNS) - 1),
+            Text(translate(msg("cli_what_if.no_change", "nothing would change"))),
+        ]
     for group in response.groups:
         yield [Text(node), *_forecast_row(group)]
 
 
 def _forecast_row(group: api.GroupForecast) -> list[str | Text]:
-    obstacles = [f"{node}: {obstacle}" for node, obstacle in sorted(group.obstacles.items())]
-    reasons = [group.reason] if group.reason else obstacles
+    obstacles = [concat(node, ": ", obstacle) for node, obstacle in get_prose(group, "obstacles").items()]
+    reasons = [get_prose(group, "reason")] if group.reason else obstacles
     if group.alone:
-        reasons.append(f"not redundant then: {group.alone}")
+        reasons.append(
+            msg("cli_what_if.not_redundant", "not redundant afterwards: {cause}", cause=get_prose(group, "alone"))
+        )
     return [
-        Text(group.name), Text(group.node or "-"), Text(group.target or "-"), format_elapsed(group.expected) or "-",
-        format_elapsed(group.longest) or "-", Text(translate("; ".join(reasons))),
-    ]  # fmt: skip
+        Text(group.name),
+        Text(group.node or "-"),
+        Text(group.target or "-"),
+        format_elapsed(group.expected) or "-",
+        format_elapsed(group.longest) or "-",
+        Text(translate(join_texts("; ", reasons))),
+    ]
 
 
 def _forecast_json(group: api.GroupForecast) -> dict[str, Any]:

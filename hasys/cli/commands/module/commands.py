@@ -18,8 +18,10 @@ from hasys.cli.commands.module.sources import localized
 from hasys.cli.commands.new.replicated_postgresql import local_node_name
 from hasys.cli.commands.new.sites import site_address_option
 from hasys.cli.context import context_option, current_cluster_dir
+from hasys.cli.language import echo, translate, warn
 from hasys.cli.output.printing import print_message, print_table
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 from hasys.modules import builtin, signed_archive, templates
 from hasys.modules.definition import Module
 from hasys.modules.test_spec import parse_tests
@@ -58,9 +60,13 @@ def list_modules() -> None:
         (definition.name, localized(definition.title), "yes" if definition.proven else "no")
         for definition in builtin.builtin_modules().values()
     ]
-    print_table(("MODULE", "PROTECTS", "PLAYED HERE"), rows)
+    print_table(("MODULE", "PROTECTS", "TESTED"), rows)
     print_message(
-        "PLAYED HERE: killed, moved and powered off with the real program; the others are written from its documents"
+        msg(
+            "cli_module.tested_legend",
+            "TESTED: the real program was killed, moved and powered off; the other modules are based on the "
+            "program's documentation",
+        )
     )
 
 
@@ -77,18 +83,14 @@ def show(name: str) -> None:
         condition = ", ".join(f"{name}={required}" for name, required in parameter.when.items())
         kind = "|".join(parameter.choices) or parameter.type
         default = (
-            "found"
+            "auto-detected"
             if parameter.find and not parameter.optional
-            else parameter.default or ("-" if parameter.optional else "asked")
+            else parameter.default or ("-" if parameter.optional else "required")
         )
-        rows.append(
-            (
-                parameter.name,
-                kind,
-                default,
-                localized(parameter.title) + (f" (only with {condition})" if condition else ""),
-            )
-        )
+        meaning = localized(parameter.title)
+        if condition:
+            meaning += " " + translate(msg("cli_module.only_with", "(only with {condition})", condition=condition))
+        rows.append((parameter.name, kind, default, meaning))
     print_table(("PARAMETER", "TYPE", "DEFAULT", "MEANING"), rows)
 
 
@@ -176,10 +178,25 @@ def upgrade(
     """
     installed = run_with_client(lambda cluster: installed_module(cluster, group))
     if not installed.name:
-        raise Refused(f"{group} was made from no module: change its manifest, 'hasys get group {group} -o yaml'")
+        raise Refused(
+            msg(
+                "cli_module.group_has_no_module",
+                "group {group} was not created from a module; edit its manifest instead: 'hasys get group "
+                "{group} -o yaml'",
+                group=group,
+            )
+        )
     definition = sources.load_module(name or installed.name, partial(_confirm_signer, key))
     if definition.name != installed.name:
-        raise Refused(f"{group} was made from {installed.name}, not from {definition.name}")
+        raise Refused(
+            msg(
+                "cli_module.different_module",
+                "group {group} was created from module {installed}, not from {module}",
+                group=group,
+                installed=installed.name,
+                module=definition.name,
+            )
+        )
     _install(definition, group, settings, elsewhere, (), None, yes=yes, timeout=timeout, is_upgrade=True)
 
 
@@ -188,12 +205,20 @@ def upgrade(
 def new_module(folder: Path) -> None:
     """Create an example module as a starting point for your own."""
     if folder.exists():
-        raise Refused(f"{folder} exists: nothing is overwritten")
+        raise Refused(
+            msg("cli_module.directory_exists", "{path} already exists; choose another directory", path=folder)
+        )
     shutil.copytree(builtin.LIBRARY_DIR / "mirror", folder)
     module_file = folder / "module.yaml"
     text = module_file.read_text("utf-8").replace("name: mirror", f"name: {folder.name}", 1)
     module_file.write_text(text.replace("proven: true\n", ""), "utf-8")
-    print_message(f"{folder}: read module.yaml and objects.yaml; then: hasys module check {folder}")
+    print_message(
+        msg(
+            "cli_module.example_created",
+            "{path}: read module.yaml and objects.yaml, then run: hasys module check {path}",
+            path=folder,
+        )
+    )
 
 
 @module.command()
@@ -225,7 +250,9 @@ def check(name: str, settings: Sequence[str], times: int) -> int:
             definition, {**test_values, **explicit}, {}, definition.name, interactive=False
         )
         manifests = _render_objects(definition, values, definition.name, ["n1", "n2"])
-        print_message(f"{name}: {len(manifests.objects)} objects, nothing wrong")
+        print_message(
+            msg("cli_module.valid", "{name}: {count} objects, no errors", name=name, count=len(manifests.objects))
+        )
     if not times or not tests:
         return 0
     from hasys.cli.commands.module.module_test import run_tests  # only this command needs the lab
@@ -247,10 +274,22 @@ def pack(folder: Path, out: Path | None) -> None:
     key = signed_archive.load_or_create_key(current_cluster_dir() / "module.key")
     file = out or Path(f"{definition.name}-{definition.version}.hasys")
     if file.exists():
-        raise Refused(f"{file} exists: nothing is overwritten; choose another --out")
+        raise Refused(msg("cli_module.file_exists", "{path} already exists; choose another --out", path=file))
     write_new(file, signed_archive.pack(files, key), PUBLIC_MODE)
-    print_message(f"{file}: signed by {signed_archive.fingerprint(key.public_key().public_bytes_raw())}")
-    print_message("  tell that to those who install it, by another way than the file")
+    print_message(
+        msg(
+            "cli_module.signed",
+            "{path}: signed by {fingerprint}",
+            path=file,
+            fingerprint=signed_archive.fingerprint(key.public_key().public_bytes_raw()),
+        )
+    )
+    print_message(
+        msg(
+            "cli_module.share_fingerprint",
+            "  send this fingerprint to the module's users, through a different channel than the file",
+        )
+    )
 
 
 def _confirm_signer(expected: str, module_name: str, signer: str) -> bool:
@@ -260,7 +299,16 @@ def _confirm_signer(expected: str, module_name: str, signer: str) -> bool:
     """
     if expected or not parameters.can_prompt():
         return expected.replace(" ", "") == signer.replace(" ", "")
-    return click.confirm(f"{module_name} is signed by {signer}. Is that its maker's key?")
+    return click.confirm(
+        translate(
+            msg(
+                "cli_module.confirm_signer",
+                "{module} is signed by {fingerprint}. Is that its author's key?",
+                module=module_name,
+                fingerprint=signer,
+            )
+        )
+    )
 
 
 def _install(
@@ -269,7 +317,7 @@ def _install(
 ) -> None:  # fmt: skip
     """Collect the parameters, check and prepare the servers, and apply the manifest or write it to ``out``."""
     if out is not None and out.exists():
-        raise Refused(f"{out} exists: nothing is overwritten; choose another --out")
+        raise Refused(msg("cli_module.file_exists", "{path} already exists; choose another --out", path=out))
     local_node = "" if requested_nodes or is_upgrade else local_node_name()
     nodes, saved = run_with_client(
         lambda cluster: select_nodes(cluster, group, requested_nodes, local_node, is_upgrade=is_upgrade)
@@ -286,12 +334,12 @@ def _install(
         )
     )  # fmt: skip
     if plan.addresses is not None:
-        plan.addresses.report_hints(click.echo)
+        plan.addresses.report_hints(echo)
     if out is not None:
         write_new(out, plan.manifest, PUBLIC_MODE)
         for step in plan.steps:
-            print_message(f"  on every server: {step}")
-        print_message(f"  now: hasys apply -f {out} --wait")
+            print_message(msg("cli_module.step_on_every_server", "  on every server: {step}", step=step))
+        print_message(msg("cli_module.now_apply", "  now: hasys apply -f {path} --wait", path=out))
         return
     manifests = load_manifest(definition, plan.manifest)
     # Dry-run even with --yes: a rejection by the cluster must be known before any service is stopped.
@@ -303,7 +351,7 @@ def _install(
     run_with_client(
         lambda cluster: execute_install(
             cluster, plan, timeout, dry_run_first=False, on_progress=print_message, on_applied=click.echo,
-            on_warning=partial(click.echo, err=True),
+            on_warning=warn,
         )
     )  # fmt: skip
     if definition.notes:
@@ -314,14 +362,19 @@ def _confirm_plan(plan: InstallPlan) -> None:
     """Print the steps that precede the apply, and ask for confirmation."""
     if (volume := plan.volume) is not None:
         print_message(
-            f"before: {volume.plan.device} is made on both servers, and gets what {volume.directory} has on"
-            f" {plan.nodes[0]}"
+            msg(
+                "cli_module.plan_volume",
+                "first: {device} is created on both servers and filled with the contents of {directory} on {node}",
+                device=volume.plan.device,
+                directory=volume.directory,
+                node=plan.nodes[0],
+            )
         )
     for step in plan.steps:
-        print_message(f"before, on {', '.join(plan.nodes)}: {step}")
+        print_message(msg("cli_module.plan_step", "first, on {names}: {step}", names=", ".join(plan.nodes), step=step))
     if not parameters.can_prompt():
-        raise Refused("nothing was changed: type --yes to apply it")
-    click.confirm("Apply this?", default=True, abort=True)
+        raise Refused(msg("cli_module.not_confirmed", "nothing was changed; add --yes to apply it"))
+    click.confirm(translate(msg("cli_module.confirm_apply", "Apply this?")), default=True, abort=True)
 
 
 def _render_objects(definition: Module, values: dict[str, str], group: str, nodes: Sequence[str]) -> Manifests:

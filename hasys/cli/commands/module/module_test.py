@@ -10,6 +10,7 @@ from hasys.lab.lab import missing
 from hasys.lab.played import FAULTS, Outcome, staged
 from hasys.lab.shell import LabError
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 from hasys.modules.definition import Module
 from hasys.modules.test_spec import ModuleTest
 
@@ -21,28 +22,40 @@ def run_tests(module: Module, source: str, tests: Sequence[ModuleTest], times: i
     """
     unmet = missing()
     if unmet:
-        raise Refused(f"its test was not played: the lab {unmet}; --times 0 looks at the files alone")
+        raise Refused(
+            msg(
+                "cli_module.lab_unavailable",
+                "cannot run the module's test: the lab {cause}; use --times 0 to check only the files",
+                cause=unmet,
+            )
+        )
     try:
         outcomes = [outcome for test in tests for outcome in _run_test(module, source, test, times)]
     except (LabError, TimeoutError, AssertionError) as e:
-        raise Refused(f"its test failed: {e}") from None
+        raise Refused(msg("cli_module.test_failed", "the module's test failed: {error}", error=e)) from None
     return int(any(result.lost for result in outcomes))
 
 
 def _run_test(module: Module, source: str, test: ModuleTest, times: int) -> list[Outcome]:
     with staged(module, source, test) as stage:
         print_message(
-            "two servers, a witness and a client are made of namespaces; the service is installed on both servers ..."
+            msg(
+                "cli_module.test_preparing",
+                "creating two servers, a witness and a client in namespaces, and installing the service on "
+                "both servers ...",
+            )
         )
         stage.prepare()
         options = " ".join(f"--set {name}={value}" for name, value in stage.answers.items() if value)
         print_message(f"n1# hasys module install {source} {options} --yes")
         print_message(stage.install("--yes").rstrip())
         stage.begin()
-        print_message("a client writes all the time; faults begin ...")
+        print_message(msg("cli_module.test_injecting", "injecting faults while a client writes continuously ..."))
         outcomes = [stage.strike(fault) for _ in range(times) for fault in FAULTS]
         print_table(("FAULT", "TIMES", "LOST", "OUTAGE", "WORST"), [_summary_row(fault, outcomes) for fault in FAULTS])
-        print_message(f"{len(stage.acknowledged())} writes were acknowledged")
+        print_message(
+            msg("cli_module.test_writes", "{count} writes were acknowledged", count=len(stage.acknowledged()))
+        )
         return outcomes
 
 

@@ -12,6 +12,7 @@ from hasys.api.schema.manifest_hints import suggest_name
 from hasys.cli.commands.module.sources import localized
 from hasys.cli.output.printing import print_message
 from hasys.model.errors import Refused
+from hasys.model.text import concat, msg
 from hasys.modules import templates
 from hasys.modules.definition import Module, Parameter, is_condition_met
 
@@ -26,9 +27,18 @@ def parse_settings(settings: Sequence[str], module: Module) -> dict[str, str]:
     for setting in settings:
         name, equals, value = setting.partition("=")
         if not equals:
-            raise Refused(f"--set {setting}: write it as name=answer")
+            raise Refused(msg("cli_module.invalid_setting", "--set {setting}: expected name=value", setting=setting))
         if name not in names:
-            raise Refused(f"--set {setting}: {module.name} has no parameter {name!r}{suggest_name(name, names)}")
+            raise Refused(
+                msg(
+                    "cli_module.unknown_parameter",
+                    "--set {setting}: {module} has no parameter {name!r}{suggestion}",
+                    setting=setting,
+                    module=module.name,
+                    name=name,
+                    suggestion=suggest_name(name, names),
+                )
+            )
         values[name] = value
     return values
 
@@ -47,7 +57,14 @@ def resolve_values(
         if not is_condition_met(parameter.when, values):
             if parameter.name in explicit:
                 condition = ", ".join(f"{name}={required}" for name, required in parameter.when.items())
-                raise Refused(f"--set {parameter.name}: counts only with {condition}")
+                raise Refused(
+                    msg(
+                        "cli_module.parameter_not_applicable",
+                        "--set {parameter}: applies only with {condition}",
+                        parameter=parameter.name,
+                        condition=condition,
+                    )
+                )
             continue
         value = explicit.get(parameter.name, saved.get(parameter.name))
         if value is None:
@@ -58,14 +75,21 @@ def resolve_values(
             elif default or parameter.optional:
                 value = default
                 if detected:
-                    print_message(f"found here: {parameter.name}={detected}")
+                    print_message(
+                        msg(
+                            "cli_module.parameter_detected",
+                            "detected on this machine: {parameter}={value}",
+                            parameter=parameter.name,
+                            value=detected,
+                        )
+                    )
         if value is None:
             missing.append(f"--set {parameter.name}=...: {localized(parameter.title)}")
             continue
         try:
             parameter.parse(value)
         except Refused as e:
-            raise Refused(f"{parameter.name}: {e}") from None
+            raise Refused(concat(parameter.name, ": ", e)) from None
         values[parameter.name] = value
     if missing:
         raise Refused("\n".join(missing))

@@ -11,6 +11,7 @@ from hasys.api.schema.manifest_hints import suggest_name
 from hasys.cli.context import current_cluster_dir
 from hasys.cli.language import is_korean_selected
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 from hasys.modules import signed_archive
 from hasys.modules.builtin import builtin_modules, parse_with_parts
 from hasys.modules.definition import Module
@@ -29,13 +30,28 @@ def load_module(name: str, confirm_signer: Callable[[str, str], bool] | None) ->
     if path.is_dir():
         return parse_with_parts(signed_archive.read_directory(path), name)
     if not path.is_file():
-        raise Refused(f"there is no module {name!r}, and no such folder or file{suggest_name(name, builtin_modules())}")
+        raise Refused(
+            msg(
+                "cli_module.not_found",
+                "no module, directory or file named {name!r}{suggestion}",
+                name=name,
+                suggestion=suggest_name(name, builtin_modules()),
+            )
+        )
     files, key = signed_archive.unpack(path.read_bytes(), name)
     module = parse_with_parts(files, name)
     trusted = _read_trusted_keys()
     if confirm_signer is not None and key not in trusted:
         if not confirm_signer(module.name, key):
-            raise Refused(f"{name} is signed by {key}: compare that with its maker, then type --key '{key}'")
+            raise Refused(
+                msg(
+                    "cli_module.untrusted_signer",
+                    "{name} is signed by {key}; verify this fingerprint with the module's author, then add "
+                    "--key '{key}'",
+                    name=name,
+                    key=key,
+                )
+            )
         replace_file(_trusted_keys_file(), "".join(f"{fingerprint}\n" for fingerprint in (*trusted, key)).encode())
     return module
 

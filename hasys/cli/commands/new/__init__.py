@@ -14,6 +14,7 @@ from hasys.cli.commands.new import mariadb, replicated_postgresql, shared_disk_p
 from hasys.cli.commands.new.sites import site_address_option
 from hasys.cli.context import context_option
 from hasys.model.errors import Refused
+from hasys.model.text import concat, msg
 from hasys.workflows.per_site_virtual_ips import parse_virtual_address
 
 APPLY_TIMEOUT_SECONDS = 600.0
@@ -78,17 +79,24 @@ def postgresql(
     hasys new postgresql --address 192.0.2.120/24 --disk /dev/sdb
     """
     if os.geteuid() != 0:
-        raise Refused("only root can prepare a database: type it as root, or with sudo")
+        raise Refused(
+            msg(
+                "cli_new.database_needs_root", "only root can prepare a database; run this command as root or with sudo"
+            )
+        )
     if fault := label_fault(group):
-        raise click.UsageError(f"--group: {fault}")
+        raise click.UsageError(concat("--group: ", fault))
     file = out or Path(f"{group}.yaml")
     if file.exists():
-        raise Refused(f"{file} exists: nothing is overwritten; choose another --out")
+        raise Refused(msg("cli_new.file_exists", "{path} already exists; choose another --out", path=file))
     if device is not None:
         if cluster or alone or read_address or elsewhere:
             raise click.UsageError(
-                "--disk makes one new database on a shared disk, which is at one site: leave --cluster, --alone,"
-                " --read-address and --site-address out"
+                msg(
+                    "cli_new.disk_is_exclusive",
+                    "--disk creates one new database on a shared disk at one site, so it cannot be combined "
+                    "with --cluster, --alone, --read-address or --site-address",
+                )
             )
         shared_disk_postgresql.prepare(
             device,
@@ -128,9 +136,13 @@ def new_mariadb(volume: str, address: str | None, elsewhere: Sequence[str], grou
     hasys new mariadb --volume data --address 192.0.2.120/24
     """
     if os.geteuid() != 0:
-        raise Refused("only root can prepare a database: type it as root, or with sudo")
+        raise Refused(
+            msg(
+                "cli_new.database_needs_root", "only root can prepare a database; run this command as root or with sudo"
+            )
+        )
     if out.exists():
-        raise Refused(f"{out} exists: nothing is overwritten; choose another --out")
+        raise Refused(msg("cli_new.file_exists", "{path} already exists; choose another --out", path=out))
     mariadb.prepare(
         volume, group, parse_virtual_address(address or replicated_postgresql.prompt_address()), out, elsewhere
     )
@@ -163,12 +175,17 @@ def new_directory(
     hasys new directory /var/lib/mysql --unit mariadb.service --address 192.0.2.170/24
     """
     if os.geteuid() != 0:
-        raise Refused("only root can look into the directory of a service: type it as root, or with sudo")
+        raise Refused(
+            msg(
+                "cli_new.directory_needs_root",
+                "only root can inspect the directory of a service; run this command as root or with sudo",
+            )
+        )
     if fault := label_fault(group):
-        raise click.UsageError(f"--group: {fault}")
+        raise click.UsageError(concat("--group: ", fault))
     file = out or Path(f"{group}.yaml")
     if file.exists():
-        raise Refused(f"{file} exists: nothing is overwritten; choose another --out")
+        raise Refused(msg("cli_new.file_exists", "{path} already exists; choose another --out", path=file))
     if elsewhere and not address:
-        raise click.UsageError("--site-address comes beside --address, which is missing")
+        raise click.UsageError(msg("cli_new.site_address_needs_address", "--site-address requires --address"))
     directories.prepare(path, unit, parse_virtual_address(address) if address else None, group, file, elsewhere)

@@ -11,7 +11,9 @@ import click
 from hasys.api.schema.string_formats import check_directory, check_service_unit
 from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.commands.new.replicated_postgresql import local_node_name
+from hasys.cli.language import echo
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 from hasys.resources.replicated_directory import mount_points
 from hasys.util.files import PUBLIC_MODE, write_new
 from hasys.workflows.new_services.directory import allows_both_to_write, check_directory_nodes, render_manifest
@@ -32,7 +34,7 @@ def prepare(
     local_node = local_node_name()
     nodes = run_with_client(lambda cluster: select_replica_nodes(cluster, local_node))
     if not Path(path).is_dir():
-        raise Refused(f"{path} is no directory on {local_node}")
+        raise Refused(msg("cli_new.not_a_directory", "{path} is not a directory on {node}", path=path, node=local_node))
     addresses = (
         run_with_client(lambda cluster: resolve_addresses(cluster, nodes, address, site_addresses))
         if address is not None
@@ -43,12 +45,32 @@ def prepare(
     write_new(
         file, render_manifest(file, path, group, nodes, unit, addresses, both_may_write=both_may_write), PUBLIC_MODE
     )
-    click.echo(f"{file}: the group {group}: {path} of {local_node}, the same on {', '.join(nodes[1:])}")
+    echo(
+        msg(
+            "cli_new.directory_summary",
+            "{file}: group {group}: {path} on {node}, replicated to {names}",
+            file=file,
+            group=group,
+            path=path,
+            node=local_node,
+            names=", ".join(nodes[1:]),
+        )
+    )
     if os.path.abspath(given_path) != path:
-        click.echo(f"  {given_path} leads there: make the same link on every server")
+        echo(
+            msg(
+                "cli_new.symbolic_link",
+                "  {path} resolves to this directory; create the same link on every server",
+                path=given_path,
+            )
+        )
     if users := mount_points.describe_bypassers([path]):
-        stop_hint = f"systemctl disable --now {unit}, on every server" if unit else "end it first"
-        click.echo(f"  before: {users}: {stop_hint}")
+        stop_hint = (
+            msg("cli_new.disable_unit", "run 'systemctl disable --now {unit}' on every server", unit=unit)
+            if unit
+            else msg("cli_new.stop_process", "stop it")
+        )
+        echo(msg("cli_new.stop_users_first", "  first: {cause}; {advice}", cause=users, advice=stop_hint))
     if addresses is not None:
-        addresses.report_hints(click.echo, file)
-    click.echo(f"  now: hasys apply -f {file} --wait")
+        addresses.report_hints(echo, file)
+    echo(msg("cli_new.now_apply", "  now: hasys apply -f {path} --wait", path=file))

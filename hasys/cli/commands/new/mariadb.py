@@ -6,9 +6,9 @@ import secrets
 from collections.abc import Sequence
 from pathlib import Path
 
-import click
-
 from hasys.cli.cluster_connection import run_with_client
+from hasys.cli.language import echo
+from hasys.model.text import msg
 from hasys.node.new_services import mariadb
 from hasys.util.files import PUBLIC_MODE, write_new
 from hasys.workflows.new_services.mariadb import check_volume_nodes, render_manifest
@@ -28,9 +28,15 @@ def prepare(name: str, group: str, virtual_ip: VirtualAddress, file: Path, site_
     mariadb.init_database(directory, "*" if addresses.remote_nodes else str(virtual_ip.ip), password)
     write_new(file, render_manifest(file, volume, directory, addresses), PUBLIC_MODE)
     login_file = mariadb.save_login(volume.group, str(virtual_ip.ip), password)
-    click.echo(
-        f"{directory}: MariaDB with an empty database; {file}: its address and its server, for the group {volume.group}"
+    echo(
+        msg(
+            "cli_new.mariadb_summary",
+            "{directory}: MariaDB with an empty database; {file}: its address and server for group {group}",
+            directory=directory,
+            file=file,
+            group=volume.group,
+        )
     )
-    addresses.report_hints(click.echo, file)
-    click.echo(f"  now: hasys apply -f {file} --wait")
-    click.echo(f"  then: mariadb --defaults-file={login_file}")
+    addresses.report_hints(echo, file)
+    echo(msg("cli_new.now_apply", "  now: hasys apply -f {path} --wait", path=file))
+    echo(msg("cli_new.then_mariadb", "  then: mariadb --defaults-file={login_file}", login_file=login_file))

@@ -10,7 +10,9 @@ import click
 
 from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.context import current_cluster_dir
+from hasys.cli.language import echo, translate
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 from hasys.node.machine_identity import load_local_members
 from hasys.node.new_services.postgresql import check_source, find_single_cluster, save_password, set_initial_password
 from hasys.resources.postgresql import local_instance_discovery as clusters
@@ -39,40 +41,104 @@ def prepare(
     virtual_ip = parse_virtual_address(address or prompt_address())
     read_ip = parse_virtual_address(read_address, "--read-address") if read_address else None
     if read_ip is not None and read_ip.ip == virtual_ip.ip:
-        raise Refused(f"--read-address: {read_ip.ip} is where clients write: use a second free one")
+        raise Refused(
+            msg(
+                "cli_new.read_address_in_use",
+                "--read-address: {address} is already the write address; use another free address",
+                address=read_ip.ip,
+            )
+        )
     alone = alone or (_prompt_alone_policy() if sys.stdin.isatty() and address is None else ALONE_CHOICES[0])
     nodes = run_with_client(lambda client: select_replica_nodes(client, local_node))
     addresses = run_with_client(lambda client: resolve_addresses(client, nodes, virtual_ip, site_addresses))
     run_with_client(lambda client: check_standbys(client, nodes, name, installation.version, installation.config))
     write_new(file, render_manifest(file, group, nodes, name, virtual_ip, alone, read_ip, addresses), PUBLIC_MODE)
-    click.echo(f"{file}: the group {group}: PostgreSQL {name} of {local_node}, copied to {', '.join(nodes[1:])}")
-    addresses.report_hints(click.echo, file)
+    echo(
+        msg(
+            "cli_new.postgresql_summary",
+            "{file}: group {group}: PostgreSQL {name} on {node}, replicated to {names}",
+            file=file,
+            group=group,
+            name=name,
+            node=local_node,
+            names=", ".join(nodes[1:]),
+        )
+    )
+    addresses.report_hints(echo, file)
     if unlogged.has_unlogged_relations(installation):
-        click.echo("  PostgreSQL does not replicate unlogged tables, so they are empty after a switchover or failover")
+        echo(
+            msg(
+                "cli_new.unlogged_tables",
+                "  PostgreSQL does not replicate unlogged tables, so they are empty after a switchover or failover",
+            )
+        )
     if not will_apply:
-        click.echo(f"  now: hasys apply -f {file} --wait")
+        echo(msg("cli_new.now_apply", "  now: hasys apply -f {path} --wait", path=file))
     password = set_initial_password(installation)
-    password_hint = f"(its password: {save_password(virtual_ip.ip, password)})" if password else "(with its password)"
+    password_hint = (
+        msg("cli_new.password_saved", "(the password is in {path})", path=save_password(virtual_ip.ip, password))
+        if password
+        else msg("cli_new.existing_password", "(with its existing password)")
+    )
     if password and read_ip is not None:
         save_password(read_ip.ip, password)
-    click.echo(f"  then: psql -h {virtual_ip.ip} -U postgres      {password_hint}")
+    echo(
+        msg(
+            "cli_new.then_psql",
+            "  then: psql -h {address} -U postgres      {hint}",
+            address=virtual_ip.ip,
+            hint=password_hint,
+        )
+    )
 
 
 def prompt_address() -> str:
     """Prompt for the client address. Raises :class:`Refused` if there is no terminal."""
     if not sys.stdin.isatty():
-        raise Refused("--address is missing: the virtual IP at which clients find the database, as in 192.0.2.120/24")
-    return str(click.prompt("Address for clients, free in the network of the servers, as in 192.0.2.120/24"))
+        raise Refused(
+            msg(
+                "cli_new.address_required",
+                "--address is required: specify the virtual IP address for the database's clients, such as "
+                "192.0.2.120/24",
+            )
+        )
+    return str(
+        click.prompt(
+            translate(
+                msg(
+                    "cli_new.ask_address",
+                    "Virtual IP address for clients (unused, in the servers' network), such as 192.0.2.120/24",
+                )
+            )
+        )
+    )
 
 
 def _prompt_alone_policy() -> str:
-    click.echo("When one copy is left: GoOn confirms commits that it alone has; Wait lets them wait for a second copy.")
-    return str(click.prompt("When one copy is left", type=click.Choice(ALONE_CHOICES), default=ALONE_CHOICES[0]))
+    echo(
+        msg(
+            "cli_new.alone_policy_help",
+            "When only one replica is left, GoOn acknowledges commits without a standby, and Wait blocks them "
+            "until a second replica is available.",
+        )
+    )
+    return str(
+        click.prompt(
+            translate(msg("cli_new.ask_alone_policy", "When only one replica is left")),
+            type=click.Choice(ALONE_CHOICES),
+            default=ALONE_CHOICES[0],
+        )
+    )
 
 
 def local_node_name() -> str:
     """Return the name of this host in the cluster. Raises :class:`Refused` if the host is not exactly one member."""
     members = load_local_members(current_cluster_dir().glob("*/node.yaml"))
     if len(members) != 1:
-        raise Refused("this machine is no member of the cluster: type it on the server whose data count")
+        raise Refused(
+            msg(
+                "cli_new.not_a_member",
+                "this machine is not a member of the cluster; run this command on the server that has the data to keep",
+            )
+        )
     return members[0].name

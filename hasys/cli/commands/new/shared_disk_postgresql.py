@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from pathlib import Path
 
-import click
-
 from hasys.cli.cluster_connection import run_with_client
+from hasys.cli.language import echo
+from hasys.model.text import msg
 from hasys.node.new_services.empty_disk import check_disk
 from hasys.node.new_services.postgresql import create_on_disk, newest_postgres_bin, save_password
 from hasys.util.files import PUBLIC_MODE, write_new
@@ -21,9 +21,25 @@ def prepare(disk: str, virtual_ip: VirtualAddress, group: str, file: Path, *, wi
     nodes = run_with_client(lambda cluster: select_servers(cluster, device, bin_dir))
     password = create_on_disk(device, bin_dir, str(virtual_ip.ip), mount_point_of(group))
     write_new(file, render_manifest(file, group, nodes, device, f"{virtual_ip}", bin_dir), PUBLIC_MODE)
-    click.echo(f"{device}: PostgreSQL {bin_dir.parent.name} with an empty database; {file}: the group {group} for it")
+    echo(
+        msg(
+            "cli_new.shared_disk_summary",
+            "{device}: PostgreSQL {version} with an empty database; {file}: group {group}, which runs it",
+            device=device,
+            version=bin_dir.parent.name,
+            file=file,
+            group=group,
+        )
+    )
     if not will_apply:
-        click.echo(f"  now: hasys apply -f {file} --wait")
-    click.echo(
-        f"  then: psql -h {virtual_ip.ip} -U postgres      (its password: {save_password(virtual_ip.ip, password)})"
+        echo(msg("cli_new.now_apply", "  now: hasys apply -f {path} --wait", path=file))
+    echo(
+        msg(
+            "cli_new.then_psql",
+            "  then: psql -h {address} -U postgres      {hint}",
+            address=virtual_ip.ip,
+            hint=msg(
+                "cli_new.password_saved", "(the password is in {path})", path=save_password(virtual_ip.ip, password)
+            ),
+        )
     )

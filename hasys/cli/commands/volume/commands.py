@@ -13,6 +13,7 @@ from hasys.cli.context import context_option
 from hasys.cli.name_completion import GROUP, NODE, fetch_object_names
 from hasys.cli.output.printing import output_option, print_message
 from hasys.model.drbd_volume_config import DEFAULT_RECONNECT_SECONDS, FILE_SYSTEMS
+from hasys.model.text import msg
 
 
 class SizeType(click.ParamType[int]):
@@ -25,7 +26,11 @@ class SizeType(click.ParamType[int]):
         text = str(value).upper().removesuffix("B").removesuffix("I")
         unit = "KMGT".find(text[-1:]) + 1
         if not text[:-1].isdecimal() or not unit or not int(text[:-1]):
-            self.fail(f"{value}: write a size like 500M, 10G or 1T", param, ctx)
+            self.fail(
+                msg("cli_volume.invalid_size", "{value}: expected a size such as 500M, 10G or 1T", value=value),
+                param,
+                ctx,
+            )
         return int(text[:-1]) * (1 << 10 * unit)
 
 
@@ -65,7 +70,13 @@ def _parse_per_node(option: str, arguments: Sequence[str]) -> dict[str, str]:
         node, equals, value = argument.partition("=")
         values[node if equals else ""] = value if equals else argument
     if len(values) < len(arguments) or "" in values.values():
-        raise click.UsageError(f"{option}: once for both nodes, or once for each as in n1=...")
+        raise click.UsageError(
+            msg(
+                "cli_volume.invalid_per_node_option",
+                "{option}: specify it once for both nodes, or once for each node, as in n1=...",
+                option=option,
+            )
+        )
     return values
 
 
@@ -131,12 +142,19 @@ def create(
     if fault := label_fault(name) or label_fault(group):
         raise click.UsageError(fault)
     if bool(disks) == bool(size):
-        raise click.UsageError("name the disks (--disk /dev/sdb1), or the size of a file on each node (--size 10G)")
+        raise click.UsageError(
+            msg(
+                "cli_volume.disk_or_size",
+                "specify either the disks (--disk /dev/sdb1) or the size of a file on each node (--size 10G)",
+            )
+        )
     if not 1 <= reconnect <= 120:
-        raise click.UsageError("--reconnect: between 1s and 2m")
+        raise click.UsageError(msg("cli_volume.invalid_reconnect", "--reconnect must be between 1s and 2m"))
     by_node = _parse_per_node("--address", addresses)
     if "" in by_node:
-        raise click.UsageError("--address: one for each node, as in n1=192.0.2.11")
+        raise click.UsageError(
+            msg("cli_volume.address_per_node", "--address: specify one for each node, as in n1=192.0.2.11")
+        )
     request = VolumeRequest(
         name, group, mount, fs, _parse_per_node("--disk", disks), size or 0, by_node, int(reconnect)
     )
@@ -217,7 +235,9 @@ def resolve(name: str, group: str, victim: str, aside: str) -> None:
     from hasys.workflows.volumes.remote_steps import with_volume
 
     if not aside.startswith("/"):
-        raise click.UsageError(f"--aside {aside}: write the whole path")
+        raise click.UsageError(
+            msg("cli_volume.aside_not_absolute", "--aside {path}: the path must be absolute", path=aside)
+        )
     run_with_client(
         lambda cluster: with_volume(
             cluster, name, group, lambda info: repair.resolve(cluster, info, victim, aside, print_message)
@@ -289,5 +309,12 @@ def remove(name: str, group: str, erase: str) -> None:
     from hasys.workflows.volumes import resize_remove
 
     if erase not in ("", name):
-        raise click.UsageError(f"--erase {erase}: to erase the data of {name} type --erase {name}")
+        raise click.UsageError(
+            msg(
+                "cli_volume.erase_mismatch",
+                "--erase {value}: to erase the data of {name}, use --erase {name}",
+                value=erase,
+                name=name,
+            )
+        )
     run_with_client(lambda cluster: resize_remove.remove(cluster, name, group, print_message, erase=bool(erase)))

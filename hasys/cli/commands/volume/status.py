@@ -11,6 +11,7 @@ from hasys.cli.output.printing import print_json, print_message, print_table
 from hasys.model.drbd_status import STAND_ALONE
 from hasys.model.drbd_volume_config import format_size
 from hasys.model.errors import NotFound
+from hasys.model.text import msg
 from hasys.workflows.volumes.remote_steps import (
     VolumeInfo,
     format_time_left,
@@ -18,20 +19,26 @@ from hasys.workflows.volumes.remote_steps import (
     query_states,
 )
 
-COLUMNS = ("VOLUME", "NODE", "ROLE", "DISK", "CONNECTION", "DIFFERS", "LEFT")
+COLUMNS = ("VOLUME", "NODE", "ROLE", "DISK", "CONNECTION", "OUT OF SYNC", "TIME LEFT")
 
 
 async def print_status(cluster: ClusterClient, name: str, group: str, output: str) -> None:
     """Print the state of the matching volumes. Raises :class:`NotFound`."""
     matches = await list_volumes(cluster, name, group)
     if name and not matches:
-        raise NotFound(f"there is no replicated volume {name}: hasys volume status lists them")
+        raise NotFound(
+            msg(
+                "cli_volume.not_found",
+                "replicated volume {name} not found; list them with 'hasys volume status'",
+                name=name,
+            )
+        )
     reports = await asyncio.gather(*(query_states(cluster, volume) for volume in matches))
     if output == "json":
         print_json([json_document(volume, by_node) for volume, by_node in zip(matches, reports, strict=True)])
         return
     if not matches:
-        print_message("no replicated volumes: hasys volume create makes one")
+        print_message(msg("cli_volume.none", "no replicated volumes; create one with 'hasys volume create'"))
         return
     print_table(
         COLUMNS, [row for volume, by_node in zip(matches, reports, strict=True) for row in table_rows(volume, by_node)]
@@ -57,12 +64,23 @@ def hint_lines(volume: VolumeInfo, by_node: dict[str, Any]) -> Iterator[str]:
     """Yield the problems of a volume, with a suggested command where there is one."""
     for node, state in by_node.items():
         if "down" in state:
-            yield f"{volume.name} on {node}: {state['down']}"
+            yield msg(
+                "cli_volume.node_down",
+                "{volume} on {node}: {cause}",
+                volume=volume.name,
+                node=node,
+                cause=state["down"],
+            )
     standalone = [
         node for node, state in by_node.items() if any(p["state"] == STAND_ALONE for p in state.get("peers", ()))
     ]
     if standalone:
-        yield f"{volume.name} is not replicated: {', '.join(standalone)} gave up: hasys volume connect {volume.name}"
+        yield msg(
+            "cli_volume.disconnected",
+            "{volume} is not being replicated: {names} stopped reconnecting; run 'hasys volume connect {volume}'",
+            volume=volume.name,
+            names=", ".join(standalone),
+        )
 
 
 def json_document(volume: VolumeInfo, by_node: dict[str, Any]) -> dict[str, Any]:
