@@ -33,5 +33,5 @@ async def run_until_cancelled(name: str, component: Callable[[], Awaitable[objec
     except asyncio.CancelledError as e:
         if is_task_cancelling():
             raise
-        raise UnexpectedExit(f"{name} ended: what it waited for was cancelled") from e
-    raise UnexpectedExit(f"{name} ended without being asked")
+        raise UnexpectedExit(f"{name} exited because something that it awaited was cancelled") from e
+    raise UnexpectedExit(f"{name} exited unexpectedly")

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from hasys.model.errors import ConfigRefused
+from hasys.model.text import msg
 
 EXPIRY_WARNING_SECONDS = 60 * 86_400.0
 """How long before a certificate expires the warnings begin."""
@@ -44,7 +45,9 @@ def read_validity(certificate: Path) -> Validity:
     except OSError as e:
         raise ConfigRefused(f"{certificate}: {e.strerror}") from None
     except (ValueError, IndexError):
-        raise ConfigRefused(f"{certificate}: not a certificate in PEM form") from None
+        raise ConfigRefused(
+            msg("certificate_file.not_pem", "{path}: not a PEM certificate", path=certificate)
+        ) from None
 
 
 def is_clock_behind(certificate: Path, now: float | None = None) -> bool:
@@ -69,9 +72,12 @@ def wrong_clock_message(certificate: Path) -> str:
         datetime.datetime.fromtimestamp(timestamp, datetime.UTC).strftime("%Y-%m-%d %H:%M")
         for timestamp in (time.time(), read_validity(certificate).not_before)
     )
-    return (
-        f"the clock of this machine is wrong: it says {now} UTC, before its certificate begins ({not_before}): set it; "
-        "or, if it is right, 'hasys init' ran by a wrong one"
+    return msg(
+        "certificate_file.clock_behind",
+        "the system clock reads {now} UTC, before this machine's certificate becomes valid ({not_before}); "
+        "set the clock, or, if it is correct, 'hasys init' ran with a wrong clock",
+        now=now,
+        not_before=not_before,
     )
 
 

@@ -36,7 +36,7 @@ def decode(hint: Any, line: bytes | bytearray | memoryview) -> Any:
     try:
         raw = json.loads(bytes(line))
     except (ValueError, RecursionError):
-        raise DecodeError("not a line of JSON") from None
+        raise DecodeError("not a valid JSON line") from None
     return _decode_value(hint, raw, "")
 
 
@@ -86,7 +86,7 @@ def _decode_value(hint: Any, raw: Any, path: str, codes: str = "") -> Any:
         return float(raw)
     if type(raw) is hint:
         return restore_codes(raw, codes) if hint is str else raw
-    raise DecodeError(f"{path or 'the line'}: {ascii(raw)[:80]} is not expected there")
+    raise DecodeError(f"{path or 'the line'}: unexpected value {ascii(raw)[:80]}")
 
 
 def _decode_union(hints: tuple[Any, ...], raw: Any, path: str, codes: str) -> Any:
@@ -97,7 +97,7 @@ def _decode_union(hints: tuple[Any, ...], raw: Any, path: str, codes: str) -> An
         hint for hint in hints if hint is not NoneType and (not is_dataclass(hint) or _wire_name(hint) == type_name)
     ]
     if not candidates:
-        raise DecodeError(f"{path or 'the line'}: {ascii(type_name)[:80]} is unknown")
+        raise DecodeError(f"{path or 'the line'}: unknown type {ascii(type_name)[:80]}")
     return _decode_value(candidates[0], raw, path, codes)
 
 

@@ -13,6 +13,7 @@ from typing import BinaryIO
 from hasys.linux import syscalls
 from hasys.model.encodings import decode
 from hasys.model.errors import ConfigRefused, Refused
+from hasys.model.text import msg
 
 PUBLIC_MODE = 0o644
 """The mode of a world-readable file."""
@@ -128,7 +129,14 @@ def check_private(file: Path) -> None:
     """
     mode = file.stat().st_mode
     if mode & (stat.S_IRWXG | stat.S_IRWXO):
-        raise ConfigRefused(f"{file} can be read by others (mode {stat.S_IMODE(mode):04o}): chmod 600 it")
+        raise ConfigRefused(
+            msg(
+                "private_file.accessible",
+                "{path} is accessible to other users (mode {mode:04o}); run chmod 600 on it",
+                path=file,
+                mode=stat.S_IMODE(mode),
+            )
+        )
 
 
 def signature(path: Path) -> tuple[int, int, int] | None:
@@ -155,8 +163,28 @@ def ensure_private_directory(path: Path) -> None:
         return
     status = path.lstat()
     if stat.S_ISLNK(status.st_mode):
-        raise ConfigRefused(f"{path} is a symbolic link: remove it, or name the folder itself")
+        raise ConfigRefused(
+            msg(
+                "private_file.directory_is_link",
+                "{path} is a symbolic link; remove it, or specify the directory itself",
+                path=path,
+            )
+        )
     if status.st_uid not in (0, os.geteuid()):
-        raise ConfigRefused(f"{path} belongs to another user (uid {status.st_uid}): remove it")
+        raise ConfigRefused(
+            msg(
+                "private_file.directory_foreign_owner",
+                "{path} belongs to another user (uid {uid}); remove it",
+                path=path,
+                uid=status.st_uid,
+            )
+        )
     if status.st_mode & (stat.S_IWGRP | stat.S_IWOTH):
-        raise ConfigRefused(f"{path} can be written by others (mode {stat.S_IMODE(status.st_mode):04o}): chmod 700 it")
+        raise ConfigRefused(
+            msg(
+                "private_file.directory_writable",
+                "{path} is writable by other users (mode {mode:04o}); run chmod 700 on it",
+                path=path,
+                mode=stat.S_IMODE(status.st_mode),
+            )
+        )

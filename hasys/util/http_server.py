@@ -61,11 +61,11 @@ class HttpServer:
                 if str(e) != last_error:
                     last_error = str(e)
                     where = f"{self.address or 'any address'} port {self.port}"
-                    log.warning("%s: cannot serve on %s yet: %s", self._name, where, e.strerror)
+                    log.warning("%s: cannot listen on %s yet: %s", self._name, where, e.strerror)
                 await asyncio.sleep(BIND_RETRY_SECONDS)
                 continue
             self.port = server.sockets[0].getsockname()[1]
-            log.info("%s: served on port %d", self._name, self.port)
+            log.info("%s: listening on port %d", self._name, self.port)
             self.ready.set()
             try:
                 async with server:

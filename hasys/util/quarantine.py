@@ -22,6 +22,7 @@ from typing import Any
 
 from hasys.model.errors import NotFound, Refused
 from hasys.model.rates import format_bytes
+from hasys.model.text import msg
 from hasys.util.files import replace_file, sync_directory
 
 MAX_RESERVE_BYTES = 1 << 30
@@ -144,7 +145,13 @@ class Quarantine:
         for entry in self.entries():
             if entry.id == entry_id:
                 return entry
-        raise NotFound(f"this node has no quarantine entry {entry_id}; 'hasys quarantine list' shows its entries")
+        raise NotFound(
+            msg(
+                "quarantine_store.entry_not_found",
+                "this node has no quarantine entry {entry_id}; 'hasys quarantine list' shows its entries",
+                entry_id=entry_id,
+            )
+        )
 
     def delete(self, entry: QuarantineEntry, location: Path | None = None) -> None:
         """Delete the data and then the record. ``location`` is the path to data that a mount hides."""
@@ -200,8 +207,14 @@ def check_space(parent: Path, needed: int, source: str) -> None:
     """Raise :class:`NoSpace` unless ``needed`` bytes and a reserve are free on the file system of ``parent``."""
     if not has_space(parent, needed):
         raise NoSpace(
-            f"cannot quarantine {source} because {parent} has too little free space for {format_bytes(needed)}; "
-            "free some space there, or delete old entries with 'hasys quarantine delete'"
+            msg(
+                "quarantine_store.no_space",
+                "cannot quarantine {source} because {parent} has too little free space for {needed}; free some "
+                "space there, or delete old entries with 'hasys quarantine delete'",
+                source=source,
+                parent=parent,
+                needed=format_bytes(needed),
+            )
         )
 
 

@@ -15,6 +15,7 @@ from pathlib import Path
 
 from hasys.linux import procfs
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 from hasys.util.files import ensure_private_directory
 
 
@@ -40,7 +41,7 @@ class ProcessIdentity:
     def of_child(cls, pid: int) -> ProcessIdentity:
         """Return the identity of a child that has not been reaped. Its PID is still valid even if it has exited."""
         status = procfs.stat(pid)
-        assert status is not None, "its entry stays until somebody waits for it"
+        assert status is not None, "a child keeps its /proc entry until it is reaped"
         return cls(pid, status.start_time)
 
     @property
@@ -74,8 +75,16 @@ class RoleLock:
         except BlockingIOError:
             os.close(descriptor)
             holder = self.holder()
-            description = f"pid {holder.pid}" if holder else "another process"
-            raise AlreadyRunning(f"the {self.role} of this node runs already ({description}, {self.path})") from None
+            description = f"pid {holder.pid}" if holder else msg("role_lock.unknown_holder", "another process")
+            raise AlreadyRunning(
+                msg(
+                    "role_lock.already_running",
+                    "the {process} of this node is already running ({holder}, {path})",
+                    process=self.role,
+                    holder=description,
+                    path=self.path,
+                )
+            ) from None
         identity = ProcessIdentity.of(os.getpid())
         assert identity is not None
         record = {"pid": identity.pid, "startTime": identity.start_time, "starts": self.starts() + 1}

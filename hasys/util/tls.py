@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from hasys.model.errors import HasysError
+from hasys.model.text import msg
 from hasys.util.certificate_validity import is_clock_behind
 
 _NO_CHECK_TIME = ssl.VerifyFlags(0x200000)  # X509_V_FLAG_NO_CHECK_TIME, X509_VERIFY_PARAM_set_flags(3)
@@ -39,5 +40,11 @@ def node_name(certificate: Mapping[str, Any] | None) -> str:
     parts: Iterable[Any] = (certificate or {}).get("subject", ())
     subject = {key: value for part in parts for key, value in part}
     if subject.get("organizationalUnitName") != "node" or "commonName" not in subject:
-        raise NotANodeCertificate(f"the certificate of {subject.get('commonName', 'nobody')} is no node's certificate")
+        raise NotANodeCertificate(
+            msg(
+                "peer_certificate.not_a_node",
+                "the certificate of {name} is not a node certificate",
+                name=subject.get("commonName", "(unnamed)"),
+            )
+        )
     return str(subject["commonName"])
