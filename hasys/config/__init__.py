@@ -12,6 +12,7 @@ from pathlib import Path
 
 from hasys.model.errors import Refused
 from hasys.model.telemetry_config import TelemetryConfig
+from hasys.model.text import msg
 from hasys.model.timing import LEGACY_PROFILES, Timing
 
 API_PORT, RAFT_PORT, LEASE_PORT = 7411, 7412, 7413
@@ -74,14 +75,34 @@ class Member:
 
     @property
     def site_phrase(self) -> str:
-        return f"at site {self.site}" if self.site else "at the first site"
+        return (
+            msg("node_config.at_site", "at site {site}", site=self.site)
+            if self.site
+            else msg("node_config.at_first_site", "at the first site")
+        )
 
     def check_update(self, updated: Member) -> None:
         """Raise :class:`Refused` if ``updated`` changes the role or the site. Only the addresses may change."""
         if self.role != updated.role:
-            raise Refused(f"{self.name} is a {self.role}: remove it before it returns as a {updated.role}")
+            raise Refused(
+                msg(
+                    "node_config.role_change",
+                    "cannot change the role of {node} from {role} to {new_role}; remove the member, then add it again",
+                    node=self.name,
+                    role=self.role,
+                    new_role=updated.role,
+                )
+            )
         if self.site != updated.site:
-            raise Refused(f"{self.name} stands {self.site_phrase}: remove it before it returns {updated.site_phrase}")
+            raise Refused(
+                msg(
+                    "node_config.site_change",
+                    "{node} is {site}; remove it before adding it again {new_site}",
+                    node=self.name,
+                    site=self.site_phrase,
+                    new_site=updated.site_phrase,
+                )
+            )
 
     @property
     def api_endpoints(self) -> tuple[str, ...]:

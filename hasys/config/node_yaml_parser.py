@@ -34,6 +34,7 @@ from hasys.config import (
 from hasys.model import telemetry_config
 from hasys.model.errors import ConfigRefused
 from hasys.model.telemetry_config import TelemetryConfig
+from hasys.model.text import concat, msg
 from hasys.model.timing import LEGACY_PROFILES, PROFILES, InvalidTiming, Timing, resolve_profile, timing_settings
 from hasys.util.files import check_private, read_text
 
@@ -44,7 +45,9 @@ class _NoAliasLoader(yaml.SafeLoader):
     def compose_node(self, parent: yaml.Node | None, index: int) -> yaml.Node | None:
         if self.check_event(yaml.AliasEvent):
             mark = self.peek_event().start_mark  # type: ignore[no-untyped-call]  # untyped in the stubs
-            raise yaml.constructor.ConstructorError(None, None, "aliases (*) are not taken here", mark)
+            raise yaml.constructor.ConstructorError(
+                None, None, msg("node_config.yaml_alias", "aliases (*) are not allowed"), mark
+            )
         return super().compose_node(parent, index)
 
 
@@ -53,7 +56,7 @@ def read_yaml(text: str) -> Any:
     try:
         return yaml.load(text, Loader=_NoAliasLoader)  # noqa: S506  # a SafeLoader
     except RecursionError:
-        raise yaml.YAMLError("nested too deeply") from None
+        raise yaml.YAMLError(msg("node_config.yaml_too_deep", "nested too deeply")) from None
     except (ValueError, OverflowError) as e:  # a malformed number or date
         raise yaml.YAMLError(str(e)) from None
 
@@ -66,13 +69,28 @@ def load(path: Path | str) -> NodeConfig:
     try:
         text = read_text(path)
     except OSError as e:
-        raise ConfigRefused(f"{path}: {e.strerror}: give the node.yaml that 'hasys init' wrote") from None
+        raise ConfigRefused(
+            msg(
+                "node_config.unreadable",
+                "{path}: {output}; specify the node.yaml that 'hasys init' wrote",
+                path=path,
+                output=e.strerror,
+            )
+        ) from None
     try:
         raw = read_yaml(text)
     except yaml.YAMLError as e:
         mark = getattr(e, "problem_mark", None)
         line = f":{mark.line + 1}" if mark else ""
-        raise ConfigRefused(f"{path}{line}: not YAML: {getattr(e, 'problem', e)}") from None
+        raise ConfigRefused(
+            msg(
+                "node_config.invalid_yaml",
+                "{path}{line}: invalid YAML: {error}",
+                path=path,
+                line=line,
+                error=str(getattr(e, "problem", e)),
+            )
+        ) from None
     return _ConfigParser(path.resolve(), raw).config()
 
 
@@ -98,19 +116,33 @@ class _ConfigParser:
     def __init__(self, path: Path, raw: Any) -> None:
         self.path = path
         if not isinstance(raw, dict):
-            raise ConfigRefused(f"{path}: expected a mapping with the fields {', '.join(sorted(self.KEYS))}")
+            raise ConfigRefused(
+                msg(
+                    "node_config.not_a_mapping",
+                    "{path}: expected a mapping with the fields {names}",
+                    path=path,
+                    names=", ".join(sorted(self.KEYS)),
+                )
+            )
         self.raw = raw
         for key in raw:
             if key not in self.KEYS:
-                self.refuse(str(key), f"unknown field; known are {', '.join(sorted(self.KEYS))}")
+                self.refuse(
+                    str(key),
+                    msg(
+                        "node_config.unknown_top_level_field",
+                        "unknown field; valid fields are {names}",
+                        names=", ".join(sorted(self.KEYS)),
+                    ),
+                )
 
     def refuse(self, field: str, reason: str) -> Any:
-        raise ConfigRefused(f"{self.path}: {field}: {reason}")
+        raise ConfigRefused(concat(self.path, ": ", field, ": ", reason))
 
     def text(self, source: dict[str, Any], key: str, field_path: str, default: str | None = None) -> str:
         value = source.get(key, default)
         if not isinstance(value, str) or not value:
-            self.refuse(field_path, f"expected text, got {value!r}")
+            self.refuse(field_path, msg("node_config.expected_string", "expected a string, got {value!r}", value=value))
         return str(value)
 
     def choice(
@@ -124,7 +156,15 @@ class _ConfigParser:
     ) -> str:
         value = self.text(source, key, field_path, default)
         if value not in options:
-            self.refuse(field_path, f"{value!r}: {hint or 'use one of ' + ', '.join(options)}")
+            self.refuse(
+                field_path,
+                msg(
+                    "node_config.invalid_choice",
+                    "invalid value {value!r}; {advice}",
+                    value=value,
+                    advice=hint or msg("node_config.use_one_of", "use one of {names}", names=", ".join(options)),
+                ),
+            )
         return value
 
     def positive_int(
@@ -133,13 +173,20 @@ class _ConfigParser:
         """Return an integer from 1 to ``maximum``."""
         value = source.get(key, default)
         if not isinstance(value, int) or isinstance(value, bool) or not 1 <= value <= maximum:
-            self.refuse(field_path, f"{value!r}{hint}")
+            self.refuse(field_path, concat(f"{value!r}", hint))
         return int(value)
 
     def label(self, source: dict[str, Any], key: str, field_path: str) -> str:
         value = self.text(source, key, field_path)
         if not DNS_LABEL.match(value):
-            self.refuse(field_path, f"{value!r} is no DNS label: use a-z, 0-9 and '-', at most 63 characters")
+            self.refuse(
+                field_path,
+                msg(
+                    "node_config.invalid_label",
+                    "{value!r} is not a valid DNS label; use a-z, 0-9 and '-', at most 63 characters",
+                    value=value,
+                ),
+            )
         return value
 
     def file(self, source: dict[str, Any], key: str, field_path: str, default: str) -> Path:
@@ -148,43 +195,78 @@ class _ConfigParser:
     def members(self) -> tuple[Member, ...]:
         raw = self.raw.get("members")
         if not isinstance(raw, list) or not raw or len(raw) > SMALL_CLUSTER_MEMBERS:
-            self.refuse("members", f"expected a list of 1 to {SMALL_CLUSTER_MEMBERS} members")
+            self.refuse(
+                "members",
+                msg(
+                    "node_config.invalid_member_list",
+                    "expected a list of 1 to {limit} members",
+                    limit=SMALL_CLUSTER_MEMBERS,
+                ),
+            )
         members = tuple(self.member(i, m) for i, m in enumerate(raw or ()))
         names = [m.name for m in members]
         if len(set(names)) != len(names):
-            self.refuse("members", "two members have the same name")
+            self.refuse("members", msg("node_config.duplicate_member", "two members have the same name"))
         seen: dict[tuple[str, int], str] = {}
         for m in members:
             for address in m.addresses:
                 for port in {m.api_port, m.raft_port}:
                     if seen.setdefault((address, port), m.name) != m.name:
-                        self.refuse("members", f"{m.name} and {seen[address, port]} both use {address} port {port}")
+                        self.refuse(
+                            "members",
+                            msg(
+                                "node_config.port_conflict",
+                                "{node} and {other} both use {address} port {port}",
+                                node=m.name,
+                                other=seen[address, port],
+                                address=address,
+                                port=port,
+                            ),
+                        )
         return members
 
     def member(self, index: int, raw: Any) -> Member:
         field_path = f"members[{index}]"
         if not isinstance(raw, dict):
-            self.refuse(field_path, "expected a mapping with name, role, addresses")
+            self.refuse(
+                field_path, msg("node_config.member_not_a_mapping", "expected a mapping with name, role, addresses")
+            )
         for key in raw:
             if key not in ("name", "role", "addresses", "apiPort", "raftPort", "leasePort", "site", "copies"):
-                self.refuse(f"{field_path}.{key}", "unknown field")
+                self.refuse(f"{field_path}.{key}", msg("node_config.unknown_member_field", "unknown field"))
         role = self.choice(raw, "role", f"{field_path}.role", "Voter", ROLES)
         addresses = raw.get("addresses")
         if not isinstance(addresses, list) or not 1 <= len(addresses) <= 8:
-            self.refuse(f"{field_path}.addresses", "expected a list of 1 to 8 IP addresses")
+            self.refuse(
+                f"{field_path}.addresses",
+                msg("node_config.invalid_address_list", "expected a list of 1 to 8 IP addresses"),
+            )
         for address in addresses:
             try:
                 ipaddress.ip_address(address)
             except ValueError:
-                self.refuse(f"{field_path}.addresses", f"{address!r} is no IP address")
+                self.refuse(
+                    f"{field_path}.addresses",
+                    msg("node_config.invalid_address", "{address!r} is not an IP address", address=address),
+                )
         api, raft, lease = (
-            self.positive_int(raw, key, f"{field_path}.{key}", default, 65535, " is no port: use 1 to 65535")
+            self.positive_int(
+                raw,
+                key,
+                f"{field_path}.{key}",
+                default,
+                65535,
+                msg("node_config.invalid_port", " is not a valid port; use 1 to 65535"),
+            )
             for key, default in (("apiPort", API_PORT), ("raftPort", RAFT_PORT), ("leasePort", LEASE_PORT))
         )
         site = self.label(raw, "site", f"{field_path}.site") if "site" in raw else ""
         name, copies = self.label(raw, "name", f"{field_path}.name"), raw.get("copies", False)
         if not isinstance(copies, bool):
-            self.refuse(f"{field_path}.copies", f"{copies!r}: use true or false")
+            self.refuse(
+                f"{field_path}.copies",
+                msg("node_config.invalid_boolean", "invalid value {value!r}; use true or false", value=copies),
+            )
         return Member(name, role, tuple(map(str, addresses)), api, raft, lease, site, copies)
 
     def policy(self, members: tuple[Member, ...]) -> str:
@@ -192,7 +274,13 @@ class _ConfigParser:
             return ""
         policy = self.choice(self.raw, "policy", "policy", None, POLICIES)
         if len(members) != 2 or not all(m.role == "Voter" for m in members):
-            self.refuse("policy", "it is for two nodes that both vote, and nobody else: leave it out")
+            self.refuse(
+                "policy",
+                msg(
+                    "node_config.policy_needs_two_nodes",
+                    "applies only to a cluster of exactly two voters; remove this field",
+                ),
+            )
         return policy
 
     def arbiter(self) -> Path | None:
@@ -200,14 +288,27 @@ class _ConfigParser:
         if "arbiter" not in self.raw:
             if needed:
                 self.refuse(
-                    "arbiter", "policy arbiter needs the disk that both nodes share: arbiter: /dev/disk/by-id/..."
+                    "arbiter",
+                    msg(
+                        "node_config.arbiter_required",
+                        "policy arbiter requires a disk that both nodes share, such as arbiter: /dev/disk/by-id/...",
+                    ),
                 )
             return None
         if not needed:
-            self.refuse("arbiter", "it is the disk of policy arbiter: leave it out")
+            self.refuse(
+                "arbiter", msg("node_config.arbiter_unused", "applies only to policy arbiter; remove this field")
+            )
         path = Path(self.text(self.raw, "arbiter", "arbiter"))
         if not path.is_absolute():
-            self.refuse("arbiter", f"{str(path)!r}: write the whole path, as in /dev/disk/by-id/...")
+            self.refuse(
+                "arbiter",
+                msg(
+                    "node_config.arbiter_not_absolute",
+                    "{path!r} is not an absolute path; use one such as /dev/disk/by-id/...",
+                    path=str(path),
+                ),
+            )
         return path
 
     def config(self) -> NodeConfig:
@@ -215,12 +316,20 @@ class _ConfigParser:
         cluster = self.label(self.raw, "cluster", "cluster")
         members = self.members()
         if name not in {m.name for m in members}:
-            self.refuse("node", f"{name!r} is not among the members {', '.join(m.name for m in members)}")
+            self.refuse(
+                "node",
+                msg(
+                    "node_config.node_not_a_member",
+                    "{node!r} is not one of the members ({names})",
+                    node=name,
+                    names=", ".join(m.name for m in members),
+                ),
+            )
         profile_name = self.choice(self.raw, "profile", "profile", "default", PROFILES)
         timing = self.timing(profile_name)
         tls = self.raw.get("tls", {})
         if not isinstance(tls, dict):
-            self.refuse("tls", "expected a mapping with ca, certificate, key")
+            self.refuse("tls", msg("node_config.tls_not_a_mapping", "expected a mapping with ca, certificate, key"))
         config = NodeConfig(
             path=self.path,
             cluster=cluster,
@@ -241,7 +350,12 @@ class _ConfigParser:
             common_stop=self.node_command("commonStop", "5m"),
             watchdog=self.watchdog(timing.ttl),
             last_resort=self.choice(
-                self.raw, "lastResort", "lastResort", "restart", ("restart", "none"), "use restart, or none"
+                self.raw,
+                "lastResort",
+                "lastResort",
+                "restart",
+                ("restart", "none"),
+                msg("node_config.use_restart_or_none", "use restart or none"),
             )
             == "restart",
             log=self.log(),
@@ -261,13 +375,16 @@ class _ConfigParser:
         raw = self.raw.get("timing", {})
         known = {key: field for key, (field, _) in timing_settings(PROFILES[name]).items()}
         if not isinstance(raw, dict) or not set(raw) <= set(known):
-            self.refuse("timing", f"expected a mapping of {', '.join(known)} to durations")
+            self.refuse(
+                "timing",
+                msg("node_config.invalid_timing", "expected a mapping of {names} to durations", names=", ".join(known)),
+            )
         try:
             return resolve_profile(
                 name, {known[key]: self.seconds(raw, "timing", key, "") for key in raw}, LEGACY_PROFILES
             )
         except InvalidTiming as e:
-            raise ConfigRefused(f"{self.path}: {e}") from None
+            raise ConfigRefused(concat(self.path, ": ", e)) from None
 
     def watchdog(self, ttl: float) -> WatchdogConfig:
         """Parse ``off``, ``auto``, ``required``, or a mapping with ``mode``, ``device``, ``timeout`` and ``driver``."""
@@ -277,18 +394,50 @@ class _ConfigParser:
         if raw.get("mode") is False:  # an unquoted off is a boolean in YAML
             raw["mode"] = "off"
         if raw.get("mode") not in WATCHDOG_MODES:
-            self.refuse("watchdog.mode", f"{raw.get('mode')!r}: use one of {', '.join(WATCHDOG_MODES)}")
+            self.refuse(
+                "watchdog.mode",
+                msg(
+                    "node_config.invalid_watchdog_mode",
+                    "invalid value {value!r}; use one of {names}",
+                    value=raw.get("mode"),
+                    names=", ".join(WATCHDOG_MODES),
+                ),
+            )
         device = self.text(raw, "device", "watchdog.device", "/dev/watchdog")
         if not device.startswith("/dev/"):
-            self.refuse("watchdog.device", f"{device!r} is no device: name it like /dev/watchdog0")
+            self.refuse(
+                "watchdog.device",
+                msg(
+                    "node_config.invalid_watchdog_device",
+                    "{device!r} is not a device; use a path such as /dev/watchdog0",
+                    device=device,
+                ),
+            )
         driver = self.text(raw, "driver", "watchdog.driver") if "driver" in raw else ""
         if driver and not _KERNEL_MODULE.fullmatch(driver):
-            self.refuse("watchdog.driver", f"{driver!r} is no kernel module: name it like softdog")
+            self.refuse(
+                "watchdog.driver",
+                msg(
+                    "node_config.invalid_watchdog_driver",
+                    "{driver!r} is not a kernel module name; use a name such as softdog",
+                    driver=driver,
+                ),
+            )
         shortest = math.ceil(2 * ttl)
         timeout = self.seconds(raw, "watchdog", "timeout", f"{max(10, shortest)}s")
         if timeout != int(timeout) or not 2 * ttl <= timeout <= 600:
-            least = f"{shortest}s (twice the lease of this profile)"
-            self.refuse("watchdog.timeout", f"{timeout:g}s: use whole seconds, from {least} to 600s")
+            least = msg(
+                "node_config.watchdog_minimum", "{seconds}s (twice the lease TTL of this profile)", seconds=shortest
+            )
+            self.refuse(
+                "watchdog.timeout",
+                msg(
+                    "node_config.invalid_watchdog_timeout",
+                    "invalid value {seconds:g}s; use whole seconds, from {minimum} to 600s",
+                    seconds=timeout,
+                    minimum=least,
+                ),
+            )
         return WatchdogConfig(raw["mode"], Path(device), int(timeout), driver)
 
     def etcd(self) -> EtcdConfig | None:
@@ -301,10 +450,23 @@ class _ConfigParser:
             or not servers
             or not all(HOST_PORT.fullmatch(str(server)) for server in servers)
         ):
-            self.refuse("etcd.servers", "expected a list like [10.0.0.1:2379, 10.0.0.2:2379, 10.0.0.3:2379]")
+            self.refuse(
+                "etcd.servers",
+                msg(
+                    "node_config.invalid_etcd_servers",
+                    "expected a list such as [10.0.0.1:2379, 10.0.0.2:2379, 10.0.0.3:2379]",
+                ),
+            )
         space = self.text(raw, "space", "etcd.space", f"/hasys/{self.raw['clusterId']}/")
         if not space.endswith("/"):
-            self.refuse("etcd.space", f"{space!r}: end it with a slash, so that it holds no keys of others")
+            self.refuse(
+                "etcd.space",
+                msg(
+                    "node_config.invalid_etcd_prefix",
+                    "{prefix!r} must end with a slash, so that it matches no unrelated keys",
+                    prefix=space,
+                ),
+            )
         ca, certificate, key = (
             self.file(raw, field, f"etcd.{field}", f"etcd/{name}") for field, name in _ETCD_FILES.items()
         )
@@ -313,14 +475,37 @@ class _ConfigParser:
 
     def log(self) -> LogConfig:
         raw = self.section("log", ("format", "size", "keep")) or {}
-        log_format = self.choice(raw, "format", "log.format", "text", ("text", "json"), "use text or json")
+        log_format = self.choice(
+            raw,
+            "format",
+            "log.format",
+            "text",
+            ("text", "json"),
+            msg("node_config.use_text_or_json", "use text or json"),
+        )
         size = self.text(raw, "size", "log.size", "1MiB")
         match = _SIZE.fullmatch(size)
         max_bytes = int(match[1]) << {"KiB": 10, "MiB": 20}[match[2]] if match else 0
         if not 64 << 10 <= max_bytes <= 100 << 20:
-            self.refuse("log.size", f"{size!r}: write it like 512KiB or 10MiB, from 64KiB to 100MiB")
+            self.refuse(
+                "log.size",
+                msg(
+                    "node_config.invalid_log_size",
+                    "invalid size {size!r}; use 64KiB to 100MiB, such as 512KiB or 10MiB",
+                    size=size,
+                ),
+            )
         return LogConfig(
-            log_format, max_bytes, self.positive_int(raw, "keep", "log.keep", 1, 99, ": a number of files from 1 to 99")
+            log_format,
+            max_bytes,
+            self.positive_int(
+                raw,
+                "keep",
+                "log.keep",
+                1,
+                99,
+                msg("node_config.invalid_log_count", " is not a valid number of files; use 1 to 99"),
+            ),
         )
 
     def telemetry(self, members: tuple[Member, ...], name: str) -> TelemetryConfig | None:
@@ -343,7 +528,14 @@ class _ConfigParser:
         if raw is None:
             return None
         options = ("Stop", "Continue")
-        on_failure = self.choice(raw, "onFailure", "commonStart.onFailure", "Stop", options, "use Stop or Continue")
+        on_failure = self.choice(
+            raw,
+            "onFailure",
+            "commonStart.onFailure",
+            "Stop",
+            options,
+            msg("node_config.use_stop_or_continue", "use Stop or Continue"),
+        )
         return CommonStart(
             self.command(raw, "commonStart"),
             self.seconds(raw, "commonStart", "timeout", "5m"),
@@ -363,25 +555,41 @@ class _ConfigParser:
         if raw is None:
             return None
         if not isinstance(raw, dict):
-            self.refuse(field, f"expected a mapping with {', '.join(known)}")
+            self.refuse(
+                field,
+                msg("node_config.section_not_a_mapping", "expected a mapping with {names}", names=", ".join(known)),
+            )
         telemetry_config.check_known_fields(field, raw, known, self.refuse)
         return dict(raw)
 
     def command(self, raw: dict[str, Any], field: str) -> tuple[str, ...]:
         value = raw.get("command")
         if not isinstance(value, list) or not value or not all(isinstance(word, str) and word for word in value):
-            self.refuse(f"{field}.command", "expected a list of words: the program and its arguments")
+            self.refuse(
+                f"{field}.command",
+                msg("node_config.invalid_command", "expected a list of strings: the program and its arguments"),
+            )
         return tuple(str(word) for word in value or ())
 
     def seconds(self, raw: dict[str, Any], field: str, key: str, default: str) -> float:
         value = self.text(raw, key, f"{field}.{key}", default)
         match = _DURATION.fullmatch(value)
         if match is None:
-            self.refuse(f"{field}.{key}", f"{value!r} is no duration: write it like 500ms, 1.5s, 2m or 1h")
+            self.refuse(
+                f"{field}.{key}",
+                msg(
+                    "node_config.invalid_duration",
+                    "{value!r} is not a duration; use a value such as 500ms, 1.5s, 2m or 1h",
+                    value=value,
+                ),
+            )
             return 0.0
         total = float(match[1]) / 1000 if match[2] == "ms" else float(match[1]) * {"s": 1, "m": 60, "h": 3600}[match[2]]
         if total > 86_400:
-            self.refuse(f"{field}.{key}", f"{value} is too long: at most 24h")
+            self.refuse(
+                f"{field}.{key}",
+                msg("node_config.duration_too_long", "{value} is too long; the maximum is 24h", value=value),
+            )
         return total
 
     def check_private(self, field: str, file: Path) -> None:
