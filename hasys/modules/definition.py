@@ -16,6 +16,7 @@ from hasys.api.schema.manifest_hints import suggest_name
 from hasys.api.schema.string_formats import check_label
 from hasys.config.node_yaml_parser import read_yaml
 from hasys.model.errors import Refused
+from hasys.model.text import concat, join_texts, msg
 from hasys.modules.parameter_types import PARSERS, Value
 
 MODULE_FILE, OBJECTS_FILE, TEST_FILE, SCRIPTS_PREFIX = "module.yaml", "objects.yaml", "test.yaml", "scripts/"
@@ -57,11 +58,18 @@ class Parameter:
         if not text and self.optional:
             return ""
         if not text:
-            raise Refused("an answer is needed")
+            raise Refused(msg("module_parameter.required", "a value is required"))
         if self.type != "choice":
             return PARSERS[self.type](text)
         if text not in self.choices:
-            raise Refused(f"{text[:40]!r} is none of {', '.join(self.choices)}")
+            raise Refused(
+                msg(
+                    "module_parameter.invalid_choice",
+                    "{value!r} is not one of {names}",
+                    value=text[:40],
+                    names=", ".join(self.choices),
+                )
+            )
         return text
 
 
@@ -125,7 +133,14 @@ def parse_module(
     """
     for name in (MODULE_FILE, OBJECTS_FILE):
         if name not in files:
-            raise Refused(f"{source} is no module: {name} is missing; 'hasys module new' makes an example")
+            raise Refused(
+                msg(
+                    "module_definition.file_missing",
+                    "{source} is not a module: {name} is missing; 'hasys module new' creates an example",
+                    source=source,
+                    name=name,
+                )
+            )
     try:
         document = read_yaml(files[MODULE_FILE])
     except yaml.YAMLError as e:
@@ -133,7 +148,7 @@ def parse_module(
     parser = _ModuleParser(find_part)
     module = parser.parse_module(document, files)
     if parser.errors:
-        raise Refused("\n".join(f"{source}/{MODULE_FILE}: {fault}" for fault in parser.errors))
+        raise Refused(join_texts("\n", (f"{source}/{MODULE_FILE}: " + fault for fault in parser.errors)))
     return module
 
 
@@ -146,8 +161,12 @@ class _ModuleParser:
 
     def parse_module(self, raw: object, files: Mapping[str, str]) -> Module:
         fields = self.expect_mapping(raw, "", "module")
-        name = self.expect_match(fields, "name", _NAME_PATTERN, "small letters, digits and '-'")
-        version = self.expect_match(fields, "version", _VERSION_PATTERN, 'like "1.0"')
+        name = self.expect_match(
+            fields, "name", _NAME_PATTERN, msg("module_definition.name_format", "lower-case letters, digits and '-'")
+        )
+        version = self.expect_match(
+            fields, "version", _VERSION_PATTERN, msg("module_definition.version_format", 'a version such as "1.0"')
+        )
         included = [
             part for key in self.expect_list(fields.get("include", []), "include") if (part := self.load_part(str(key)))
         ]
@@ -173,7 +192,7 @@ class _ModuleParser:
     def load_part(self, name: str) -> Module | None:
         part = self._find_part(name)
         if part is None:
-            self.errors.append(f"include: there is no part {name!r}")
+            self.errors.append(msg("module_definition.unknown_part", "include: unknown part {name!r}", name=name))
         return part
 
     def parse_parameters(self, raw: object) -> Iterator[Parameter]:
@@ -185,17 +204,36 @@ class _ModuleParser:
             location = f"parameters: {name}" if name else location
             if check_label(name) or name in seen or name in BUILTIN_VARIABLES:
                 self.errors.append(
-                    f"{location}: name: {'given twice or built in' if name else 'is missing'}: choose another"
+                    msg(
+                        "module_definition.name_unavailable",
+                        "{location}: name: duplicate, built-in or invalid; choose another",
+                        location=location,
+                    )
+                    if name
+                    else msg("module_definition.name_missing", "{location}: name is required", location=location)
                 )
             seen.add(name)
             choices = tuple(map(str, self.expect_list(fields.get("of", []), f"{location}: of")))
             if kind != "choice" and kind not in PARSERS:
                 self.errors.append(
-                    f"{location}: type {kind[:40]!r} is unknown{suggest_name(kind, (*PARSERS, 'choice'))}"
+                    msg(
+                        "module_definition.unknown_type",
+                        "{location}: unknown type {type!r}{advice}",
+                        location=location,
+                        type=kind[:40],
+                        advice=suggest_name(kind, (*PARSERS, "choice")),
+                    )
                 )
                 kind = "text"
             if (kind == "choice") != bool(choices):
-                self.errors.append(f"{location}: a choice, and nothing else, has 'of' with its answers")
+                self.errors.append(
+                    msg(
+                        "module_definition.choices_mismatch",
+                        "{location}: 'of' lists the values of a choice; type choice requires it, and other "
+                        "types do not allow it",
+                        location=location,
+                    )
+                )
             parameter = Parameter(
                 name, kind, self.parse_localized(fields, "title"), self.parse_localized(fields, "help"),
                 scalar_to_text(fields.get("default", "")), choices,
@@ -206,7 +244,7 @@ class _ModuleParser:
                 try:
                     parameter.parse(parameter.default)
                 except Refused as e:
-                    self.errors.append(f"{location}: default: {e}")
+                    self.errors.append(concat(location, ": default: ", e))
             yield parameter
 
     def parse_requirements(self, raw: object, names: set[str]) -> Iterator[Requirement]:
@@ -216,7 +254,11 @@ class _ModuleParser:
             test = tuple(map(str, self.expect_list(fields.get("test", []), f"{location}: test")))
             if not test or not fields.get("else"):
                 self.errors.append(
-                    f"{location}: 'test' is a command with its words, 'else' says what to do if it fails"
+                    msg(
+                        "module_definition.invalid_requirement",
+                        "{location}: expected 'test' (a command and its arguments) and 'else' (what to do if it fails)",
+                        location=location,
+                    )
                 )
             when = self.parse_condition(fields, location)
             self.check_condition(when, f"{location}: when", names)
@@ -228,40 +270,83 @@ class _ModuleParser:
             fields = self.expect_mapping(item, location, "step")
             run = tuple(map(str, self.expect_list(fields.get("run", []), f"{location}: run")))
             if not run:
-                self.errors.append(f"{location}: 'run' is a command with its words")
+                self.errors.append(
+                    msg(
+                        "module_definition.invalid_step",
+                        "{location}: expected 'run' (a command and its arguments)",
+                        location=location,
+                    )
+                )
             when = self.parse_condition(fields, location)
             self.check_condition(when, f"{location}: when", names)
             yield PrepareStep(run, when)
 
     def check_condition(self, when: Mapping[str, str], location: str, names: set[str]) -> None:
-        self.errors += [f"{location}: there is no parameter {name!r}" for name in when if name not in names]
+        self.errors += [
+            msg(
+                "module_definition.unknown_parameter",
+                "{location}: unknown parameter {name!r}",
+                location=location,
+                name=name,
+            )
+            for name in when
+            if name not in names
+        ]
 
     def expect_mapping(self, raw: object, location: str, section: str) -> Mapping[str, Any]:
         if not isinstance(raw, dict):
-            self.errors.append(f"{location + ': ' if location else ''}fields with values are expected")
+            self.errors.append(
+                msg(
+                    "module_definition.expected_mapping",
+                    "{prefix}expected a mapping",
+                    prefix=location + ": " if location else "",
+                )
+            )
             return {}
         for name in raw:
             if name not in _ALLOWED_FIELDS[section]:
                 suggestion = suggest_name(str(name), _ALLOWED_FIELDS[section])
-                self.errors.append(f"{location + ': ' if location else ''}{str(name)[:40]!r} is unknown{suggestion}")
+                self.errors.append(
+                    msg(
+                        "module_definition.unknown_field",
+                        "{prefix}unknown field {name!r}{advice}",
+                        prefix=location + ": " if location else "",
+                        name=str(name)[:40],
+                        advice=suggestion,
+                    )
+                )
         return raw
 
     def expect_list(self, raw: object, location: str) -> list[Any]:
         if not isinstance(raw, list):
-            self.errors.append(f"{location}: a list is expected")
+            self.errors.append(msg("module_definition.expected_list", "{location}: expected a list", location=location))
             return []
         return raw
 
     def expect_match(self, fields: Mapping[str, Any], name: str, pattern: re.Pattern[str], example: str) -> str:
         text = str(fields.get(name, ""))
         if not pattern.fullmatch(text):
-            self.errors.append(f"{name}: {text[:40]!r}: {example} is expected")
+            self.errors.append(
+                msg(
+                    "module_definition.invalid_format",
+                    "{name}: invalid value {value!r}; expected {example}",
+                    name=name,
+                    value=text[:40],
+                    example=example,
+                )
+            )
         return text
 
     def parse_condition(self, fields: Mapping[str, Any], location: str) -> dict[str, str]:
         raw = fields.get("when", {})
         if not isinstance(raw, dict):
-            self.errors.append(f"{location}: when: names of parameters with their answers are expected")
+            self.errors.append(
+                msg(
+                    "module_definition.invalid_condition",
+                    "{location}: when: expected a mapping of parameter names to values",
+                    location=location,
+                )
+            )
             return {}
         return {str(name): scalar_to_text(value) for name, value in raw.items()}
 

@@ -8,6 +8,7 @@ from typing import TypeAlias
 from hasys.api.schema import string_formats
 from hasys.api.schema.protobuf_conversion import parse_duration
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 
 Value: TypeAlias = str | int | bool
 TRUE_WORDS, FALSE_WORDS = ("yes", "true", "on", "y", "예"), ("no", "false", "off", "n", "아니요")
@@ -26,20 +27,22 @@ def _from_validator(validate: Callable[[str], str]) -> Callable[[str], Value]:
 
 def _parse_text(text: str) -> Value:
     if not text.isprintable():
-        raise Refused("one printable line is needed")
+        raise Refused(msg("module_parameter.not_printable", "expected one line of printable text"))
     return text
 
 
 def _parse_number(text: str) -> Value:
     if not text.isascii() or not text.isdecimal() or len(text) > 15:
-        raise Refused(f"{text[:40]!r} is no whole number")
+        raise Refused(
+            msg("module_parameter.invalid_integer", "{value!r} is not a non-negative integer", value=text[:40])
+        )
     return int(text)
 
 
 def _parse_port(text: str) -> Value:
     port = _parse_number(text)
     if not 0 < int(port) < 65536:
-        raise Refused(f"{text} is no port: 1 to 65535")
+        raise Refused(msg("module_parameter.invalid_port", "{value} is not a valid port; use 1 to 65535", value=text))
     return port
 
 
@@ -48,7 +51,7 @@ def _parse_flag(text: str) -> Value:
         return True
     if text.lower() in FALSE_WORDS:
         return False
-    raise Refused(f"{text[:40]!r}: answer yes or no")
+    raise Refused(msg("module_parameter.invalid_flag", "invalid value {value!r}; use yes or no", value=text[:40]))
 
 
 def _parse_duration(text: str) -> Value:

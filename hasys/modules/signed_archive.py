@@ -20,6 +20,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey,
 
 from hasys.model.encodings import decode
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 from hasys.modules.definition import MODULE_FILE, OBJECTS_FILE, SCRIPTS_PREFIX, TEST_FILE
 from hasys.util.files import write_new
 
@@ -64,21 +65,40 @@ def unpack(data: bytes, source: str) -> tuple[dict[str, str], str]:
         public, signature = (base64.b64decode(header[name], validate=True) for name in ("key", "signature"))
         key = Ed25519PublicKey.from_public_bytes(public)
     except (ValueError, TypeError, KeyError):
-        raise Refused(f"{source} is no module: 'hasys module pack' makes such a file") from None
+        raise Refused(
+            msg(
+                "module_archive.not_an_archive",
+                "{source} is not a module archive; create one with 'hasys module pack'",
+                source=source,
+            )
+        ) from None
     try:
         key.verify(signature, archive)
     except InvalidSignature:
-        raise Refused(f"{source} was changed after it was signed: get it anew from its maker") from None
+        raise Refused(
+            msg(
+                "module_archive.bad_signature",
+                "{source} was modified after it was signed; get a new copy from its author",
+                source=source,
+            )
+        ) from None
     contents: dict[str, bytes] = {}
     try:
         with tarfile.open(fileobj=io.BytesIO(archive), mode="r:") as tar:
             for info in tar:
                 content = tar.extractfile(info) if info.isreg() and len(contents) < _MAX_FILES else None
                 if content is None:
-                    raise Refused(f"{source}: {info.name[:80]!r} is no plain file, or one too many")
+                    raise Refused(
+                        msg(
+                            "module_archive.invalid_entry",
+                            "{source}: {name!r} is not a regular file, or the archive has too many files",
+                            source=source,
+                            name=info.name[:80],
+                        )
+                    )
                 contents[info.name] = content.read()
     except tarfile.TarError as e:
-        raise Refused(f"{source} is damaged: {e}") from None
+        raise Refused(msg("module_archive.corrupt", "{source} is corrupt: {output}", source=source, output=e)) from None
     return _decode_files(contents, source), fingerprint(public)
 
 
@@ -104,13 +124,24 @@ def load_or_create_key(file: Path) -> Ed25519PrivateKey:
         return key
     except (ValueError, TypeError):
         pass
-    raise Refused(f"{file} is no key for modules: move it away, and a new one is made")
+    raise Refused(
+        msg(
+            "module_archive.invalid_key",
+            "{path} is not a module signing key; move it away to have a new key generated",
+            path=file,
+        )
+    )
 
 
 def _decode_files(contents: Mapping[str, bytes], source: str) -> dict[str, str]:
     if sum(map(len, contents.values())) > MAX_MODULE_BYTES:
         raise Refused(
-            f"{source}: more than {MAX_MODULE_BYTES >> 20} MiB: a module has text alone; programs are packages' work"
+            msg(
+                "module_archive.too_large",
+                "{source}: larger than {limit} MiB; a module contains only text, so install programs from packages",
+                source=source,
+                limit=MAX_MODULE_BYTES >> 20,
+            )
         )
     return {name: decode(f"{source}/{name}", data) for name, data in contents.items()}
 

@@ -22,6 +22,7 @@ import yaml
 
 from hasys.api.schema.manifest_hints import suggest_name
 from hasys.model.errors import Refused
+from hasys.model.text import CodedText, msg
 from hasys.modules.definition import BUILTIN_VARIABLES, OBJECTS_FILE, SCRIPTS_PREFIX, Module, is_condition_met
 
 _PLACEHOLDER = re.compile(r"<((?:escaped:)?[a-z][a-z0-9-]*|file:[\w.-]+)>")
@@ -102,11 +103,11 @@ class _ObjectTemplate:
             node = yaml.compose(self._text, Loader=yaml.SafeLoader)
         except yaml.MarkedYAMLError as e:
             mark = e.problem_mark or e.context_mark
-            return self.fail(mark.line if mark else 0, e.problem or "it is no YAML")
+            return self.fail(mark.line if mark else 0, e.problem or msg("module_template.invalid_yaml", "invalid YAML"))
         except (yaml.YAMLError, RecursionError) as e:
             return self.fail(0, str(e))
         if node is not None and not isinstance(node, yaml.MappingNode):
-            self.fail(node.start_mark.line, "an object is expected")
+            self.fail(node.start_mark.line, msg("module_template.expected_object", "expected an object"))
         return node
 
     def render(self) -> str:
@@ -122,7 +123,12 @@ class _ObjectTemplate:
             if key.value == name:
                 if not isinstance(value, yaml.MappingNode) or node.flow_style:
                     self.fail(
-                        value.start_mark.line, f"{name}: write it on a line of its own: {name}: {{parameter: answer}}"
+                        value.start_mark.line,
+                        msg(
+                            "module_template.condition_format",
+                            "{name}: must be on its own line, as in {name}: {{parameter: value}}",
+                            name=name,
+                        ),
                     )
                 line_start = self._text.rfind("\n", 0, key.start_mark.index) + 1
                 self._edits.append(
@@ -131,7 +137,15 @@ class _ObjectTemplate:
                 condition = {str(k.value): str(v.value) for k, v in value.value}
                 unknown = condition.keys() - {parameter.name for parameter in self._module.parameters}
                 if unknown:
-                    self.fail(value.start_mark.line, f"{name}: there is no parameter {min(unknown)!r}")
+                    self.fail(
+                        value.start_mark.line,
+                        msg(
+                            "module_template.unknown_condition_parameter",
+                            "{name}: unknown parameter {parameter!r}",
+                            name=name,
+                            parameter=min(unknown),
+                        ),
+                    )
                 return condition
         return None
 
@@ -158,7 +172,16 @@ class _ObjectTemplate:
         if name.startswith("file:"):
             script = self._module.files.get(SCRIPTS_PREFIX + name.removeprefix("file:"))
             if script is None:
-                self.fail(node.start_mark.line, f"<{name}>: there is no {SCRIPTS_PREFIX}{name.removeprefix('file:')}")
+                self.fail(
+                    node.start_mark.line,
+                    msg(
+                        "module_template.script_missing",
+                        "<{name}>: {directory}{file} does not exist",
+                        name=name,
+                        directory=SCRIPTS_PREFIX,
+                        file=name.removeprefix("file:"),
+                    ),
+                )
             return script
         if name.startswith("escaped:"):
             return systemd_escape(str(self._resolve_placeholder(node, name.removeprefix("escaped:"))))
@@ -167,10 +190,20 @@ class _ObjectTemplate:
         names = [*BUILTIN_VARIABLES, *(parameter.name for parameter in self._module.parameters)]
         if name in names:
             return ""  # the parameter's condition does not hold
-        return self.fail(node.start_mark.line, f"there is no parameter <{name}>{suggest_name(name, names)}")
+        return self.fail(
+            node.start_mark.line,
+            msg(
+                "module_template.unknown_parameter",
+                "unknown parameter <{name}>{advice}",
+                name=name,
+                advice=suggest_name(name, names),
+            ),
+        )
 
     def fail(self, line: int, reason: str) -> NoReturn:
-        raise Refused(f"{self._module.name}/{OBJECTS_FILE}:{self._first_line + line + 1}: {' '.join(reason.split())}")
+        if not isinstance(reason, CodedText):  # The errors of the YAML parser span several lines.
+            reason = " ".join(reason.split())
+        raise Refused(f"{self._module.name}/{OBJECTS_FILE}:{self._first_line + line + 1}: " + reason)
 
 
 def _to_flow_yaml(value: object) -> str:

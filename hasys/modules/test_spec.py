@@ -13,6 +13,7 @@ import yaml
 
 from hasys.api.schema.manifest_hints import suggest_name
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 from hasys.modules.definition import TEST_FILE, Module, scalar_to_text
 
 
@@ -69,21 +70,50 @@ def _documents(module: Module) -> Iterator[Any]:
 
 def _parse_test(raw: object, module: Module, source: str) -> ModuleTest:
     if not isinstance(raw, dict):
-        raise Refused(f"{source}: fields with values are expected")
+        raise Refused(msg("module_test_spec.expected_mapping", "{source}: expected a mapping", source=source))
     field_names = [item.name for item in fields(ModuleTest)]
     for name in raw:
         if name not in field_names:
-            raise Refused(f"{source}: {str(name)[:40]!r} is unknown{suggest_name(str(name), field_names)}")
+            raise Refused(
+                msg(
+                    "module_test_spec.unknown_field",
+                    "{source}: unknown field {name!r}{advice}",
+                    source=source,
+                    name=str(name)[:40],
+                    advice=suggest_name(str(name), field_names),
+                )
+            )
     for name in ("write", "kill"):
         if not raw.get(name):
-            raise Refused(f"{source}: {name} is missing: 'hasys docs reference/modules' says what it is")
+            raise Refused(
+                msg(
+                    "module_test_spec.field_missing",
+                    "{source}: {name} is required; see 'hasys docs reference/modules'",
+                    source=source,
+                    name=name,
+                )
+            )
     raw_values, packages = raw.get("set") or {}, raw.get("packages") or []
     if not isinstance(raw_values, dict) or not isinstance(packages, list):
-        raise Refused(f"{source}: set: name: answer; packages: [name, name]")
+        raise Refused(
+            msg(
+                "module_test_spec.invalid_types",
+                "{source}: 'set' must map parameter names to values, and 'packages' must be a list of names",
+                source=source,
+            )
+        )
     parameters = [item.name for item in module.parameters]
     for name in raw_values:
         if name not in parameters:
-            raise Refused(f"{source}: set: there is no parameter {name!r}{suggest_name(str(name), parameters)}")
+            raise Refused(
+                msg(
+                    "module_test_spec.unknown_parameter",
+                    "{source}: set: unknown parameter {name!r}{advice}",
+                    source=source,
+                    name=name,
+                    advice=suggest_name(str(name), parameters),
+                )
+            )
     texts = {name: str(value) for name, value in raw.items() if name not in ("set", "packages")}
     values = {str(name): scalar_to_text(value) for name, value in raw_values.items()}
     return ModuleTest(**texts, set=values, packages=tuple(map(str, packages)))
