@@ -9,6 +9,7 @@ from hasys.api.schema.errors import Invalid
 from hasys.api.schema.kinds import KINDS, Ref, ref_of
 from hasys.api.schema.manifest import Manifests
 from hasys.model.errors import NotFound, Refused, TimedOut, Unavailable
+from hasys.model.text import join_texts, msg
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.wait import wait_until_gone
 
@@ -49,12 +50,18 @@ async def _wait_for_release(cluster: Client, blockers: Collection[Ref], timeout:
     try:
         await wait_until_gone(cluster, blockers, timeout)
     except TimedOut as error:
-        raise TimedOut(f"applied in part: {error}; the same command again does the rest") from None
+        raise TimedOut(
+            msg(
+                "apply_workflow.partly_applied",
+                "partially applied: {error}; run the same command again to apply the rest",
+                error=error,
+            )
+        ) from None
 
 
 def _format_faults(error: Invalid, manifests: Manifests) -> str:
     """Return the validation errors that the server found, each with its file and line."""
-    return "\n".join(manifests.format_fault(fault) for fault in error.faults) or str(error)
+    return join_texts("\n", map(manifests.format_fault, error.faults)) or str(error)
 
 
 async def fetch_current(cluster: Client, refs: Iterable[Ref]) -> dict[Ref, pb.Object]:
@@ -73,7 +80,11 @@ async def delete_objects(cluster: Client, refs: Sequence[Ref], timeout: float) -
     cascaded = [ref for ref in refs if KINDS[ref.kind].grouped and ref.group in groups]
     existing = await fetch_current(cluster, cascaded)
     cascaded_existing = [ref for ref in cascaded if ref in existing]
-    not_found = [f"{ref}: no such object in group {ref.group}" for ref in cascaded if ref not in cascaded_existing]
+    not_found = [
+        msg("apply_workflow.not_found_in_group", "{ref}: no such object in group {group}", ref=ref, group=ref.group)
+        for ref in cascaded
+        if ref not in cascaded_existing
+    ]
     pending = [ref for ref in refs if ref not in cascaded]
     deleted_any = False
     while pending:
@@ -88,8 +99,16 @@ async def delete_objects(cluster: Client, refs: Sequence[Ref], timeout: float) -
             except Unavailable as outage:
                 if not deleted_any:
                     raise
-                hint = "the same command again deletes the rest"
-                raise TimedOut(f"deleted in part: {ref} is not: {outage}; {hint}") from None
+                hint = msg("apply_workflow.repeat_to_delete", "run the same command again to delete the rest")
+                raise TimedOut(
+                    msg(
+                        "apply_workflow.partly_deleted",
+                        "partially deleted; cannot delete {ref}: {error}; {advice}",
+                        ref=ref,
+                        error=outage,
+                        advice=hint,
+                    )
+                ) from None
             else:
                 deleted_any = True
                 yield ref
@@ -99,6 +118,6 @@ async def delete_objects(cluster: Client, refs: Sequence[Ref], timeout: float) -
     for ref in cascaded_existing:
         yield ref
     if not_found:
-        raise NotFound("\n".join(not_found))
+        raise NotFound(join_texts("\n", not_found))
     if timeout:
         await wait_until_gone(cluster, refs, timeout)

@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
+from hasys.api.schema.prose_fields import get_prose
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.operations import run_operation
 
@@ -26,11 +28,18 @@ async def run_drill(cluster: Client, groups: Sequence[str], node: str, limit: fl
     spec.timeout.FromNanoseconds(round(limit * 1e9))
     operation = await run_operation(cluster, spec, limit + TIMEOUT_MARGIN_SECONDS)
     report = (await cluster.get("Group", groups[0])).group.status.drill
-    names, cause = " and ".join(groups), operation.status.run.outcome or operation.status.message
+    names = ", ".join(groups)
+    cause = get_prose(operation.status.run, "outcome") or get_prose(operation.status, "message")
     if not operation.status.run.exited:
-        raise Refused(f"the drill of {names} proves nothing: {cause}")
+        raise Refused(
+            msg(
+                "drill_workflow.inconclusive", "the drill of {names} is inconclusive: {cause}", names=names, cause=cause
+            )
+        )
     if report == group.status.drill:  # The report is unchanged, so the drill never started.
-        raise Refused(f"no drill of {names}: {cause}")
+        raise Refused(
+            msg("drill_workflow.not_started", "the drill of {names} did not start: {cause}", names=names, cause=cause)
+        )
     return report
 
 
@@ -39,6 +48,8 @@ def _default_drill_node(group: pb.Group) -> str:
     others = [candidate.name for candidate in group.spec.nodes if candidate.name != group.status.assignment.node]
     if len(others) != 1:
         raise Refused(
-            f"say where: --on {' or '.join(others)}" if others else f"{group.metadata.name} has no other node"
+            msg("drill_workflow.node_required", "select a node with --on: {names}", names=", ".join(others))
+            if others
+            else msg("drill_workflow.no_other_node", "{group} has no other node", group=group.metadata.name)
         )
     return others[0]

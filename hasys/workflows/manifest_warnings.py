@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from hasys.api.schema.protobuf_conversion import format_duration, seconds
+from hasys.model.text import msg
 from hasys.v1 import objects_pb2 as pb
 
 LONG_STOP_SECONDS = 25 * 60.0
@@ -15,8 +16,13 @@ def find_warnings(objects: Iterable[pb.Object]) -> list[str]:
     """Return one line for each warning about the objects."""
     groups = [obj.group for obj in objects if obj.WhichOneof("kind") == "group"]
     return [
-        f"note: group {group.metadata.name}: stopTimeout {format_duration(group.spec.failover.stop_timeout)}: when its "
-        "node shuts down, hasys has systemd wait that long; a hypervisor or a power supply may not"
+        msg(
+            "apply_workflow.long_stop_timeout",
+            "note: group {group} has stopTimeout {stop_timeout}; systemd waits that long when the node shuts "
+            "down, but a hypervisor or a UPS may not",
+            group=group.metadata.name,
+            stop_timeout=format_duration(group.spec.failover.stop_timeout),
+        )
         for group in groups
         if seconds(group.spec.failover.stop_timeout) > LONG_STOP_SECONDS
     ]

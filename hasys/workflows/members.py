@@ -10,7 +10,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.kinds import wrap
+from hasys.api.schema.prose_fields import get_prose
 from hasys.model.errors import Conflict, HasysError, Refused, TimedOut, Unavailable, Unknown
+from hasys.model.text import concat, msg
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.operations import run_operation
@@ -57,7 +59,7 @@ async def add_member(
     except HasysError as error:
         if directory is None:
             raise
-        raise Unknown(f"{error}; {_unknown_outcome_advice(name, directory)}") from None
+        raise Unknown(concat(error, "; ", _unknown_outcome_advice(name, directory))) from None
     except BaseException:  # Typically Ctrl-C, which ends the wait but not the change.
         if directory is not None:
             on_warning(_unknown_outcome_advice(name, directory))
@@ -69,9 +71,12 @@ def _unknown_outcome_advice(name: str, directory: Path) -> str:
 
     Its directory must not be deleted automatically, because it holds the only copy of the member's keys.
     """
-    return (
-        f"{directory} is kept: if 'hasys member list' shows {name}, go on with it;"
-        " if not, remove the folder and repeat the command"
+    return msg(
+        "member_workflow.directory_kept",
+        "{directory} was kept; use it if 'hasys member list' shows {node}, otherwise remove it and run the "
+        "command again",
+        directory=directory,
+        node=name,
     )
 
 
@@ -98,15 +103,24 @@ async def replace_member(
     on_registered(added)
     try:
         if spec.role != pb.NodeSpec.Observer and not spec.copies:
-            on_progress(f"waiting until {name} votes ...")
+            on_progress(msg("member_workflow.waiting_for_vote", "waiting for {node} to start voting ...", node=name))
             await _wait_until_voting(client, name, timeout)
         response = await client.remove_member(old)
     except Unavailable as error:
         if not added:
             raise
-        hint = "the same command again goes on"
-        raise TimedOut(f"{name} is added, {old} is not removed: {error}; {hint}") from None
-    on_progress(f"{old} is replaced by {name}")
+        hint = msg("member_workflow.repeat_to_continue", "run the same command again to continue")
+        raise TimedOut(
+            msg(
+                "member_workflow.partly_replaced",
+                "{node} was added, but {old} was not removed: {error}; {advice}",
+                node=name,
+                old=old,
+                error=error,
+                advice=hint,
+            )
+        ) from None
+    on_progress(msg("member_workflow.replaced", "replaced {old} with {node}", old=old, node=name))
     return response
 
 
@@ -117,7 +131,14 @@ async def _wait_until_voting(client: Client, name: str, timeout: float) -> None:
         if states.get(name) in ("Follower", "Leader"):
             return
         if asyncio.get_running_loop().time() >= deadline:
-            raise TimedOut(f"{name} does not vote yet ({states.get(name, 'no member')}); nothing was removed")
+            raise TimedOut(
+                msg(
+                    "member_workflow.not_voting",
+                    "{node} is not voting yet ({state}); nothing was removed",
+                    node=name,
+                    state=states.get(name, msg("member_workflow.not_a_member", "not a member")),
+                )
+            )
         await asyncio.sleep(VOTE_POLL_SECONDS)
 
 
@@ -147,17 +168,44 @@ def check_can_leave(name: str, members: Iterable[api.MemberView], groups: Iterab
     """Raise :class:`Refused` if the member could not be removed in the end. Call this before any group is moved."""
     others = [view for view in members if view.name != name]
     if policy:
-        raise Refused(f"two nodes with policy {policy} stay two: to end the cluster, 'hasys install --remove' on each")
+        raise Refused(
+            msg(
+                "member_workflow.two_node_policy",
+                "a two-node cluster with policy {policy} needs both nodes; to remove the cluster, run 'hasys "
+                "install --remove' on each",
+                policy=policy,
+            )
+        )
     if all(view.role == "Witness" for view in others):
-        raise Refused(f"{name} is the only server: to end the cluster, 'hasys install --remove' on each member")
+        raise Refused(
+            msg(
+                "member_workflow.only_server",
+                "{node} is the only server; to remove the cluster, run 'hasys install --remove' on each member",
+                node=name,
+            )
+        )
     voters = [view for view in others if view.role != "Observer"]
     alive = [view for view in voters if view.state in ("Leader", "Follower")]
     if len(alive) <= len(voters) // 2:
         down = ", ".join(view.name for view in voters if view not in alive)
-        raise Refused(f"without {name} there would be no majority: {down} must run first")
+        raise Refused(
+            msg(
+                "member_workflow.would_lose_quorum",
+                "removing {node} would leave no majority; start {names} first",
+                node=name,
+                names=down,
+            )
+        )
     stranded = [g.metadata.name for g in groups if {node.name for node in g.spec.nodes} == {name}]
     if stranded:
-        raise Refused(f"group {stranded[0]} can run on {name} alone: name another node in its spec.nodes, or delete it")
+        raise Refused(
+            msg(
+                "member_workflow.only_node_of_group",
+                "group {group} can run only on {node}; add another node to its spec.nodes, or delete the group",
+                group=stranded[0],
+                node=name,
+            )
+        )
 
 
 async def _evacuate(client: Client, name: str, on_progress: ProgressCallback) -> None:
@@ -165,11 +213,24 @@ async def _evacuate(client: Client, name: str, on_progress: ProgressCallback) ->
     spec = pb.OperationSpec(type=pb.OperationSpec.Drain, node=name, reason=DRAIN_REASON)
     operation = await run_operation(client, spec, DRAIN_TIMEOUT_SECONDS)
     if operation.status.state == "Failed":
-        raise Refused(f"its groups do not go: {operation.status.message}")
+        raise Refused(
+            msg(
+                "member_workflow.drain_failed",
+                "cannot move the groups off the node: {message}",
+                message=get_prose(operation.status, "message"),
+            )
+        )
     deadline = asyncio.get_running_loop().time() + RELEASE_TIMEOUT_SECONDS
     while held := [g for g in await _list_groups(client) if _may_hold(g.status.assignment, name)]:
         if asyncio.get_running_loop().time() > deadline:
-            raise TimedOut(f"{name} still has something of group {held[0].metadata.name}: type the same again")
+            raise TimedOut(
+                msg(
+                    "member_workflow.not_released",
+                    "{node} has not released group {group} yet; run the same command again",
+                    node=name,
+                    group=held[0].metadata.name,
+                )
+            )
         await asyncio.sleep(_POLL_SECONDS)
     while listing := [g for g in await _list_groups(client) if any(node.name == name for node in g.spec.nodes)]:
         changed = []
@@ -181,7 +242,14 @@ async def _evacuate(client: Client, name: str, on_progress: ProgressCallback) ->
             changed.append(wrap(group))
         with suppress(Conflict):  # Changed concurrently; read the groups again.
             await client.apply(changed)
-            on_progress(f"{', '.join(g.metadata.name for g in listing)}: {name} is taken out of spec.nodes")
+            on_progress(
+                msg(
+                    "member_workflow.removed_from_groups",
+                    "{groups}: removed {node} from spec.nodes",
+                    groups=", ".join(g.metadata.name for g in listing),
+                    node=name,
+                )
+            )
 
 
 async def _list_groups(client: Client) -> list[pb.Group]:

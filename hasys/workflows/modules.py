@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 from hasys.api.schema.kinds import ref_of
 from hasys.api.schema.manifest import Manifests, load
 from hasys.model.errors import NotFound, Refused
+from hasys.model.text import msg
 from hasys.modules import templates
 from hasys.modules.definition import Module, is_condition_met
 from hasys.modules.site_addresses import add_site_addresses
@@ -69,10 +70,23 @@ async def select_nodes(
     servers = list(await eligible_nodes(cluster))
     unknown = [name for name in (*requested, *filter(None, [local_node])) if name not in servers]
     if unknown:
-        raise Refused(f"{unknown[0]} runs no groups: choose from {', '.join(servers)}")
+        raise Refused(
+            msg(
+                "module_install.ineligible_node",
+                "{node} cannot run groups; choose from {names}",
+                node=unknown[0],
+                names=", ".join(servers),
+            )
+        )
     groups = {obj.group.metadata.name: obj.group for obj in (await cluster.list("Group")).objects}
     if group in groups and not is_upgrade:
-        raise Refused(f"there is a group {group} already: 'hasys module upgrade {group}', or another --group")
+        raise Refused(
+            msg(
+                "module_install.group_exists",
+                "group {group} already exists; run 'hasys module upgrade {group}', or choose another --group",
+                group=group,
+            )
+        )
     if is_upgrade:
         spec = groups[group].spec
         return [node.name for node in sorted(spec.nodes, key=lambda n: -n.priority)], dict(spec.module.answers)
@@ -84,7 +98,7 @@ async def installed_module(cluster: Client, group: str) -> pb.Module:
     for obj in (await cluster.list("Group")).objects:
         if obj.group.metadata.name == group:
             return obj.group.spec.module
-    raise NotFound(f"there is no group {group!r}")
+    raise NotFound(msg("module_install.group_not_found", "group {group!r} does not exist", group=group))
 
 
 async def plan_install(
@@ -119,7 +133,13 @@ async def plan_install(
     volume = None
     if templates.needs_new_volume(values):
         if is_upgrade or manifest_only:
-            raise Refused(f"{values['device']} is no volume of DRBD yet: 'hasys module install' without --out makes it")
+            raise Refused(
+                msg(
+                    "module_install.volume_missing",
+                    "{device} is not a DRBD volume yet; run 'hasys module install' without --out to create it",
+                    device=values["device"],
+                )
+            )
         volume = await module_volume_setup.plan_volume(cluster, group, values, nodes, on_progress)
         values["device"] = volume.plan.device
     text = templates.render_manifest(definition, values, group, nodes)
@@ -154,11 +174,16 @@ async def execute_install(
             pass
     if plan.volume is not None:
         await module_volume_setup.create_volume(cluster, plan.volume, on_progress)
-    await check_servers(cluster, plan.nodes, {step: f"failed: {step}" for step in plan.steps}, PREPARE_TIMEOUT_SECONDS)
+    await check_servers(
+        cluster,
+        plan.nodes,
+        {step: msg("module_install.step_failed", "command failed: {command}", command=step) for step in plan.steps},
+        PREPARE_TIMEOUT_SECONDS,
+    )
     if plan.volume is not None:
         await module_volume_setup.copy_data(cluster, plan.volume, on_progress)
     async for ref, action in apply_manifests(cluster, manifests, timeout, prune=plan.is_upgrade):
-        on_applied(f"{ref} {action}")
+        on_applied(msg("module_install.object_applied", "{ref} {state}", ref=ref, state=action))
     for line in find_warnings(manifests.objects):
         on_warning(line)
     for line in await wait_until_running(cluster, map(ref_of, manifests.objects), timeout):
@@ -192,15 +217,24 @@ def _free_address_checks(
 
     Such a host would lose its connections, and clients would reach either it or the group.
     """
-    message = "a machine has {} already: choose a free address, or take it away there"
     hosts = [values.get(item.name, "").partition("/")[0] for item in definition.parameters if item.type == "address"]
     hosts += [str(item.ip) for item in addresses.site_addresses.values()] if addresses is not None else []
-    return {shlex.join([*_ADDRESS_FREE_COMMAND, host]): message.format(host) for host in hosts if host}
+    return {
+        shlex.join([*_ADDRESS_FREE_COMMAND, host]): msg(
+            "module_install.address_in_use",
+            "{address} is already in use; choose a free address, or remove it from the machine that has it",
+            address=host,
+        )
+        for host in hosts
+        if host
+    }
 
 
 def load_manifest(definition: Module, text: str) -> Manifests:
     """Parse the rendered manifest of a module."""
-    return load([(f"{definition.name} (with these answers)", text)])
+    return load(
+        [(msg("module_install.rendered_source", "{module} (with these parameters)", module=definition.name), text)]
+    )
 
 
 def _render_command(argv: Sequence[str], values: Mapping[str, str]) -> str:

@@ -7,7 +7,9 @@ import contextlib
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
+from hasys.api.schema.prose_fields import get_prose
 from hasys.model.errors import HasysError, Refused, TimedOut, Unavailable, Unknown
+from hasys.model.text import concat, join_texts, msg
 from hasys.v1 import objects_pb2 as pb
 
 if TYPE_CHECKING:
@@ -19,22 +21,52 @@ TIMEOUT_MARGIN_SECONDS = 35.0
 _FINAL_STATES = ("Succeeded", "Failed")
 _DIAGNOSIS_TIMEOUT_SECONDS = 2.0
 """Time limit for the status request that finds out, after a timeout, what the group is waiting for."""
+_OPERATION_NAMES = {
+    "Switchover": msg("operation_name.switchover", "switchover"),
+    "Failover": msg("operation_name.failover", "failover"),
+    "Resolve": msg("operation_name.resolve", "resolve"),
+    "FenceConfirm": msg("operation_name.fence_confirm", "fence-confirm"),
+    "Pause": msg("operation_name.pause", "pause"),
+    "Resume": msg("operation_name.resume", "resume"),
+    "Retry": msg("operation_name.retry", "retry"),
+    "Drain": msg("operation_name.drain", "drain"),
+    "Undrain": msg("operation_name.undrain", "undrain"),
+    "Run": msg("operation_name.run", "run"),
+    "Fence": msg("operation_name.fence", "fence"),
+    "Stop": msg("operation_name.stop", "stop"),
+    "Start": msg("operation_name.start", "start"),
+    "Restart": msg("operation_name.restart", "restart"),
+    "Cancel": msg("operation_name.cancel", "cancel"),
+}
+
+
+def operation_name(operation_type: str) -> str:
+    """Return the name of an operation type, spelled like its command."""
+    return _OPERATION_NAMES.get(operation_type, operation_type.lower())
 
 
 def describe_operation(spec: pb.OperationSpec) -> str:
     """Return a short description of an operation, such as ``switchover of web to n2``."""
-    spellings = {"FenceConfirm": "fence-confirm"}
-    name = pb.OperationSpec.Type.Name(spec.type)
-    subject = f" of {spec.group}" if spec.group else ""
     if spec.cancels:
-        return f"cancel of {spec.cancels}"
+        return msg("operation_name.cancel_of", "cancel of {operation}", operation=spec.cancels)
     if spec.type == pb.OperationSpec.Type.RestartProcess:
-        return f"restart of the {spec.role} of {spec.node}"
+        return msg(
+            "operation_name.restart_process", "restart of the {process} of {node}", process=spec.role, node=spec.node
+        )
+    text = operation_name(pb.OperationSpec.Type.Name(spec.type))
+    if spec.group:
+        text = msg("operation_name.of_group", "{action} of {group}", action=text, group=spec.group)
     if spec.role:
-        return f"{name.lower()}{subject} with {spec.node} as {spec.role}"
-    target = (f" to {spec.node}" if spec.group else f" of {spec.node}") if spec.node else ""
-    step = f" step {spec.step}" if spec.step else ""
-    return f"{spellings.get(name, name.lower())}{subject}{step}{target}"
+        return msg(
+            "operation_name.with_role", "{action} with {node} as {role}", action=text, node=spec.node, role=spec.role
+        )
+    if spec.step:
+        text = msg("operation_name.step", "{action} step {step}", action=text, step=spec.step)
+    if not spec.node:
+        return text
+    if spec.group:
+        return msg("operation_name.to_node", "{action} to {node}", action=text, node=spec.node)
+    return msg("operation_name.of_node", "{action} of {node}", action=text, node=spec.node)
 
 
 async def run_operation(
@@ -66,20 +98,51 @@ async def run_operation(
                         return latest
                     if latest.status.message not in ("", previous_message):
                         on_update(latest)
-        raise Refused(f"{describe_operation(spec)}: the watch ended before operation {name} did")
+        raise Refused(
+            msg(
+                "operation_wait.watch_ended",
+                "{description}: the watch ended before operation {name} finished",
+                description=describe_operation(spec),
+                name=name,
+            )
+        )
 
     try:
         async with asyncio.timeout(timeout):
             return await follow()
     except TimeoutError:
-        reason = latest.status.message or await _describe_blocker(cluster, spec.group)
-        state = f"{latest.status.state or 'Pending'}{f' ({reason})' if reason else ''}"
-        pending = f"{describe_operation(spec)} is still {state}; operation {latest.metadata.name}"
-        raise TimedOut(f"timed out after {timeout:g}s: {pending}") from None
+        reason = get_prose(latest.status, "message") or await _describe_blocker(cluster, spec.group)
+        state = latest.status.state or "Pending"
+        if reason:
+            state = msg("operation_wait.state_with_reason", "{state} ({reason})", state=state, reason=reason)
+        pending = msg(
+            "operation_wait.still_pending",
+            "{description} is still {state}; operation {name}",
+            description=describe_operation(spec),
+            state=state,
+            name=latest.metadata.name,
+        )
+        raise TimedOut(
+            msg("workflow.timed_out", "timed out after {seconds:g}s: {reason}", seconds=timeout, reason=pending)
+        ) from None
     except (Unavailable, Unknown) as error:
         name, state = latest.metadata.name, latest.status.state or "Pending"
-        stored = f"{describe_operation(spec)} is stored as {name}, {state}"
-        raise TimedOut(f"{stored}; its end cannot be seen: {error}; look with: hasys get operation {name}") from None
+        stored = msg(
+            "operation_wait.stored",
+            "{description} is stored as {name} ({state})",
+            description=describe_operation(spec),
+            name=name,
+            state=state,
+        )
+        raise TimedOut(
+            msg(
+                "operation_wait.result_unknown",
+                "{stored}, but its result is unknown: {error}; run 'hasys get operation {name}' to check",
+                stored=stored,
+                error=error,
+                name=name,
+            )
+        ) from None
 
 
 async def _describe_blocker(cluster: Client, group: str) -> str:
@@ -94,7 +157,16 @@ async def _describe_blocker(cluster: Client, group: str) -> str:
             status = await cluster.status(group)
         in_transition = (r for g in status.groups for r in g.resources if r.state not in ("Running", "Stopped"))
         parts = [
-            f"{r.kind}/{r.name} is {r.state} on {r.node}" + (r.message and f": {r.message}") for r in in_transition
+            msg(
+                "operation_wait.resource_state",
+                "{kind}/{name} is {state} on {node}",
+                kind=r.kind,
+                name=r.name,
+                state=r.state,
+                node=r.node,
+            )
+            + (r.message and concat(": ", get_prose(r, "message")))
+            for r in in_transition
         ]
-        return "; ".join([*(g.reason for g in status.groups if g.reason), *parts])
+        return join_texts("; ", [*(get_prose(g, "reason") for g in status.groups if g.reason), *parts])
     return ""

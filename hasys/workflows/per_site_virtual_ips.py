@@ -10,6 +10,7 @@ from ipaddress import ip_address
 from typing import TYPE_CHECKING
 
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 from hasys.workflows.progress import ProgressCallback
 
 if TYPE_CHECKING:
@@ -24,7 +25,14 @@ def parse_virtual_address(text: str, option: str = "--address") -> VirtualAddres
     with suppress(ValueError):
         if "/" in text:
             return ipaddress.ip_interface(text)
-    raise Refused(f"{option} {text}: an address with the prefix of its network is needed, as in 192.0.2.120/24")
+    raise Refused(
+        msg(
+            "site_address.prefix_required",
+            "{option} {value}: expected an address with a prefix length, such as 192.0.2.120/24",
+            option=option,
+            value=text,
+        )
+    )
 
 
 OPTION = "--site-address"
@@ -101,10 +109,37 @@ class GroupAddresses:
         for site in self.sites:
             site_nodes = ", ".join(self.nodes_at(site))
             if site in self.site_addresses:
-                on_hint(f"  at {site} clients find it at {self.site_addresses[site].ip}: tell them both addresses")
+                on_hint(
+                    msg(
+                        "site_address.client_hint",
+                        "  at {site}, clients connect to {address}; give them both addresses",
+                        site=site,
+                        address=self.site_addresses[site].ip,
+                    )
+                )
             else:
-                reason = f"{site_nodes} at {site} cannot have {self.address.ip}"
-                on_hint(f"  before: {reason}: add {OPTION} {site}=..." + f", or fill in the end of {file}" * bool(file))
+                reason = msg(
+                    "site_address.outside_network",
+                    "{nodes} at {site} cannot use {address}",
+                    nodes=site_nodes,
+                    site=site,
+                    address=self.address.ip,
+                )
+                on_hint(
+                    msg(
+                        "site_address.add_option",
+                        "  before applying: {reason}; add {option} {site}=...",
+                        reason=reason,
+                        option=OPTION,
+                        site=site,
+                    )
+                    + (
+                        msg("site_address.or_edit_file", ", or complete the example at the end of {path}", path=file)
+                        if file
+                        else ""
+                    )
+                    * bool(file)
+                )
 
 
 async def resolve_addresses(
@@ -138,10 +173,31 @@ def _is_in_network(node_address: str, address: VirtualAddress) -> bool:
 def _parse_site_address(option: str, sites: Sequence[str]) -> tuple[str, VirtualAddress]:
     site, _, text = option.partition("=")
     if site not in sites:
-        hint = f"there is {', '.join(sites)}" if sites else "all servers of the group have the same network"
-        raise Refused(f"{OPTION} {option}: no server stands at a site {site!r} with a network of its own: {hint}")
+        hint = (
+            msg("site_address.valid_sites", "use one of {names}", names=", ".join(sites))
+            if sites
+            else msg("site_address.single_network", "all servers of the group are in the same network")
+        )
+        raise Refused(
+            msg(
+                "site_address.unknown_site",
+                "{option} {value}: no server is at a site {site!r} with its own network; {advice}",
+                option=OPTION,
+                value=option,
+                site=site,
+                advice=hint,
+            )
+        )
     try:
         return site, parse_virtual_address(text)
     except Refused:
         example = f"{site}=198.51.100.120/24"
-        raise Refused(f"{OPTION} {option}: an address with the prefix of its network is needed: {example}") from None
+        raise Refused(
+            msg(
+                "site_address.site_prefix_required",
+                "{option} {value}: expected an address with a prefix length, such as {example}",
+                option=OPTION,
+                value=option,
+                example=example,
+            )
+        ) from None

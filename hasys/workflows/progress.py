@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
 from hasys.model.errors import TimedOut
+from hasys.model.text import msg
 
 _Result = TypeVar("_Result")
 
@@ -26,4 +27,11 @@ async def with_timeout(timeout: float, work: Awaitable[_Result], describe_pendin
         async with asyncio.timeout(timeout):
             return await work
     except TimeoutError:
-        raise TimedOut(f"timed out after {timeout:g}s: {describe_pending()}") from None
+        raise TimedOut(
+            msg(
+                "workflow.timed_out",
+                "timed out after {seconds:g}s: {reason}",
+                seconds=timeout,
+                reason=describe_pending(),
+            )
+        ) from None

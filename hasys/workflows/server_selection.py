@@ -6,7 +6,9 @@ import shlex
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
 
+from hasys.api.schema.prose_fields import get_prose
 from hasys.model.errors import Refused
+from hasys.model.text import concat, msg
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.operations import run_operation
 
@@ -45,9 +47,16 @@ async def check_servers(
             spec.timeout.FromSeconds(timeout)
             operation = await run_operation(cluster, spec, timeout + CHECK_TIMEOUT_SECONDS)
             if operation.status.run.exited and operation.status.run.exit_code:
-                raise Refused(f"{name}: {message}")
+                raise Refused(concat(name, ": ", message))
             if operation.status.state == "Failed":
-                raise Refused(f"{name} cannot be asked whether it is ready: {operation.status.message}")
+                raise Refused(
+                    msg(
+                        "new_service.check_failed",
+                        "cannot check whether {node} is ready: {message}",
+                        node=name,
+                        message=get_prose(operation.status, "message"),
+                    )
+                )
 
 
 async def select_replica_nodes(cluster: Client, local_node: str) -> list[str]:
@@ -57,9 +66,22 @@ async def select_replica_nodes(cluster: Client, local_node: str) -> list[str]:
     """
     nodes = await eligible_nodes(cluster)
     if local_node not in nodes:
-        raise Refused(f"{local_node} runs no groups: type it on one of {', '.join(nodes)}")
+        raise Refused(
+            msg(
+                "new_service.ineligible_node",
+                "{node} cannot run groups; run this command on one of {names}",
+                node=local_node,
+                names=", ".join(nodes),
+            )
+        )
     if len(nodes) == 1:
-        raise Refused(f"{local_node} is the only server of the cluster: a copy needs a second one")
+        raise Refused(
+            msg(
+                "new_service.only_server",
+                "{node} is the only server of the cluster; replication needs a second one",
+                node=local_node,
+            )
+        )
     return [local_node, *(node for node in nodes if node != local_node)]
 
 

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 from hasys.config import NodeConfig
 from hasys.model.errors import HasysError, Refused
+from hasys.model.text import msg
 from hasys.v1 import api_pb2 as api
 from hasys.workflows.progress import with_timeout
 
@@ -44,7 +45,14 @@ async def find_yielding_site(context_path: Path, site: str) -> tuple[tuple[str, 
     if site_name == status.cluster.home:
         return servers or context.servers, status
     if not servers:
-        raise Refused(f"{context_path} names no server of a site {site!r}")
+        raise Refused(
+            msg(
+                "site_recovery.no_server_at_site",
+                "{path} lists no server at site {site!r}",
+                path=context_path,
+                site=site,
+            )
+        )
     async with Client(replace(context, servers=servers)) as site_client:
         return servers, await site_client.status()
 
@@ -81,13 +89,30 @@ async def check_takeover_allowed(context_path: Path, config: NodeConfig) -> api.
     for member, response in zip(others, responses, strict=True):
         if response is not None and response.cluster.quorum and not response.cluster.heir:
             raise Refused(
-                f"{member.name} answers, and {response.cluster.leader} leads: move groups with 'hasys switchover'"
+                msg(
+                    "site_recovery.member_has_leader",
+                    "{member} is reachable and {leader} is the leader; use 'hasys switchover' to move groups",
+                    member=member.name,
+                    leader=response.cluster.leader,
+                )
             )
     local_status = await _fetch_member_status(context_path, config.me.api_endpoints)
     if local_status is None:
-        raise Refused(f"the store of {config.name} does not answer: 'hasys doctor' says why")
+        raise Refused(
+            msg(
+                "site_recovery.store_unreachable",
+                "the store of {node} is not responding; run 'hasys doctor' to find the cause",
+                node=config.name,
+            )
+        )
     if local_status.cluster.quorum and not local_status.cluster.heir:
-        raise Refused(f"{local_status.cluster.leader} leads: move groups with 'hasys switchover'")
+        raise Refused(
+            msg(
+                "site_recovery.has_leader",
+                "{leader} is the leader; use 'hasys switchover' to move groups",
+                leader=local_status.cluster.leader,
+            )
+        )
     candidates = [(-local_status.resource_version, config.name)]
     candidates += [
         (-response.resource_version, member.name)
@@ -95,7 +120,13 @@ async def check_takeover_allowed(context_path: Path, config: NodeConfig) -> api.
         if response is not None and member.site == config.me.site
     ]
     if (first := min(candidates)[1]) != config.name:
-        raise Refused(f"{first} is at this site too, and the one to begin: type it there")
+        raise Refused(
+            msg(
+                "site_recovery.other_member_first",
+                "{node} is also at this site and must start the takeover; run this command there",
+                node=first,
+            )
+        )
     return local_status
 
 
@@ -135,4 +166,8 @@ async def wait_for_quorum(context_path: Path, config: NodeConfig, timeout: float
                 return
             await asyncio.sleep(_POLL_SECONDS)
 
-    await with_timeout(timeout, poll(), lambda: f"the store of {config.name} does not lead yet")
+    await with_timeout(
+        timeout,
+        poll(),
+        lambda: msg("site_recovery.no_quorum_yet", "the store of {node} has no quorum yet", node=config.name),
+    )

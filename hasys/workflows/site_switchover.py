@@ -8,8 +8,10 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_conversion import duration
 from hasys.model.errors import Conflict, HasysError, Refused, Unavailable, Unknown
+from hasys.model.text import join_texts, msg
 from hasys.model.timing import SYNC_TIMEOUT_SECONDS
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
@@ -25,7 +27,7 @@ _READY_TIMEOUT_SECONDS = 10.0
 _AUTO_RESTART_MARGIN_SECONDS = 30.0
 """The groups restart automatically this long after the stop time, unless they were started earlier."""
 STOP_TIMEOUT_SECONDS = 120.0
-FIRST_SITE_LABEL = "the first site"
+FIRST_SITE_LABEL = msg("site_switchover.first_site", "the first site")
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,7 +53,11 @@ async def advance_generation(cluster: Client, timeout: float, on_progress: Progr
         return status
 
     leader = (
-        await with_timeout(timeout, wait_for_competing_site(), lambda: "the other site still serves")
+        await with_timeout(
+            timeout,
+            wait_for_competing_site(),
+            lambda: msg("site_switchover.other_site_serving", "the other site is still serving"),
+        )
     ).cluster.leader
     await execute_move(cluster, await plan_move(cluster, leader), STOP_TIMEOUT_SECONDS, timeout, on_progress)
 
@@ -68,7 +74,13 @@ async def execute_move(
     await _sync_replicas(cluster, target.name)
     groups = [group for group in (await cluster.status()).groups if not should_stay_stopped(group)]
     await _stop_and_move(cluster, target.name, [group.name for group in groups], stop_timeout)
-    on_progress(f"{target.site or FIRST_SITE_LABEL} leads from now on: the groups start")
+    on_progress(
+        msg(
+            "site_switchover.now_primary",
+            "{site} is now the primary site; starting the groups",
+            site=target.site or FIRST_SITE_LABEL,
+        )
+    )
     expected = [group.name for group in groups if group.name in plan.destinations or group.phase != "Blocked"]
     await _wait_until_running(cluster, target.site, expected, timeout)
 
@@ -83,13 +95,15 @@ async def _sync_replicas(cluster: Client, target: str) -> None:
     deadline = clock() + SYNC_TIMEOUT_SECONDS
     while True:
         try:
-            obstacles = "; ".join((await cluster.move_site(target, prepare=True)).waits)
+            obstacles = join_texts("; ", get_prose(await cluster.move_site(target, prepare=True), "waits"))
         except (Conflict, Unavailable, Unknown) as error:
             obstacles = str(error)
         if not obstacles:
             return
         if clock() >= deadline:
-            raise Refused(f"not yet, nothing was stopped: {obstacles}")
+            raise Refused(
+                msg("site_switchover.not_ready", "cannot move yet, and nothing was stopped: {reason}", reason=obstacles)
+            )
         await asyncio.sleep(_POLL_SECONDS)
 
 
@@ -99,10 +113,29 @@ async def plan_move(cluster: Client, site: str) -> MovePlan:
     site_name = next((node.site for node in status.nodes if node.name == site), site)
     site_nodes = [node for node in status.nodes if node.site == site_name and node.role != "Witness"]
     if not site_nodes:
-        sites = sorted({node.site or f"{FIRST_SITE_LABEL} (name a node there)" for node in status.nodes})
-        raise Refused(f"there is no site {site!r}: there are {', '.join(sites)}")
+        sites = sorted(
+            {
+                node.site
+                or msg("site_switchover.first_site_by_node", "{site} (specify one of its nodes)", site=FIRST_SITE_LABEL)
+                for node in status.nodes
+            }
+        )
+        raise Refused(
+            msg(
+                "site_switchover.unknown_site",
+                "unknown site {site!r}; the sites are {sites}",
+                site=site,
+                sites=join_texts(", ", sites),
+            )
+        )
     if site_name == status.cluster.home and not status.cluster.behind:
-        raise Refused(f"{site_name or FIRST_SITE_LABEL} leads already: groups move with 'hasys switchover'")
+        raise Refused(
+            msg(
+                "site_switchover.already_primary",
+                "{site} is already the primary site; use 'hasys switchover' to move groups",
+                site=site_name or FIRST_SITE_LABEL,
+            )
+        )
     clock, obstacles = asyncio.get_running_loop().time, dict[str, str]()
     deadline = clock() + _READY_TIMEOUT_SECONDS
     while True:
@@ -114,9 +147,15 @@ async def plan_move(cluster: Client, site: str) -> MovePlan:
                 continue
             if not response.waits:
                 return MovePlan(status, node, dict(response.destinations))
-            obstacles[node.name] = "; ".join(response.waits)
+            obstacles[node.name] = join_texts("; ", get_prose(response, "waits"))
         if clock() >= deadline:
-            raise Refused(f"not yet, nothing was stopped: {next(iter(obstacles.values()))}")
+            raise Refused(
+                msg(
+                    "site_switchover.not_ready",
+                    "cannot move yet, and nothing was stopped: {reason}",
+                    reason=next(iter(obstacles.values())),
+                )
+            )
         await asyncio.sleep(_POLL_SECONDS)
 
 
@@ -131,7 +170,11 @@ async def _stop_and_move(cluster: Client, target: str, names: Sequence[str], sto
     retry_deadline = deadline + _AUTO_RESTART_MARGIN_SECONDS
     try:
         for name in names:
-            spec = pb.OperationSpec(type=pb.OperationSpec.Stop, group=name, reason="all moves to another site")
+            spec = pb.OperationSpec(
+                type=pb.OperationSpec.Stop,
+                group=name,
+                reason=msg("site_switchover.stop_reason", "switchover to another site"),
+            )
             spec.lasts.CopyFrom(duration(stop_timeout + _AUTO_RESTART_MARGIN_SECONDS))
             stopped.append(name)
             await cluster.create_operation(spec)
@@ -139,7 +182,13 @@ async def _stop_and_move(cluster: Client, target: str, names: Sequence[str], sto
             if await _are_all_stopped(cluster, names):  # No replica catches up now, so waiting only extends the outage.
                 deadline = min(deadline, clock() + _READY_TIMEOUT_SECONDS)
             if clock() >= deadline and obstacles is not None:
-                raise Refused(f"nothing has moved, and the groups start again where they were: {obstacles}")
+                raise Refused(
+                    msg(
+                        "site_switchover.rolled_back",
+                        "nothing was moved, and the groups are restarting on their previous nodes: {reason}",
+                        reason=obstacles,
+                    )
+                )
             await asyncio.sleep(_POLL_SECONDS)
     except BaseException:
         await restart_groups(cluster, stopped)
@@ -163,7 +212,7 @@ async def _try_move(cluster: Client, target: str, can_retry: bool) -> str | None
     With ``can_retry``, a lost response yields None, so that the caller repeats the request.
     """
     try:
-        return "; ".join((await cluster.move_site(target)).waits)
+        return join_texts("; ", get_prose(await cluster.move_site(target), "waits"))
     except (Conflict, Unavailable) as error:
         return str(error)
     except Unknown:
@@ -180,7 +229,7 @@ async def restart_groups(cluster: Client, names: Sequence[str]) -> None:
 
 
 async def _wait_until_running(cluster: Client, site: str, names: Sequence[str], timeout: float) -> None:
-    obstacles = ["it does not lead yet"]
+    obstacles = [msg("site_switchover.not_primary_yet", "the site is not primary yet")]
 
     async def poll() -> None:
         nonlocal obstacles
@@ -189,15 +238,23 @@ async def _wait_until_running(cluster: Client, site: str, names: Sequence[str], 
                 status = await cluster.status()
                 is_leading = status.cluster.quorum and status.cluster.home == site
                 obstacles = [
-                    f"{group.name}: {group.phase}, {group.reason}"
+                    msg(
+                        "site_switchover.group_pending",
+                        "{group}: {phase}, {reason}",
+                        group=group.name,
+                        phase=group.phase,
+                        reason=get_prose(group, "reason"),
+                    )
                     for group in status.groups
                     if group.name in names and group.phase not in ("Running", "Degraded")
                 ]
-                obstacles = obstacles if is_leading else ["it does not lead yet"]
+                obstacles = (
+                    obstacles if is_leading else [msg("site_switchover.not_primary_yet", "the site is not primary yet")]
+                )
             if obstacles:
                 await asyncio.sleep(_POLL_SECONDS)
 
-    await with_timeout(timeout, poll(), lambda: "; ".join(obstacles))
+    await with_timeout(timeout, poll(), lambda: join_texts("; ", obstacles))
 
 
 async def stop_and_yield(cluster: Client, timeout: float) -> api.YieldSiteResponse:
@@ -216,11 +273,21 @@ async def stop_and_yield(cluster: Client, timeout: float) -> api.YieldSiteRespon
 
     try:
         for name in stopping:
-            spec = pb.OperationSpec(type=pb.OperationSpec.Stop, group=name, reason="another site goes on")
+            spec = pb.OperationSpec(
+                type=pb.OperationSpec.Stop,
+                group=name,
+                reason=msg("site_switchover.yield_reason", "yielding to another site"),
+            )
             await cluster.create_operation(spec)
         if stopping:
             await with_timeout(
-                timeout, wait_until_stopped(), lambda: f"{', '.join(serving_groups(status))} not stopped yet"
+                timeout,
+                wait_until_stopped(),
+                lambda: msg(
+                    "site_switchover.groups_not_stopped",
+                    "{names} not stopped yet",
+                    names=", ".join(serving_groups(status)),
+                ),
             )
         return await cluster.yield_site()  # Its error explains a refusal.
     except BaseException:

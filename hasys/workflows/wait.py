@@ -10,8 +10,10 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from hasys.api.schema.farm_expansion import has_same_config
 from hasys.api.schema.kinds import MEMBER_KINDS, Ref, ref_of, resource_in
+from hasys.api.schema.prose_fields import get_prose
 from hasys.model.errors import Refused, TimedOut, Unavailable, Unknown
 from hasys.model.farm_names import instance_name
+from hasys.model.text import concat, join_texts, msg
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.progress import with_timeout
@@ -51,9 +53,20 @@ async def wait_until_running(cluster: Client, applied: Iterable[Ref], timeout: f
         reasons = [item for ref in groups if unmet and ref not in refs for item in unmet_conditions(ref, objects)]
         return [item.line for item in (*reasons, *unmet) if item.is_informative] or [item.line for item in unmet]
 
-    objects = await _wait_for(cluster, condition, timeout, "applied; whether it runs")
+    objects = await _wait_for(
+        cluster,
+        condition,
+        timeout,
+        msg("object_wait.applied_unconfirmed", "applied, but cannot confirm that the objects are running"),
+    )
     return [
-        f"{ref} runs on {obj.group.status.assignment.node}: {failure.message}"
+        msg(
+            "object_wait.running_after_failure",
+            "{ref} is running on {node}: {message}",
+            ref=ref,
+            node=obj.group.status.assignment.node,
+            message=get_prose(failure, "message"),
+        )
         for ref, obj in sorted(objects.items())
         if ref in groups or (ref in refs and ref.kind == "Group")
         for _, failure in sorted(obj.group.status.failures.items())
@@ -63,12 +76,14 @@ async def wait_until_running(cluster: Client, applied: Iterable[Ref], timeout: f
 async def wait_until_gone(cluster: Client, deleted: Iterable[Ref], timeout: float) -> None:
     """Wait until no node can have any of the ``deleted`` objects."""
     refs = tuple(deleted)
-    progress = "the deletion is stored; whether it is done"
+    unconfirmed = msg(
+        "object_wait.deletion_unconfirmed", "the deletion is stored, but cannot confirm that it is complete"
+    )
     await _wait_for(
         cluster,
         lambda objects: [_describe_pending_deletion(ref, objects) for ref in refs if ref in objects],
         timeout,
-        progress,
+        unconfirmed,
     )
 
 
@@ -77,11 +92,22 @@ def _describe_pending_deletion(ref: Ref, objects: ObjectCache) -> str:
     it.
     """
     member, group = resource_in(objects[ref]), objects.get(Ref("Group", "", ref.group))
-    detail = f": {member.status.state or 'Stopped'} on {member.status.node}" if member and member.status.node else ""
+    detail = (
+        (": " + _format_state_on_node(member.status.state or "Stopped", member.status.node))
+        if member and member.status.node
+        else ""
+    )
     previous_node = group.group.status.assignment.previous_node if group is not None else ""
     if previous_node:
-        detail += f"{';' if detail else ':'} {previous_node} had the group before and may still have it"
-    return f"{ref} is being deleted{detail}"
+        detail += concat(
+            "; " if detail else ": ",
+            msg(
+                "object_wait.previous_node_may_hold",
+                "{node} ran the group before and may not have released it",
+                node=previous_node,
+            ),
+        )
+    return msg("object_wait.being_deleted", "{ref} is being deleted{detail}", ref=ref, detail=detail)
 
 
 _STALLED_PHASES = ("Failed", "Blocked", "Degraded")
@@ -95,13 +121,22 @@ def unmet_conditions(ref: Ref, objects: ObjectCache) -> list[UnmetCondition]:
     """
     obj = objects.get(ref)
     if obj is None:
-        return [UnmetCondition(f"{ref} is not there")]
+        return [UnmetCondition(msg("object_wait.missing", "{ref} does not exist", ref=ref))]
     if obj.HasField("group"):
         group_status = obj.group.status
         if group_status.assignment.stopped:
-            raise Refused(f"applied; {ref.name} is stopped, {group_status.assignment.cause}: hasys start {ref.name}")
+            raise Refused(
+                msg(
+                    "object_wait.group_stopped",
+                    "applied, but {group} is stopped ({cause}); run 'hasys start {group}'",
+                    group=ref.name,
+                    cause=get_prose(group_status.assignment, "cause"),
+                )
+            )
         return (
-            [] if group_status.phase == "Running" else [_describe_state(ref, group_status.phase, group_status.reason)]
+            []
+            if group_status.phase == "Running"
+            else [_describe_state(ref, group_status.phase, get_prose(group_status, "reason"))]
         )
     member = resource_in(obj)
     if member is None:
@@ -113,19 +148,42 @@ def unmet_conditions(ref: Ref, objects: ObjectCache) -> list[UnmetCondition]:
     if status.observed_generation < member.metadata.generation:
         return [_waiting_for_node(ref)]
     if status.degraded:
-        raise Refused(f"{ref} is degraded on {status.node}: {status.message}")
+        raise Refused(
+            msg(
+                "object_wait.degraded",
+                "{ref} is degraded on {node}: {message}",
+                ref=ref,
+                node=status.node,
+                message=get_prose(status, "message"),
+            )
+        )
     if status.state == "Running":
         return []
     group = objects.get(Ref("Group", "", ref.group))
     if status.state == "Failed" and (group is None or group.group.status.phase in _STALLED_PHASES):
         failures = group.group.status.failures if group is not None else {}
-        earlier_failures = "".join(
-            f"; before that {failures[node].message}" for node in sorted(failures) if node != status.node
+        earlier_failures = concat(
+            *(
+                msg("object_wait.earlier_failure", "; earlier, {message}", message=get_prose(failures[node], "message"))
+                for node in sorted(failures)
+                if node != status.node
+            )
         )
-        raise Refused(f"{ref} failed on {status.node}: {status.message}{earlier_failures}")
+        raise Refused(
+            msg(
+                "object_wait.failed",
+                "{ref} failed on {node}: {message}{earlier_failures}",
+                ref=ref,
+                node=status.node,
+                message=get_prose(status, "message"),
+                earlier_failures=earlier_failures,
+            )
+        )
     return [
         _describe_state(
-            ref, f"{status.state} on {status.node}" if status.state == "Failed" else status.state, status.message
+            ref,
+            _format_state_on_node(status.state, status.node) if status.state == "Failed" else status.state,
+            get_prose(status, "message"),
         )
     ]
 
@@ -147,22 +205,31 @@ def _unmet_farm_conditions(ref: Ref, obj: pb.Object, farm: pb.Group, objects: Ob
     return [item for instance_ref in instance_refs for item in unmet_conditions(instance_ref, objects)]
 
 
+def _format_state_on_node(state: str, node: str) -> str:
+    return msg("object_wait.state_on_node", "{state} on {node}", state=state, node=node)
+
+
 def _waiting_for_node(ref: Ref) -> UnmetCondition:
-    return UnmetCondition(f"{ref} is waiting for its node", is_informative=False)
+    return UnmetCondition(
+        msg("object_wait.waiting_for_node", "{ref} is waiting for its node", ref=ref), is_informative=False
+    )
 
 
 def _describe_state(ref: Ref, state: str, reason: str) -> UnmetCondition:
-    return UnmetCondition(f"{ref} is {state or 'Stopped'}" + (f": {reason}" if reason else ""))
+    return UnmetCondition(
+        msg("object_wait.state", "{ref} is {state}", ref=ref, state=state or "Stopped")
+        + (concat(": ", reason) if reason else "")
+    )
 
 
-async def _wait_for(cluster: Client, condition: WaitCondition, timeout: float, progress: str) -> ObjectCache:
+async def _wait_for(cluster: Client, condition: WaitCondition, timeout: float, unconfirmed: str) -> ObjectCache:
     """Watch the groups and their members until ``condition`` is met, and return the objects.
 
-    ``progress`` describes what has been done and what is awaited. Unreachable servers also cause ``TimedOut``, because
-    the change is already stored and the error must not suggest that nothing changed.
+    ``unconfirmed`` begins the error for unreachable servers. That error is also ``TimedOut``, because the change is
+    already stored and the error must not suggest that nothing changed.
     """
     objects: ObjectCache = {}
-    lines: list[str] = ["the first look"]
+    lines: list[str] = [msg("object_wait.first_response", "waiting for the first response")]
 
     async def follow() -> None:
         nonlocal lines
@@ -176,9 +243,11 @@ async def _wait_for(cluster: Client, condition: WaitCondition, timeout: float, p
                 if not lines:
                     return
         except (Unavailable, Unknown) as error:
-            raise TimedOut(f"{progress} cannot be seen: {error}") from None
+            raise TimedOut(concat(unconfirmed, ": ", str(error))) from None
 
-    await with_timeout(timeout, follow(), lambda: "still under way: " + "; ".join(lines))
+    await with_timeout(
+        timeout, follow(), lambda: msg("object_wait.in_progress", "still in progress: ") + join_texts("; ", lines)
+    )
     return objects
 
 

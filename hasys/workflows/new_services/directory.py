@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from hasys.config import ALONE_ALLOWED
+from hasys.model.text import msg
 from hasys.workflows.per_site_virtual_ips import GroupAddresses
 from hasys.workflows.server_selection import check_servers, format_priorities
 
@@ -54,10 +55,20 @@ async def check_directory_nodes(cluster: Client, nodes: Sequence[str], path: str
     The first node is the one that has the data.
     """
     local_node, quoted = nodes[0], shlex.quote(path)
-    message = f"there is no directory {path}: make it, with the owner that it has on {local_node}"
+    message = msg(
+        "new_service.directory_missing",
+        "directory {path} does not exist; create it with the same owner as on {node}",
+        path=path,
+        node=local_node,
+    )
     requirements = {f"test -d {quoted} -a ! -L {quoted}": message}
     if unit:
-        requirements[f"systemctl cat {unit}"] = f"there is no {unit}: install what {local_node} has"
+        requirements[f"systemctl cat {unit}"] = msg(
+            "new_service.unit_missing",
+            "unit {unit} does not exist; install the same software as on {node}",
+            unit=unit,
+            node=local_node,
+        )
     await check_servers(cluster, nodes, requirements)
 
 

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from hasys.model.text import msg
 from hasys.workflows.per_site_virtual_ips import GroupAddresses
 from hasys.workflows.server_selection import check_servers
 from hasys.workflows.volumes.remote_steps import VolumeInfo, get_volume
@@ -43,11 +44,20 @@ async def check_volume_nodes(cluster: Client, name: str, group: str, get_uid: Ca
     """
     volume = await get_volume(cluster, name, group)
     mysql_uid = get_uid()
-    await check_servers(cluster, volume.nodes, {
-        f"test -x {MARIADBD}": "MariaDB is not installed there: apt install mariadb-server",
-        f"sh -c 'test $(id -u mysql) = {mysql_uid}'":
-            f"the user mysql has another number there than here, {mysql_uid}: usermod -u {mysql_uid} mysql",
-    })  # fmt: skip
+    await check_servers(
+        cluster,
+        volume.nodes,
+        {
+            f"test -x {MARIADBD}": msg(
+                "new_service.mariadb_missing", "MariaDB is not installed; run 'apt install mariadb-server'"
+            ),
+            f"sh -c 'test $(id -u mysql) = {mysql_uid}'": msg(
+                "new_service.mysql_uid_differs",
+                "user mysql must have uid {uid}, as on this machine; run 'usermod -u {uid} mysql'",
+                uid=mysql_uid,
+            ),
+        },
+    )
     return volume
 
 

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from hasys.model.text import msg
 from hasys.workflows.per_site_virtual_ips import GroupAddresses, VirtualAddress
 from hasys.workflows.server_selection import check_servers, format_priorities
 
@@ -58,8 +59,19 @@ async def check_standbys(cluster: Client, nodes: Sequence[str], name: str, versi
 
     ``version`` is the major version of that cluster, and ``config`` is the path of its configuration.
     """
-    install_hint = f"apt install postgresql-{version}, the version that {nodes[0]} has"
-    message = f"there is no PostgreSQL {name} ({config}): {install_hint}"
+    install_hint = msg(
+        "new_service.install_postgresql",
+        "run 'apt install postgresql-{version}' to get the same version as on {node}",
+        version=version,
+        node=nodes[0],
+    )
+    message = msg(
+        "new_service.postgresql_cluster_missing",
+        "PostgreSQL cluster {name} does not exist ({path}); {advice}",
+        name=name,
+        path=config,
+        advice=install_hint,
+    )
     await check_servers(cluster, nodes[1:], {f"test -e {config}": message})
 
 

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from hasys.model.text import msg
 from hasys.workflows.server_selection import check_servers, eligible_nodes, format_priorities
 
 if TYPE_CHECKING:
@@ -53,11 +54,22 @@ async def select_servers(cluster: Client, device: str, bin_dir: Path) -> Sequenc
     status, eligible = await cluster.status(), await eligible_nodes(cluster)
     remote = {node.name for node in status.nodes if node.site != status.cluster.home}  # no disk is shared across sites
     names = [name for name in eligible if name not in remote]
-    await check_servers(cluster, names, {
-        f"test -x {bin_dir}/postgres":
-            f"PostgreSQL {bin_dir.parent.name} is not installed there: apt install postgresql",
-        f"test -b {device}": f"{device} is not there: connect the shared disk to every server",
-    })  # fmt: skip
+    await check_servers(
+        cluster,
+        names,
+        {
+            f"test -x {bin_dir}/postgres": msg(
+                "new_service.postgresql_missing",
+                "PostgreSQL {version} is not installed; run 'apt install postgresql'",
+                version=bin_dir.parent.name,
+            ),
+            f"test -b {device}": msg(
+                "new_service.shared_disk_missing",
+                "{device} does not exist; connect the shared disk to every server",
+                device=device,
+            ),
+        },
+    )
     return names
 
 

@@ -24,6 +24,7 @@ from hasys.model.drbd_volume_config import (
     loop_device,
 )
 from hasys.model.errors import Refused
+from hasys.model.text import join_texts, msg
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.progress import ProgressCallback, ignore_progress
 from hasys.workflows.server_selection import eligible_nodes
@@ -60,7 +61,13 @@ async def create(cluster: Client, request: VolumeRequest, on_progress: ProgressC
     description = f"create {request.name}"
     group, nodes = await _resolve_group(cluster, request)
     if any(volume.group == request.group for volume in await list_volumes(cluster, request.name)):
-        on_progress(f"{request.name} is there already: hasys volume status {request.name}")
+        on_progress(
+            msg(
+                "volume_workflow.already_exists",
+                "{volume} already exists; see 'hasys volume status {volume}'",
+                volume=request.name,
+            )
+        )
         return
     await _apply(cluster, build_objects(request, PLACEHOLDER_MINOR, group), dry_run=True)
     replies = await check_nodes(cluster, request, nodes, description)
@@ -68,9 +75,25 @@ async def create(cluster: Client, request: VolumeRequest, on_progress: ProgressC
     source = (await _active_node(cluster, request.group) if group is None else "") or nodes[0]
     await provision_replicas(cluster, plan, nodes, source, description, on_progress)
     await _apply(cluster, build_objects(request, plan.minor, group))
-    on_progress(f"{request.name} is made, for the group {request.group} at {request.mount}")
+    on_progress(
+        msg(
+            "volume_workflow.created",
+            "created {volume} for group {group}, with mount point {path}",
+            volume=request.name,
+            group=request.group,
+            path=request.mount,
+        )
+    )
     other = next(node for node in nodes if node != source)
-    on_progress(f"  {other} gets its copy now, while {source} can be used: hasys volume status {request.name}")
+    on_progress(
+        msg(
+            "volume_workflow.initial_sync",
+            "  {other} is syncing now, and {source} is ready for use; see 'hasys volume status {volume}'",
+            other=other,
+            source=source,
+            volume=request.name,
+        )
+    )
 
 
 async def provision_replicas(
@@ -120,7 +143,7 @@ async def check_nodes(
     ]
     replies = await asyncio.gather(*calls, return_exceptions=True)
     if faults := [str(reply) for reply in replies if isinstance(reply, Refused)]:
-        raise Refused("\n".join(faults))
+        raise Refused(join_texts("\n", faults))
     for reply in replies:
         if isinstance(reply, BaseException):
             raise reply
@@ -140,10 +163,22 @@ def build_plan(
     """Return the plan left by an interrupted command if there is one, otherwise a new plan. Raises :class:`Refused`."""
     versions = {node: reply["drbd"] for node, reply in replies.items()}
     if len(set(versions.values())) > 1:
-        summary = ", ".join(f"{node} has DRBD {version}" for node, version in versions.items())
-        raise Refused(f"{summary}: install the same on both")
+        summary = join_texts(
+            ", ",
+            (
+                msg("volume_workflow.node_version", "{node} has DRBD {version}", node=node, version=version)
+                for node, version in versions.items()
+            ),
+        )
+        raise Refused(
+            msg(
+                "volume_workflow.version_mismatch", "{summary}; install the same version on both nodes", summary=summary
+            )
+        )
     if len({reply["host"] for reply in replies.values()}) < len(replies):
-        raise Refused("both nodes call themselves the same (hostname): DRBD needs two names")
+        raise Refused(
+            msg("volume_workflow.same_hostname", "both nodes have the same hostname; DRBD requires different names")
+        )
     existing = [from_json(reply["plan"]) for reply in replies.values() if "plan" in reply]
     minor, port = allocate_numbers(
         {n for reply in replies.values() for n in reply["minors"]},
@@ -162,15 +197,24 @@ def build_plan(
     if existing:
         if conflicts := [*find_conflicts(plan, existing[0])]:
             raise Refused(
-                f"{request.name} was begun as another volume: {', '.join(conflicts)}: "
-                f"hasys volume remove {request.name}"
+                msg(
+                    "volume_workflow.partly_created",
+                    "{volume} was partly created with other settings ({conflicts}); run 'hasys volume remove {volume}'",
+                    volume=request.name,
+                    conflicts=join_texts(", ", conflicts),
+                )
             )
         return existing[0]
     sizes = {node: reply["size"] for node, reply in replies.items() if "size" in reply}
     if sizes and max(sizes.values()) - min(sizes.values()) > SIZE_TOLERANCE_BYTES:
         largest = max(sizes, key=lambda node: sizes[node])
         on_progress(
-            f"{largest} has the larger disk: {format_size(max(sizes.values()) - min(sizes.values()))} of it stay unused"
+            msg(
+                "volume_workflow.larger_disk",
+                "{node} has the larger disk; {size} of it will be unused",
+                node=largest,
+                size=format_size(max(sizes.values()) - min(sizes.values())),
+            )
         )
     return plan
 
@@ -192,7 +236,7 @@ async def _apply(cluster: Client, objects: Sequence[pb.Object], *, dry_run: bool
     try:
         await cluster.apply(objects, dry_run=dry_run)
     except Invalid as error:
-        raise Refused("; ".join(fault.message for fault in error.faults) or str(error)) from None
+        raise Refused(join_texts("; ", (fault.message for fault in error.faults)) or str(error)) from None
 
 
 async def _resolve_group(cluster: Client, request: VolumeRequest) -> tuple[pb.Group | None, Sequence[str]]:
@@ -209,11 +253,24 @@ async def _resolve_group(cluster: Client, request: VolumeRequest) -> tuple[pb.Gr
         named = [node for node in request.disks if node]
         nodes = named if len(named) == 2 else list(await _default_nodes(cluster))
     if unknown := {node for node in (*request.disks, *request.addresses) if node} - set(nodes):
-        raise Refused(f"{', '.join(sorted(unknown))} is no node of {request.group}: use {', '.join(nodes)}")
+        raise Refused(
+            msg(
+                "volume_workflow.unknown_nodes",
+                "not a node of group {group}: {names}; use {nodes}",
+                group=request.group,
+                names=", ".join(sorted(unknown)),
+                nodes=", ".join(nodes),
+            )
+        )
     if len(nodes) != 2:
         raise Refused(
-            f"a replicated volume has two nodes, not {len(nodes)}: {', '.join(nodes)};"
-            " a ReplicatedDirectory has a copy on each, also at another site"
+            msg(
+                "volume_workflow.needs_two_nodes",
+                "a replicated volume needs exactly two nodes, not {count} ({names}); a ReplicatedDirectory can "
+                "have a replica on every node, including at other sites",
+                count=len(nodes),
+                names=", ".join(nodes),
+            )
         )
     if existing:
         return None, nodes

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from hasys.model.drbd_volume_config import DEFAULT_RECONNECT_SECONDS, VolumePlan, format_size
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 from hasys.workflows.progress import ProgressCallback, ignore_progress
 from hasys.workflows.volumes import create
 from hasys.workflows.volumes.remote_steps import MAX_STEP_SECONDS, run_remote_step
@@ -38,7 +39,13 @@ async def plan_volume(
     """Check both servers and return the volume to create, without changing anything. Raises :class:`Refused`."""
     disk, directory, name = values["device"], values["folder"], values["resource"]
     if len(nodes) != 2:
-        raise Refused(f"a volume has two servers, not {len(nodes)}: name them with --node")
+        raise Refused(
+            msg(
+                "volume_workflow.needs_two_servers",
+                "a replicated volume needs exactly two servers, not {count}; select them with --node",
+                count=len(nodes),
+            )
+        )
     request = create.VolumeRequest(name, group, directory, "ext4", {"": disk}, 0, {}, DEFAULT_RECONNECT_SECONDS)
     description = f"create {name}"
     replies = await create.check_nodes(cluster, request, nodes, description)
@@ -50,7 +57,14 @@ async def plan_volume(
     used = sizes[0]["bytes"]
     if capacity and used > capacity * 0.9:
         raise Refused(
-            f"{directory} has {format_size(used)}, {disk} room for {format_size(capacity * 0.9)}: name a larger disk"
+            msg(
+                "volume_workflow.disk_too_small",
+                "{directory} contains {used}, but {disk} can hold only {capacity}; specify a larger disk",
+                directory=directory,
+                used=format_size(used),
+                disk=disk,
+                capacity=format_size(capacity * 0.9),
+            )
         )
     return PendingVolume(plan, nodes, directory, description)
 
@@ -67,7 +81,15 @@ async def create_volume(
 async def copy_data(cluster: Client, volume: PendingVolume, on_progress: ProgressCallback = ignore_progress) -> None:
     """Copy the service's data to the volume. The service must be stopped. Raises :class:`Refused`."""
     first = volume.nodes[0]
-    on_progress(f"{first}: what {volume.directory} has is copied to {volume.plan.device}")
+    on_progress(
+        msg(
+            "volume_workflow.copying_data",
+            "{node}: copying the contents of {directory} to {device}",
+            node=first,
+            directory=volume.directory,
+            device=volume.plan.device,
+        )
+    )
     reply = await run_remote_step(
         cluster,
         first,
@@ -78,4 +100,10 @@ async def copy_data(cluster: Client, volume: PendingVolume, on_progress: Progres
         folder=volume.directory,
     )
     if not reply["filled"]:
-        on_progress(f"  {volume.plan.device} had files already, which count: nothing was copied over them")
+        on_progress(
+            msg(
+                "volume_workflow.existing_files_kept",
+                "  {device} already contains files; they were kept, and nothing was copied",
+                device=volume.plan.device,
+            )
+        )

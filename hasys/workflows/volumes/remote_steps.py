@@ -11,7 +11,9 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
+from hasys.api.schema.prose_fields import get_prose
 from hasys.model.errors import NotFound, Refused
+from hasys.model.text import concat, msg
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.operations import TIMEOUT_MARGIN_SECONDS, run_operation
 
@@ -55,8 +57,8 @@ async def run_remote_step(
     operation = await run_operation(cluster, spec, timeout + TIMEOUT_MARGIN_SECONDS)
     lines = [line for line in operation.status.run.output.splitlines() if line.strip()]
     if operation.status.state == "Failed":
-        reason = lines[-1].removeprefix("hasys: ") if lines else operation.status.message
-        raise Refused(f"{node}: {reason}")
+        reason = lines[-1].removeprefix("hasys: ") if lines else get_prose(operation.status, "message")
+        raise Refused(concat(node, ": ", reason))
     return json.loads(lines[-1])
 
 
@@ -77,10 +79,21 @@ async def get_volume(cluster: Client, name: str, group: str) -> VolumeInfo:
     """Return the volume called ``name``. Raises :class:`NotFound`, or :class:`Refused` if the name is ambiguous."""
     matches = await list_volumes(cluster, name, group)
     if not matches:
-        raise NotFound(f"there is no replicated volume {name}: hasys volume status lists them")
+        raise NotFound(
+            msg(
+                "volume_workflow.not_found",
+                "replicated volume {volume} does not exist; 'hasys volume status' lists the volumes",
+                volume=name,
+            )
+        )
     if len(matches) > 1:
         raise Refused(
-            f"{name} is in several groups: choose one with -g: {', '.join(volume.group for volume in matches)}"
+            msg(
+                "volume_workflow.ambiguous_name",
+                "{volume} exists in several groups ({groups}); select one with -g",
+                volume=name,
+                groups=", ".join(volume.group for volume in matches),
+            )
         )
     return matches[0]
 

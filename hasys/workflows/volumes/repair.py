@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 from hasys.model.drbd_status import PRIMARY, STAND_ALONE, Peer
 from hasys.model.drbd_volume_config import SPLIT_BRAIN, format_size
 from hasys.model.errors import Refused, TimedOut
+from hasys.model.text import concat, join_texts, msg
 from hasys.workflows.progress import ProgressCallback, ignore_progress
 from hasys.workflows.volumes.remote_steps import (
     MAX_STEP_SECONDS,
@@ -37,14 +38,33 @@ async def connect(
     if SPLIT_BRAIN in reasons:
         names = "|".join(volume.nodes)
         raise Refused(
-            f"{volume.name}: split brain: both nodes wrote while they were apart."
-            f" Whose changes are set aside? hasys volume resolve {volume.name} --victim {names}"
+            msg(
+                "volume_workflow.split_brain",
+                "{volume}: split brain: both nodes wrote while disconnected. Choose the node whose changes are "
+                "backed up and discarded: hasys volume resolve {volume} --victim {names}",
+                volume=volume.name,
+                names=names,
+            )
         )
     if reasons:
-        raise Refused(f"{volume.name} is not connected: {', '.join(sorted(reasons))}")
+        raise Refused(
+            msg(
+                "volume_workflow.connect_failed",
+                "{volume} is not connected: {reason}",
+                volume=volume.name,
+                reason=join_texts(", ", sorted(reasons)),
+            )
+        )
     if disconnected := _disconnected_nodes(await query_states(cluster, volume)):
-        raise TimedOut(f"{volume.name} is not connected yet: {', '.join(disconnected)} looks for the other one")
-    on_progress(f"{volume.name} is connected")
+        raise TimedOut(
+            msg(
+                "volume_workflow.still_connecting",
+                "{volume} is not connected yet; waiting for the peer on {names}",
+                volume=volume.name,
+                names=", ".join(disconnected),
+            )
+        )
+    on_progress(msg("volume_workflow.connected", "{volume} is connected", volume=volume.name))
 
 
 async def resolve(
@@ -52,7 +72,15 @@ async def resolve(
 ) -> None:
     """Back up the victim's data to an image, then replace it with the other node's data. Raises ``HasysError``."""
     if victim not in volume.nodes:
-        raise Refused(f"{victim} is no node of {volume.group}: use {', '.join(volume.nodes)}")
+        raise Refused(
+            msg(
+                "volume_workflow.unknown_victim",
+                "{node} is not a node of group {group}; use {names}",
+                node=victim,
+                group=volume.group,
+                names=", ".join(volume.nodes),
+            )
+        )
     description, survivor = (
         f"resolve {volume.name} --victim {victim}",
         next(node for node in volume.nodes if node != victim),
@@ -60,9 +88,15 @@ async def resolve(
     by_node = await query_states(cluster, volume)
     for node, state in by_node.items():
         if "down" in state:
-            raise Refused(f"{node}: {state['down']}")
+            raise Refused(concat(node, ": ", state["down"]))
     if not any(peer["state"] == STAND_ALONE for state in by_node.values() for peer in state["peers"]):
-        raise Refused(f"{volume.name} has no split brain: hasys volume status {volume.name}")
+        raise Refused(
+            msg(
+                "volume_workflow.no_split_brain",
+                "{volume} has no split brain; see 'hasys volume status {volume}'",
+                volume=volume.name,
+            )
+        )
     try:
         await run_remote_step(cluster, victim, "let_go", description, **_drbd_arguments(volume))
     except Refused:
@@ -71,20 +105,42 @@ async def resolve(
         # allows promotion there
         await run_remote_step(cluster, survivor, "connect", description, **_drbd_arguments(volume), tries=1, every=0)
         raise Refused(
-            f"{volume.group} runs on {victim}, with what is to be set aside:"
-            f" hasys failover {volume.group} --force --accept-loss --to {survivor}, then the same again"
+            msg(
+                "volume_workflow.victim_is_active",
+                "{group} is running on {victim}, on the data to be discarded; run 'hasys failover {group} "
+                "--force --accept-loss --to {survivor}', then repeat this command",
+                group=volume.group,
+                victim=victim,
+                survivor=survivor,
+            )
         ) from None
     image = await _back_up_victim(cluster, volume, victim, backup_dir, description, on_progress)
-    on_progress(f"what {victim} had is in {image} on {victim}")
-    on_progress(f"  to look into it there: mount -o loop {image} /mnt")
+    on_progress(
+        msg(
+            "volume_workflow.victim_backed_up",
+            "the data of {victim} is backed up in {image} on {victim}",
+            victim=victim,
+            image=image,
+        )
+    )
+    on_progress(msg("volume_workflow.inspect_image", "  to inspect it there: mount -o loop {image} /mnt", image=image))
     origin = {"group": volume.group, "name": volume.name, "device": volume.spec.device, "image": image}
     try:
         on_progress(
-            f"the image is quarantine entry "
-            f"{(await run_remote_step(cluster, victim, 'quarantine', description, **origin))['id']}"
+            msg(
+                "volume_workflow.image_quarantined",
+                "the image is quarantine entry {entry}",
+                entry=(await run_remote_step(cluster, victim, "quarantine", description, **origin))["id"],
+            )
         )
     except Refused as error:  # Nodes of earlier releases have no quarantine. The image is still safe.
-        on_progress(f"the image is not listed in the quarantine: {error}")
+        on_progress(
+            msg(
+                "volume_workflow.image_not_quarantined",
+                "the image is not listed in the quarantine: {error}",
+                error=error,
+            )
+        )
     await run_remote_step(cluster, victim, "discard", description, resource=volume.spec.drbd_resource)
     await connect(cluster, volume, 3, 10, on_progress)
 
@@ -108,7 +164,15 @@ async def _back_up_victim(
         if reply["image"]:
             return str(reply["image"])
         offset = reply["done"]
-        on_progress(f"{victim}: {format_size(offset)} of {format_size(reply['size'])} are set aside")
+        on_progress(
+            msg(
+                "volume_workflow.backup_progress",
+                "{victim}: backed up {done} of {total}",
+                victim=victim,
+                done=format_size(offset),
+                total=format_size(reply["size"]),
+            )
+        )
 
 
 async def verify(
@@ -117,7 +181,13 @@ async def verify(
     """Compare all blocks of both replicas. Raises :class:`Refused` if some differ and ``repair`` is not set."""
     description, by_node = f"verify {volume.name}", await query_states(cluster, volume)
     if _disconnected_nodes(by_node):
-        raise Refused(f"{volume.name} is not connected: hasys volume connect {volume.name}")
+        raise Refused(
+            msg(
+                "volume_workflow.not_connected",
+                "{volume} is not connected; run 'hasys volume connect {volume}'",
+                volume=volume.name,
+            )
+        )
     node = next((node for node, state in by_node.items() if state["role"] == PRIMARY), volume.nodes[0])
     while True:
         peer = (
@@ -125,20 +195,49 @@ async def verify(
         )["peers"][0]
         if peer["left"] is None:
             break
-        on_progress(f"{volume.name}: {format_time_left(peer['left'])} left")
+        on_progress(
+            msg(
+                "volume_workflow.verify_progress",
+                "{volume}: {time} left",
+                volume=volume.name,
+                time=format_time_left(peer["left"]),
+            )
+        )
     if not peer["behind"]:
-        on_progress(f"{volume.name}: both copies are the same")
+        on_progress(
+            msg("volume_workflow.replicas_identical", "{volume}: the replicas are identical", volume=volume.name)
+        )
         return
     amount = format_size(peer["behind"] * 1024)
     if not repair:
         raise Refused(
-            f"{volume.name}: {amount} differ: take them from the Active: hasys volume verify {volume.name} --repair"
+            msg(
+                "volume_workflow.replicas_differ",
+                "{volume}: the replicas differ in {amount}; to resync from the Active, run 'hasys volume "
+                "verify {volume} --repair'",
+                volume=volume.name,
+                amount=amount,
+            )
         )
     if (await run_remote_step(cluster, node, "renew", description, MAX_STEP_SECONDS, **_drbd_arguments(volume)))[
         "peers"
     ][0]["behind"]:
-        raise TimedOut(f"{volume.name}: the blocks are still copied: hasys volume status {volume.name}")
-    on_progress(f"{volume.name}: {amount} differed, and were taken from {node}")
+        raise TimedOut(
+            msg(
+                "volume_workflow.repair_running",
+                "{volume}: the resync is still running; see 'hasys volume status {volume}'",
+                volume=volume.name,
+            )
+        )
+    on_progress(
+        msg(
+            "volume_workflow.repaired",
+            "{volume}: resynced {amount} of differing data from {node}",
+            volume=volume.name,
+            amount=amount,
+            node=node,
+        )
+    )
 
 
 def _drbd_arguments(volume: VolumeInfo) -> dict[str, Any]:

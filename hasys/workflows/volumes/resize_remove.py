@@ -11,6 +11,7 @@ from hasys.api.schema.kinds import Ref
 from hasys.model.drbd_status import PRIMARY, UP_TO_DATE
 from hasys.model.drbd_volume_config import format_size, from_json
 from hasys.model.errors import NotFound, Refused
+from hasys.model.text import join_texts, msg
 from hasys.workflows.progress import ProgressCallback, ignore_progress
 from hasys.workflows.server_selection import eligible_nodes
 from hasys.workflows.volumes.remote_steps import (
@@ -38,10 +39,22 @@ async def grow(cluster: Client, volume: VolumeInfo, size: int, on_progress: Prog
     description, by_node = f"grow {volume.name}", await query_states(cluster, volume)
     for state in by_node.values():
         if "down" in state or state["disk"] != UP_TO_DATE or any(p["disk"] != UP_TO_DATE for p in state["peers"]):
-            raise Refused(f"{volume.name} is not UpToDate on both nodes: hasys volume status {volume.name}")
+            raise Refused(
+                msg(
+                    "volume_workflow.not_up_to_date",
+                    "{volume} is not UpToDate on both nodes; see 'hasys volume status {volume}'",
+                    volume=volume.name,
+                )
+            )
     active = next((node for node, state in by_node.items() if state["role"] == PRIMARY), "")
     if not active:
-        raise Refused(f"{volume.name} is mounted on no node: start its group first")
+        raise Refused(
+            msg(
+                "volume_workflow.not_mounted",
+                "{volume} is not mounted on any node; start its group first",
+                volume=volume.name,
+            )
+        )
     for step in ("may_extend", "extend") if size else ():
         await asyncio.gather(
             *(
@@ -59,8 +72,23 @@ async def grow(cluster: Client, volume: VolumeInfo, size: int, on_progress: Prog
         device=volume.spec.device,
     )
     if reply["after"] <= reply["before"]:
-        raise Refused(f"{volume.name} stays at {format_size(reply['after'])}: make the disk larger on both nodes first")
-    on_progress(f"{volume.name} has {format_size(reply['after'])} now, {format_size(reply['before'])} before")
+        raise Refused(
+            msg(
+                "volume_workflow.size_unchanged",
+                "{volume} is still {size}; enlarge the disk on both nodes first",
+                volume=volume.name,
+                size=format_size(reply["after"]),
+            )
+        )
+    on_progress(
+        msg(
+            "volume_workflow.grown",
+            "{volume} grew from {old_size} to {size}",
+            volume=volume.name,
+            old_size=format_size(reply["before"]),
+            size=format_size(reply["after"]),
+        )
+    )
 
 
 async def remove(
@@ -72,17 +100,27 @@ async def remove(
     replies = await asyncio.gather(*(run_remote_step(cluster, node, "known", description, name=name) for node in nodes))
     plans = {node: from_json(reply["plan"]) for node, reply in zip(nodes, replies, strict=True) if "plan" in reply}
     if not plans and not matches:
-        raise NotFound(f"there is no replicated volume {name}: hasys volume status lists them")
+        raise NotFound(
+            msg(
+                "volume_workflow.not_found",
+                "replicated volume {volume} does not exist; 'hasys volume status' lists the volumes",
+                volume=name,
+            )
+        )
     for volume in matches:
         ref = Ref("ReplicatedVolume", volume.group, volume.name)
         try:
             await cluster.delete(ref)
         except Invalid as error:
-            raise Refused("; ".join(fault.message for fault in error.faults) or str(error)) from None
+            raise Refused(join_texts("; ", (fault.message for fault in error.faults)) or str(error)) from None
         await wait_until_gone(cluster, [ref], RELEASE_TIMEOUT_SECONDS)
     for node in plans:
         data_path = (await run_remote_step(cluster, node, "unmake", description, name=name, node=node, erase=erase))[
             "left"
         ]
-        on_progress(f"{node}: its data stay on {data_path}" if data_path else f"{node}: erased")
-    on_progress(f"{name} is removed")
+        on_progress(
+            msg("volume_workflow.data_kept", "{node}: the data remains on {path}", node=node, path=data_path)
+            if data_path
+            else msg("volume_workflow.erased", "{node}: erased", node=node)
+        )
+    on_progress(msg("volume_workflow.removed", "removed {volume}", volume=name))
