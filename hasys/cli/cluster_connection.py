@@ -11,6 +11,7 @@ import click
 from hasys.api.schema.protobuf_conversion import parse_duration, seconds
 from hasys.cli.context import context_path, require_context_path
 from hasys.model.errors import Unreached
+from hasys.model.text import concat
 
 if TYPE_CHECKING:
     from hasys.api.client import Client  # Slow to import, so it is loaded only on use.
@@ -49,7 +50,7 @@ def run_with_client(task: Callable[[ClusterClient], Coroutine[Any, Any, _Result]
         from hasys.cli.connection_diagnosis import diagnose_unreachable
 
         cause = diagnose_unreachable(load_context(context_path()))
-        raise Unreached(f"{error}: {cause}" if cause else str(error)) from None
+        raise Unreached(concat(error, ": ", cause) if cause else str(error)) from None
 
 
 def _on_loop_exception(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:

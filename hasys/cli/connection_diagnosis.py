@@ -12,7 +12,9 @@ from pathlib import Path
 
 from hasys.api.client import Context
 from hasys.config import API_PORT
+from hasys.model.text import msg
 
+_CLOSED = msg("cli_connection.closed", "it closed the connection")
 _TIMEOUT_SECONDS = 0.7
 """Time limit for probing all servers. It can be short, because a listening server accepts immediately."""
 
@@ -21,19 +23,30 @@ def diagnose_unreachable(context: Context) -> str:
     """Return a line that describes the first cause that is found, or "" if the servers simply do not answer."""
     expiry_date = _expiry_date_if_expired(context.certificate)
     if expiry_date:
-        return (
-            f"the certificate {context.certificate} ended on {expiry_date}: "
-            f"hasys cert renew {context.certificate.parent}"
+        return msg(
+            "cli_connection.certificate_expired",
+            "the certificate {certificate} expired on {expiry_date}; run 'hasys cert renew {directory}'",
+            certificate=context.certificate,
+            expiry_date=expiry_date,
+            directory=context.certificate.parent,
         )
     try:
         tls_context = ssl.create_default_context(cafile=str(context.ca))
         tls_context.load_cert_chain(context.certificate, context.key)
         tls_context.set_alpn_protocols(["h2"])
     except (ssl.SSLError, OSError) as error:
-        return f"{context.certificate} with {context.key.name} cannot be used: {error.strerror or error}"
+        return msg(
+            "cli_connection.certificate_unusable",
+            "cannot use {certificate} with {key}: {output}",
+            certificate=context.certificate,
+            key=context.key.name,
+            output=error.strerror or error,
+        )
     for target, problem in _probe_servers(context.servers, tls_context):
         if problem:
-            return f"{target} is there, but {problem}"
+            return msg(
+                "cli_connection.server_problem", "{target} is reachable, but {cause}", target=target, cause=problem
+            )
     return ""
 
 
@@ -76,21 +89,39 @@ def _probe_server(target: str, tls_context: ssl.SSLContext) -> str:
             tls_context.wrap_socket(plain, server_hostname=host) as secure,
         ):
             if secure.selected_alpn_protocol() != "h2":
-                return _wrong_port_message(port, "no HTTP/2")
+                return _wrong_port_message(port, msg("cli_connection.no_http2", "no HTTP/2"))
             # In TLS 1.3, the client certificate is rejected only after the handshake. A server that accepts it sends
             # first.
             received = secure.recv(1)
     except ssl.SSLCertVerificationError as error:
-        return f"its certificate is not of our cluster ({error.verify_message})"
+        return msg(
+            "cli_connection.foreign_certificate",
+            "its certificate does not belong to this cluster ({output})",
+            output=error.verify_message,
+        )
     except ssl.SSLError as error:
-        reason = (error.reason or "it closed the connection").lower().replace("_", " ")
-        return f"it refuses our certificate ({reason})" if "alert" in reason else _wrong_port_message(port, reason)
+        reason = (error.reason or "").lower().replace("_", " ") or _CLOSED
+        return (
+            msg("cli_connection.certificate_rejected", "it rejects the client certificate ({reason})", reason=reason)
+            if "alert" in reason
+            else _wrong_port_message(port, reason)
+        )
     except ConnectionResetError:
         received = b""
     except (OSError, ValueError):
         return ""
-    return "" if received else "it refuses our certificate (it closed the connection)"
+    return (
+        ""
+        if received
+        else msg("cli_connection.certificate_rejected", "it rejects the client certificate ({reason})", reason=_CLOSED)
+    )
 
 
 def _wrong_port_message(port: str, reason: str) -> str:
-    return f"this is no API of hasys ({reason}): is {port} the API's port? ({API_PORT} unless chosen otherwise)"
+    return msg(
+        "cli_connection.wrong_port",
+        "it is not a hasys API ({reason}); check that {port} is the API port (default {api_port})",
+        reason=reason,
+        port=port,
+        api_port=API_PORT,
+    )

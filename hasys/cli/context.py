@@ -14,6 +14,7 @@ from typing import Any, TypeVar
 import click
 
 from hasys.model.errors import ConfigRefused
+from hasys.model.text import msg
 from hasys.node import paths as node_paths
 
 _META_KEY = "hasys.cli.context"
@@ -56,14 +57,32 @@ def require_context_path() -> Path:
         unreadable = node_paths.CLUSTERS_DIR.is_dir() and not os.access(node_paths.CLUSTERS_DIR, os.R_OK)
         if os.geteuid() != 0 and (unreadable or (suggestion and suggestion.is_relative_to(node_paths.CLUSTERS_DIR))):
             raise ConfigRefused(
-                f"{path}: No such file: the settings in {node_paths.CLUSTERS_DIR} are for root: type it with sudo"
+                msg(
+                    "context.needs_root",
+                    "{path}: no such file; only root can read the settings in {clusters_dir}, so run the "
+                    "command with sudo",
+                    path=path,
+                    clusters_dir=node_paths.CLUSTERS_DIR,
+                )
             )
         if not suggestion:
             raise ConfigRefused(
-                f"{path}: No such file: this machine belongs to no cluster: 'hasys init' creates one, 'hasys join"
-                " TOKEN' makes it a member; for another machine's cluster: --context FILE (its client.yaml)"
+                msg(
+                    "context.no_cluster",
+                    "{path}: no such file; this machine is not in a cluster. Create one with 'hasys init', "
+                    "join one with 'hasys join TOKEN', or select a remote cluster with --context FILE (its "
+                    "client.yaml)",
+                    path=path,
+                )
             )
-        raise ConfigRefused(f"{path}: No such file: say which cluster: export HASYS_CONTEXT={suggestion}")
+        raise ConfigRefused(
+            msg(
+                "context.not_selected",
+                "{path}: no such file; select a cluster: export HASYS_CONTEXT={suggestion}",
+                path=path,
+                suggestion=suggestion,
+            )
+        )
     return path
 
 

@@ -2,27 +2,50 @@
 
 from __future__ import annotations
 
-_APPLY_HINT = "use 'hasys apply -f FILE'"
-_MOVE_HINT = "use 'hasys switchover GROUP [NODE]'"
-_DRAIN_HINT = "use 'hasys drain NODE', and 'hasys undrain NODE' afterwards"
-_START_STOP_HINT = "use 'hasys stop GROUP' and 'hasys start GROUP'; 'hasys retry GROUP' starts what failed"
+from hasys.model.text import msg
+
+_APPLY_HINT = msg("command_hint.apply", "use 'hasys apply -f FILE'")
+_MOVE_HINT = msg("command_hint.move", "use 'hasys switchover GROUP [NODE]'")
+_DRAIN_HINT = msg("command_hint.drain", "use 'hasys drain NODE', and 'hasys undrain NODE' afterwards")
+_START_STOP_HINT = msg(
+    "command_hint.start_stop",
+    "use 'hasys stop GROUP' and 'hasys start GROUP'; 'hasys retry GROUP' starts failed resources",
+)
 COMMAND_SUGGESTIONS = {
     **dict.fromkeys(("create", "replace", "patch", "set", "config"), _APPLY_HINT),
-    "explain": "'hasys get KIND/NAME -o yaml' shows the fields in use, 'hasys docs reference/manifests' all",
-    "edit": "use 'hasys get KIND/NAME -o yaml > FILE', change it, and 'hasys apply -f FILE'",
-    "diff": "use 'hasys apply -f FILE --dry-run'",
+    "explain": msg(
+        "command_hint.explain",
+        "'hasys get KIND/NAME -o yaml' shows the fields in use, and 'hasys docs reference/manifests' lists all fields",
+    ),
+    "edit": msg(
+        "command_hint.edit", "run 'hasys get KIND/NAME -o yaml > FILE', edit the file, then run 'hasys apply -f FILE'"
+    ),
+    "diff": msg("command_hint.diff", "use 'hasys apply -f FILE --dry-run'"),
     **dict.fromkeys(("move", "migrate", "relocate", "failback", "takeover"), _MOVE_HINT),
     **dict.fromkeys(("cordon", "standby", "maintenance"), _DRAIN_HINT),
-    **dict.fromkeys(("uncordon", "unstandby", "online"), "use 'hasys undrain NODE'"),
-    **dict.fromkeys(("cleanup", "refresh", "reset-failed"), "use 'hasys retry GROUP'"),
+    **dict.fromkeys(("uncordon", "unstandby", "online"), msg("command_hint.undrain", "use 'hasys undrain NODE'")),
+    **dict.fromkeys(("cleanup", "refresh", "reset-failed"), msg("command_hint.retry", "use 'hasys retry GROUP'")),
     **dict.fromkeys(("enable", "disable"), _START_STOP_HINT),
-    **dict.fromkeys(("list", "ls", "show", "resource", "resources", "cat"), "use 'hasys get KIND' or 'hasys status'"),
-    **dict.fromkeys(("log", "journal"), "use 'hasys logs NODE'; of a program: 'hasys describe app/NAME'"),
-    **dict.fromkeys(("exec", "ssh"), "use 'hasys run NODE -- COMMAND'"),
-    **dict.fromkeys(("mon", "monitor", "watch"), "use 'hasys status -w' or 'hasys top'"),
-    **dict.fromkeys(("cluster", "cluster-info", "info", "quorum"), "use 'hasys status' and 'hasys member list'"),
     **dict.fromkeys(
-        ("stonith", "fence"), "use 'hasys get fencings'; 'hasys fence-confirm NODE' swears that one is off"
+        ("list", "ls", "show", "resource", "resources", "cat"),
+        msg("command_hint.list", "use 'hasys get KIND' or 'hasys status'"),
+    ),
+    **dict.fromkeys(
+        ("log", "journal"),
+        msg("command_hint.logs", "use 'hasys logs NODE', or 'hasys describe app/NAME' for the output of a program"),
+    ),
+    **dict.fromkeys(("exec", "ssh"), msg("command_hint.run", "use 'hasys run NODE -- COMMAND'")),
+    **dict.fromkeys(("mon", "monitor", "watch"), msg("command_hint.watch", "use 'hasys status -w' or 'hasys top'")),
+    **dict.fromkeys(
+        ("cluster", "cluster-info", "info", "quorum"),
+        msg("command_hint.cluster", "use 'hasys status' and 'hasys member list'"),
+    ),
+    **dict.fromkeys(
+        ("stonith", "fence"),
+        msg(
+            "command_hint.fence",
+            "use 'hasys get fencings'; 'hasys fence-confirm NODE' confirms that a node is powered off",
+        ),
     ),
 }
 """Maps a command name of another tool to advice on the hasys equivalent."""

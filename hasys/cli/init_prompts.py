@@ -15,9 +15,11 @@ from typing import TypeVar
 
 import click
 
+from hasys.cli.language import translate
 from hasys.cli.output.printing import print_message
 from hasys.config import ARBITER, POLICIES, Member
 from hasys.model.errors import ConfigRefused
+from hasys.model.text import concat, msg
 from hasys.model.timing import PROFILES
 from hasys.node import paths as node_paths
 from hasys.node.init_validation import (
@@ -32,9 +34,16 @@ from hasys.node.init_validation import (
 _Answer = TypeVar("_Answer")
 
 _POLICY_SUMMARIES = {
-    "safe": "a lost node stops nothing and starts nothing; an operator moves its groups",
-    "arbiter": "a lock on a shared disk decides which node goes on without the other",
-    "alone-allowed": "the other node takes over, and both serve while only the link between them is cut",
+    "safe": msg(
+        "init_prompt.policy_safe", "losing a node stops nothing and starts nothing; an operator moves its groups"
+    ),
+    "arbiter": msg(
+        "init_prompt.policy_arbiter", "a lock on a shared disk decides which node continues without the other"
+    ),
+    "alone-allowed": msg(
+        "init_prompt.policy_alone_allowed",
+        "the other node takes over; if only the link between them is down, both serve",
+    ),
 }
 """A one-line summary of each two-node policy. See docs/two-nodes.md for details."""
 
@@ -102,9 +111,15 @@ def prompt_for_cluster(
             options.cluster or "demo", options.members, options.profile or "default", options.policy, options.arbiter
         )
     print_message(
-        "A new cluster. Enter takes what stands in brackets; Ctrl-C leaves, nothing is written before the end."
+        msg(
+            "init_prompt.introduction",
+            "Creating a cluster. Press Enter to accept [defaults] or Ctrl-C to cancel. Nothing is written "
+            "until the end.",
+        )
     )
-    cluster = options.cluster or _prompt_until_valid("Name of the cluster", lambda t: check_label("cluster", t), "demo")
+    cluster = options.cluster or _prompt_until_valid(
+        msg("init_prompt.cluster_name", "Cluster name"), lambda t: check_label("cluster", t), "demo"
+    )
     members = options.members if any(m.runs_groups for m in options.members) else _prompt_members(options.members)
     policy = options.policy or _prompt_policy(members)
     arbiter = options.arbiter or _prompt_arbiter(policy)
@@ -116,29 +131,49 @@ def prompt_for_cluster(
         check_directory(plan, directory)
         if first_group and (directory / first_group.filename).exists():
             raise ConfigRefused(
-                f"{directory / first_group.filename} exists: nothing is overwritten; choose another folder"
+                msg(
+                    "init_prompt.file_exists",
+                    "{path} already exists and will not be overwritten; choose another directory",
+                    path=directory / first_group.filename,
+                )
             )
         return directory
 
     default_out = str(node_paths.CLUSTERS_DIR / cluster) if os.geteuid() == 0 else f"./{cluster}"
     out = options.out or _prompt_until_valid(
-        "Folder to write to", lambda text: validate_directory(Path(text)), default_out
+        msg("init_prompt.output_directory", "Output directory"),
+        lambda text: validate_directory(Path(text)),
+        default_out,
     )
     validate_directory(out)
     _print_summary(plan, out, first_group)
-    click.confirm("Write it", default=True, abort=True)
+    click.confirm(translate(msg("init_prompt.confirm_write", "Write the files")), default=True, abort=True)
     return plan, out, first_group
 
 
 def _prompt_members(members: tuple[Member, ...]) -> tuple[Member, ...]:
     """Prompt for the servers and, if needed, a witness. ``members`` may already hold a witness from the options."""
-    count = click.prompt("How many servers run the service", type=click.IntRange(2 if members else 1, 99), default=2)
+    count = click.prompt(
+        translate(msg("init_prompt.server_count", "Number of servers that run the service")),
+        type=click.IntRange(2 if members else 1, 99),
+        default=2,
+    )
     for i in range(count):
         members = (*members, _prompt_member(f"n{i + 1}", "Voter", members))
     if sum(m.is_voter for m in members) % 2 == 0:
-        print_message("A witness is a small third machine that only votes: without it, two servers cannot tell a dead")
-        print_message("peer from a cut cable. Two without one keep what they hold, and an operator moves it.")
-        if count != 2 or click.confirm("Is there a witness", default=True):
+        print_message(
+            msg(
+                "init_prompt.witness_purpose",
+                "A witness is a small third machine that only votes. It lets two servers tell a crash from a cut link.",
+            )
+        )
+        print_message(
+            msg(
+                "init_prompt.without_witness",
+                "Without one, each server keeps its groups, and an operator must move them.",
+            )
+        )
+        if count != 2 or click.confirm(translate(msg("init_prompt.has_witness", "Is there a witness")), default=True):
             members = (*members, _prompt_member("w", "Witness", members))
     return members
 
@@ -156,8 +191,18 @@ def _prompt_member(default_name: str, role: str, others: Sequence[Member]) -> Me
         check_members([*others, member])
         return member
 
-    name = _prompt_until_valid(f"Name of the {label}", validate_name, default_name)
-    member = _prompt_until_valid(f"Address of {name} (IP, or IP:PORT)", parse_address)
+    name = _prompt_until_valid(
+        (
+            msg("init_prompt.witness_name", "Name of the witness")
+            if role == "Witness"
+            else msg("init_prompt.server_name", "Name of the server")
+        ),
+        validate_name,
+        default_name,
+    )
+    member = _prompt_until_valid(
+        msg("init_prompt.address", "Address of {name} (IP, or IP:PORT)", name=name), parse_address
+    )
     if len(member.addresses) > 1:
         return member
 
@@ -169,11 +214,21 @@ def _prompt_member(default_name: str, role: str, others: Sequence[Member]) -> Me
 
     def validate_addresses(candidate: Member) -> Member:
         if len(set(candidate.addresses)) != len(candidate.addresses):
-            raise ConfigRefused(f"{name}: the same address twice: give one per network")
+            raise ConfigRefused(
+                msg(
+                    "init_prompt.duplicate_address",
+                    "{name}: duplicate address; enter one address per network",
+                    name=name,
+                )
+            )
         check_members([*others, candidate])
         return candidate
 
-    return _prompt_until_valid(f"Address of {name} on the second network, for heartbeats", parse_second_address, "none")
+    return _prompt_until_valid(
+        msg("init_prompt.second_address", "Address of {name} on the second network, for heartbeats", name=name),
+        parse_second_address,
+        "none",
+    )
 
 
 def _prompt_policy(members: Sequence[Member]) -> str:
@@ -181,21 +236,49 @@ def _prompt_policy(members: Sequence[Member]) -> str:
     if len(members) != 2 or not all(m.is_voter and m.runs_groups for m in members):
         return ""
     for name in POLICIES:
-        print_message(f"  {name}: {_POLICY_SUMMARIES.get(name, 'see: hasys docs two-nodes')}")
-    policy = click.prompt("Policy of the two servers", type=click.Choice(list(POLICIES)), default=POLICIES[0])
+        print_message(
+            concat(
+                "  ",
+                name,
+                ": ",
+                _POLICY_SUMMARIES.get(name) or msg("init_prompt.policy_see_docs", "see 'hasys docs two-nodes'"),
+            )
+        )
+    policy = click.prompt(
+        translate(msg("init_prompt.policy", "Two-node policy")), type=click.Choice(list(POLICIES)), default=POLICIES[0]
+    )
     return str(policy)
 
 
 def _prompt_arbiter(policy: str) -> str:
     if policy != ARBITER:
         return ""
-    print_message("The shared disk: 128 KiB, zeros at first, the same one for both ('hasys docs two-nodes').")
-    return _prompt_until_valid("Path of the disk, as in /dev/disk/by-id/...", lambda path: check_arbiter(policy, path))
+    print_message(
+        msg(
+            "init_prompt.arbiter_requirements",
+            "Both nodes must share one arbiter disk of 128 KiB, initially zeroed ('hasys docs two-nodes').",
+        )
+    )
+    return _prompt_until_valid(
+        msg("init_prompt.arbiter_path", "Path of the disk, such as /dev/disk/by-id/..."),
+        lambda path: check_arbiter(policy, path),
+    )
 
 
 def _prompt_profile() -> str:
-    print_message("Timings: default (failover about 1.1 s), fast (about 0.6 s, quiet networks), wan (distant sites).")
-    return str(click.prompt("Timing profile", type=click.Choice(list(PROFILES)), default="default"))
+    print_message(
+        msg(
+            "init_prompt.profiles",
+            "Profiles: default (failover in about 1.1 s), fast (about 0.6 s, quiet networks), wan (distant sites).",
+        )
+    )
+    return str(
+        click.prompt(
+            translate(msg("init_prompt.profile", "Timing profile")),
+            type=click.Choice(list(PROFILES)),
+            default="default",
+        )
+    )
 
 
 def _prompt_first_group(members: Sequence[Member]) -> FirstGroup | None:
@@ -207,22 +290,35 @@ def _prompt_first_group(members: Sequence[Member]) -> FirstGroup | None:
             return text
         host = text.partition("/")[0]
         if host in address_owners:
-            raise ConfigRefused(f"{host} is {address_owners[host]}'s own: the virtual one moves, give a free one")
+            raise ConfigRefused(
+                msg(
+                    "init_prompt.address_in_use",
+                    "{host} belongs to {node}; a virtual IP moves between servers, so enter an unused address",
+                    host=host,
+                    node=address_owners[host],
+                )
+            )
         _validate_group(FirstGroup("service", text))
         return text
 
     virtual_ip = _prompt_until_valid(
-        "First virtual IP, as in 10.0.0.100/24 (where clients find the service)", validate_address, "none"
+        msg("init_prompt.virtual_ip", "First virtual IP, such as 10.0.0.100/24 (the address that clients connect to)"),
+        validate_address,
+        "none",
     )
     if virtual_ip == "none":
         return None
     interface = ""
     if _warn_if_outside_network(virtual_ip, members):
         interface = _prompt_until_valid(
-            "Interface that gets it", lambda t: _validate_group(FirstGroup("service", virtual_ip, t)).interface, "eth0"
+            msg("init_prompt.interface", "Interface for the virtual IP"),
+            lambda t: _validate_group(FirstGroup("service", virtual_ip, t)).interface,
+            "eth0",
         )
     name = _prompt_until_valid(
-        "Name of the group that has it", lambda t: _validate_group(FirstGroup(t, virtual_ip, interface)).name, "service"
+        msg("init_prompt.group_name", "Name of the group for the virtual IP"),
+        lambda t: _validate_group(FirstGroup(t, virtual_ip, interface)).name,
+        "service",
     )
     return FirstGroup(name, virtual_ip, interface)
 
@@ -239,7 +335,7 @@ def _validate_group(first_group: FirstGroup) -> FirstGroup:
     if first_group.interface:
         address.spec.interface.name = first_group.interface
     for fault in [*check_object(wrap(group)), *check_object(wrap(address))]:
-        raise ConfigRefused(f"{fault.field}: {fault.message}")
+        raise ConfigRefused(concat(fault.field, ": ", fault.message))
     return first_group
 
 
@@ -251,20 +347,43 @@ def _warn_if_outside_network(virtual_ip: str, members: Sequence[Member]) -> bool
     network = ipaddress.ip_interface(virtual_ip).network
     outside = [m.name for m in members if m.runs_groups and ipaddress.ip_address(m.addresses[0]) not in network]
     if outside:
-        print_message(f"  look: {', '.join(outside)}: no address in {network}; clients must reach it all the same")
+        print_message(
+            msg(
+                "init_prompt.outside_network",
+                "  warning: {names}: no address in {network}; make sure that clients can still reach the virtual IP",
+                names=", ".join(outside),
+                network=network,
+            )
+        )
     return bool(outside)
 
 
 def _print_summary(plan: ClusterPlan, out: Path, first_group: FirstGroup | None) -> None:
-    print_message(f"\nCluster {plan.cluster}, to be written to {out}:")
+    print_message(
+        "\n" + msg("init_prompt.summary", "Cluster {cluster}, to be written to {path}:", cluster=plan.cluster, path=out)
+    )
     for member in plan.members:
-        port = f" port {member.api_port}"
-        print_message(f"  {member.role.lower():8} {member.name:12} {', '.join(member.addresses)}{port}")
-    print_message(f"  profile  {plan.profile}" + (f", policy {plan.policy}" if plan.policy else ""))
+        port = msg("init_prompt.summary_port", " port {api_port}", api_port=member.api_port)
+        print_message(f"  {member.role.lower():8} {member.name:12} {', '.join(member.addresses)}" + port)
+    print_message(
+        msg("init_prompt.summary_profile", "  profile  {profile}", profile=plan.profile)
+        + (msg("init_prompt.summary_policy", ", policy {policy}", policy=plan.policy) if plan.policy else "")
+    )
     if first_group:
-        interface_note = f" on {first_group.interface}" if first_group.interface else ""
+        interface_note = (
+            msg("init_prompt.summary_interface", " on {interface}", interface=first_group.interface)
+            if first_group.interface
+            else ""
+        )
         print_message(
-            f"  group    {first_group.name:12} {first_group.address}{interface_note} ({out / first_group.filename})"
+            msg(
+                "init_prompt.summary_group",
+                "  group    {group:12} {address}{interface} ({path})",
+                group=first_group.name,
+                address=first_group.address,
+                interface=interface_note,
+                path=out / first_group.filename,
+            )
         )
 
 
@@ -272,6 +391,6 @@ def _prompt_until_valid(prompt: str, validate: Callable[[str], _Answer], default
     """Prompt until ``validate`` accepts the answer, and return its result."""
     while True:
         try:
-            return validate(click.prompt(prompt, default=default).strip())
+            return validate(click.prompt(translate(prompt), default=default).strip())
         except ConfigRefused as error:
-            print_message(f"  {error}")
+            print_message(concat("  ", error))

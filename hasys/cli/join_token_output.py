@@ -9,6 +9,7 @@ import click
 from hasys.api.join import token as join_token
 from hasys.api.join.token import JoinToken
 from hasys.cli.language import echo
+from hasys.model.text import msg
 
 JOIN_PORT_OPTION = click.option(
     "--door-port", type=click.IntRange(1, 65535), metavar="PORT",
@@ -20,6 +21,13 @@ def print_tokens(tokens: Iterable[tuple[str, JoinToken]]) -> None:
     """Print the ``hasys join`` command for each machine, on one line that fits into 80 columns."""
     tokens = list(tokens)
     width = max((len(name) for name, _ in tokens), default=0) + 1
-    echo("Type there, as root, within an hour:")
+    echo(msg("join_token.instructions_heading", "Run on each machine, as root, within an hour:"))
     for name, token in tokens:
-        echo(f"  on {name + ':':{width}}  hasys join {token}")
+        echo(
+            msg(
+                "join_token.instructions_command",
+                "  on {node}  hasys join {token}",
+                node=f"{name + ':':{width}}",
+                token=token,
+            )
+        )

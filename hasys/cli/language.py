@@ -35,7 +35,8 @@ def warn(text: str) -> None:
 def prompt_input(prompt: str) -> str:
     """Show a translated click prompt, such as ``Write it [Y/n]: ``, and return the user's input.
 
-    This function replaces click's own input function, so every visible prompt passes through it.
+    This function replaces click's own input function, so every visible prompt passes through it. click formats the
+    prompt as a plain string, so it is recognized by its text unless the caller has translated it already.
     """
     text, suffix = prompt.removesuffix(": "), ": "
     for opener in (" [", " ("):  # click appends the default value and the choices.

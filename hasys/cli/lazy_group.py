@@ -14,6 +14,7 @@ import click
 from hasys.cli import exit_codes
 from hasys.cli.language import translate
 from hasys.model.errors import HasysError
+from hasys.model.text import concat, msg
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,7 +94,10 @@ class LazyGroup(click.Group):
             args = [*args[1:], "--help"]
         if args[0] not in self.table and not args[0].startswith("-"):
             hint = self.suggestions.get(args[0])
-            ctx.fail(f"no such command: {args[0]!r}" + (f": {hint}" if hint else _suggest_command(args[0], self.table)))
+            ctx.fail(
+                msg("cli.no_such_command", "no such command: {command!r}", command=args[0])
+                + (concat(": ", hint) if hint else _suggest_command(args[0], self.table))
+            )
         return super().resolve_command(ctx, args)
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
@@ -116,17 +120,16 @@ class LazyGroup(click.Group):
         except HasysError as error:
             exit_with_error(error)
         except click.UsageError as error:
-            message = _wrap_for_terminal(f"Error: {translate(error.format_message(), err=True)}").removeprefix(
-                "Error: "
-            )
+            message = _wrap_for_terminal(f"Error: {translate(_format_click_error(error), err=True)}")
+            message = message.removeprefix("Error: ")
             click.UsageError(message, error.ctx).show()
             _exit(exit_codes.USAGE)
         except click.ClickException as error:
-            _exit(exit_codes.REFUSED, error.format_message())
+            _exit(exit_codes.REFUSED, _format_click_error(error))
         except click.Abort as abort:
             if isinstance(abort.__cause__, KeyboardInterrupt):
                 _exit(exit_codes.INTERRUPTED)
-            _exit(exit_codes.REFUSED, "not confirmed: nothing was done")
+            _exit(exit_codes.REFUSED, msg("cli.not_confirmed", "not confirmed; nothing was done"))
         except BrokenPipeError:
             os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
             sys.exit(exit_codes.REFUSED)
@@ -135,7 +138,15 @@ class LazyGroup(click.Group):
         except Exception as error:
             if os.environ.get("HASYS_DEBUG"):
                 raise
-            _exit(exit_codes.REFUSED, f"internal error: {type(error).__name__}: {error}; HASYS_DEBUG=1 shows where")
+            _exit(
+                exit_codes.REFUSED,
+                msg(
+                    "cli.internal_error",
+                    "internal error: {name}: {error}; set HASYS_DEBUG=1 for a traceback",
+                    name=type(error).__name__,
+                    error=error,
+                ),
+            )
         sys.exit(result if isinstance(result, int) else exit_codes.DONE)
 
 
@@ -164,12 +175,25 @@ def _wrap_for_terminal(message: str) -> str:
     return "\n".join(line.plain.rstrip() for line in lines)
 
 
+def _format_click_error(error: click.ClickException) -> str:
+    """Return the message of a click error with its codes, which ``BadParameter.format_message`` would lose."""
+    if not isinstance(error, click.BadParameter) or isinstance(error, click.MissingParameter):
+        return error.format_message()
+    hint = error.param_hint or (error.param.get_error_hint(error.ctx) if error.param else None)
+    if not hint:
+        return msg("cli.invalid_value", "Invalid value: {message}", message=error.message)
+    parameter = hint if isinstance(hint, str) else " / ".join(map(repr, hint))
+    return msg(
+        "cli.invalid_parameter", "Invalid value for {parameter}: {message}", parameter=parameter, message=error.message
+    )
+
+
 def _format_os_error(error: OSError) -> str:
-    return f"{error.filename}: {error.strerror}" if error.filename else str(error.strerror or error)
+    return concat(error.filename, ": ", error.strerror) if error.filename else str(error.strerror or error)
 
 
 def _suggest_command(name: str, commands: Mapping[str, LazyCommand]) -> str:
     import difflib  # Only needed after a typo.
 
     matches = difflib.get_close_matches(name, commands, n=1)
-    return f"; did you mean {matches[0]!r}?" if matches else ""
+    return msg("cli.did_you_mean_command", "; did you mean {command!r}?", command=matches[0]) if matches else ""

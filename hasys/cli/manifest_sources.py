@@ -9,8 +9,10 @@ from pathlib import Path
 import click
 
 from hasys.cli.context import CommandFunction
+from hasys.cli.language import warn
 from hasys.model.encodings import decode
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 
 _SUFFIXES = (".yaml", ".yml", ".json")
 MAX_INPUT_BYTES = 4 << 20
@@ -48,7 +50,14 @@ def _read_inputs(names: Sequence[str]) -> Iterable[tuple[str, bytes]]:
             continue
         files = sorted(file for file in path.iterdir() if file.suffix.lower() in _SUFFIXES and file.is_file())
         if not files:
-            raise Refused(f"{name}: no manifest in this folder ({', '.join('*' + suffix for suffix in _SUFFIXES)})")
+            raise Refused(
+                msg(
+                    "manifest_input.empty_directory",
+                    "{path}: no manifests in this directory ({patterns})",
+                    path=name,
+                    patterns=", ".join("*" + suffix for suffix in _SUFFIXES),
+                )
+            )
         for file in files:
             yield str(file), _read_bytes(file)
 
@@ -63,5 +72,12 @@ def _read_bytes(path: Path) -> bytes:
 
 def _decode_input(name: str, data: bytes) -> str:
     if len(data) > MAX_INPUT_BYTES:
-        raise Refused(f"{name}: more than {MAX_INPUT_BYTES >> 20} MiB: split it")
-    return decode(name, data, lambda line: click.echo(line, err=True))
+        raise Refused(
+            msg(
+                "manifest_input.too_large",
+                "{path}: larger than {limit} MiB; split it into several files",
+                path=name,
+                limit=MAX_INPUT_BYTES >> 20,
+            )
+        )
+    return decode(name, data, warn)

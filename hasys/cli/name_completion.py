@@ -12,6 +12,7 @@ import click
 from hasys.api.schema.kinds import find_kind, metadata
 from hasys.cli.context import CommandFunction
 from hasys.model.errors import HasysError
+from hasys.model.text import msg
 
 TIMEOUT_SECONDS = 2.0
 """The longest time that shell completion waits for the cluster."""
@@ -45,7 +46,11 @@ class ObjectNameParam(click.ParamType[str]):
             return prefix
         kind = find_kind(prefix)
         if kind is None or kind.name != self.kind or not name:
-            self.fail(f"{value!r} names no {self.name}: write the name of one", param, ctx)
+            self.fail(
+                msg("cli.wrong_kind_in_name", "{value!r} is not the name of a {kind}", value=value, kind=self.name),
+                param,
+                ctx,
+            )
         return name
 
     def shell_complete(
@@ -80,5 +85,12 @@ def group_option(help_text: str) -> Callable[[CommandFunction], CommandFunction]
 def argument_or_option(argument: str, option: str) -> str:
     """Return a name that was given as an argument or as an option. Raise ``UsageError`` if the two differ."""
     if argument and option and argument != option:
-        raise click.UsageError(f"{argument} or {option}? name one")
+        raise click.UsageError(
+            msg(
+                "cli.conflicting_names",
+                "both {argument} and {option} were given; specify only one",
+                argument=argument,
+                option=option,
+            )
+        )
     return argument or option

@@ -26,6 +26,7 @@ from hasys.cli.cluster_connection import ClusterClient
 from hasys.cli.name_completion import fetch_object_names
 from hasys.model.errors import NotFound, Refused
 from hasys.model.farm_names import is_instance
+from hasys.model.text import join_texts, msg
 from hasys.v1 import objects_pb2 as pb
 
 _KIND_ALIASES = {
@@ -107,11 +108,32 @@ class Selection:
         for target in self.targets:
             matching = [obj for obj in candidates if target.matches(obj)]
             if not matching:
-                scope = f" in group {self.group}" if self.group else ""
-                not_found.append(f"{'/'.join(target.kinds)}/{target.name}: no such object{scope}")
+                not_found.append(
+                    msg(
+                        "selection.not_found_in_group",
+                        "{kind}/{name}: no such object in group {group}",
+                        kind="/".join(target.kinds),
+                        name=target.name,
+                        group=self.group,
+                    )
+                    if self.group
+                    else msg(
+                        "selection.not_found",
+                        "{kind}/{name}: no such object",
+                        kind="/".join(target.kinds),
+                        name=target.name,
+                    )
+                )
             elif len(matching) > 1:
                 groups = ", ".join(sorted(metadata(obj).group for obj in matching))
-                raise Refused(f"{target.name} is in the groups {groups}: say which with -g GROUP")
+                raise Refused(
+                    msg(
+                        "selection.ambiguous_name",
+                        "{name} exists in several groups ({groups}); select one with -g GROUP",
+                        name=target.name,
+                        groups=groups,
+                    )
+                )
             else:
                 objects[ref_of(matching[0])] = matching[0]
         return list(objects.values()), not_found
@@ -120,7 +142,7 @@ class Selection:
 def raise_if_not_found(errors: Sequence[str]) -> None:
     """Raise ``NotFound`` with the given error lines, if there are any."""
     if errors:
-        raise NotFound("\n".join(errors))
+        raise NotFound(join_texts("\n", errors))
 
 
 def is_event_about(event: pb.Event, ref: Ref) -> bool:
@@ -135,17 +157,33 @@ def is_event_about(event: pb.Event, ref: Ref) -> bool:
 def parse_targets(args: Sequence[str]) -> tuple[Target, ...]:
     """Parse arguments of the form ``KIND``, ``KIND NAME...`` or ``KIND/NAME...``. Raises ``UsageError``."""
     if not args:
-        raise click.UsageError(f"say which KIND: {_format_kind_list()}")
+        raise click.UsageError(msg("selection.kind_required", "specify a KIND: {kinds}", kinds=_format_kind_list()))
     if len(args) == 1 and "/" not in args[0] and not _is_known_kind(args[0].split(",")[0]):
         suggestions = get_close_matches(args[0].lower(), _format_kind_list().split(", "), n=1)
-        hint = f"did you mean {suggestions[0]}" if suggestions else f"if that is a name, say of what: group {args[0]}"
-        raise click.UsageError(f"no kind {args[0]!r}; {hint}? Kinds are {_format_kind_list()}")
+        hint = (
+            msg("selection.did_you_mean_kind", "did you mean {kind}?", kind=suggestions[0])
+            if suggestions
+            else msg(
+                "selection.name_without_kind",
+                "if it is a name, put its kind first, as in 'group {name}'.",
+                name=args[0],
+            )
+        )
+        raise click.UsageError(
+            msg(
+                "selection.unknown_kind_with_hint",
+                "unknown kind {kind!r}; {advice} Valid kinds are {kinds}",
+                kind=args[0],
+                advice=hint,
+                kinds=_format_kind_list(),
+            )
+        )
     qualified = [arg for arg in args if "/" in arg]
     if not qualified:
         kinds = _parse_kinds(args[0])
         return tuple(Target(kinds, name) for name in args[1:]) or (Target(kinds),)
     if len(qualified) != len(args) or not all(part for arg in args for part in arg.split("/", 1)):
-        raise click.UsageError("write KIND NAME... or KIND/NAME...")
+        raise click.UsageError(msg("selection.invalid_arguments", "expected KIND NAME... or KIND/NAME..."))
     return tuple(Target(_parse_kinds(kind), name) for kind, _, name in (arg.partition("/") for arg in args))
 
 
@@ -155,7 +193,14 @@ def _parse_kinds(spelling: str) -> tuple[str, ...]:
     for word in spelling.split(","):
         kind = find_kind(word)
         if kind is None and word.lower() not in _KIND_ALIASES:
-            raise click.UsageError(f"no kind {word!r}: use one of {_format_kind_list()}")
+            raise click.UsageError(
+                msg(
+                    "selection.unknown_kind",
+                    "unknown kind {kind!r}; use one of {kinds}",
+                    kind=word,
+                    kinds=_format_kind_list(),
+                )
+            )
         kinds |= dict.fromkeys((kind.name,) if kind is not None else _KIND_ALIASES[word.lower()])
     return tuple(kinds)
 
@@ -202,5 +247,13 @@ class LabelsParam(click.ParamType[dict[str, str]]):
         """Convert the selector to a dictionary. Raise ``BadParameter`` if it is malformed."""
         pairs = [term.replace("==", "=").partition("=") for term in str(value).split(",")]
         if not all(key and equals for key, equals, _ in pairs):
-            self.fail(f"{value!r}: write KEY=VALUE,KEY=VALUE", param, ctx)
+            self.fail(
+                msg(
+                    "selection.invalid_selector",
+                    "invalid selector {value!r}; expected KEY=VALUE,KEY=VALUE",
+                    value=value,
+                ),
+                param,
+                ctx,
+            )
         return {key: label_value for key, _, label_value in pairs}

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 
 MODULES_BY_EXTRA = {
     "telemetry": ("opentelemetry", "prometheus_client"),
@@ -25,4 +26,11 @@ def requires_extra(extra: str) -> Iterator[None]:
         if (error.name or "").partition(".")[0] not in MODULES_BY_EXTRA[extra]:
             raise
         command = f"{sys.executable} -m pip install 'hasys[{extra}]'"
-        raise Refused(f"hasys {extra} needs libraries that are not installed: {command}") from None
+        raise Refused(
+            msg(
+                "cli.extra_not_installed",
+                "hasys {extra} needs libraries that are not installed; run: {command}",
+                extra=extra,
+                command=command,
+            )
+        ) from None

@@ -13,9 +13,10 @@ import click
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from hasys.api.schema.protobuf_conversion import parse_duration, seconds
+from hasys.model.text import msg
 
 _TIME_OF_DAY = re.compile(r"([01]?\d|2[0-3]):([0-5]\d)(?::([0-5]\d))?", re.ASCII)
-FORMAT_HINT = "write 06:00, 2h, or '2026-12-24 06:00'"
+FORMAT_HINT = msg("cli.time_formats", "use a value such as 06:00, 2h or '2026-12-24 06:00'")
 
 
 class TimeParam(click.ParamType[datetime]):
@@ -36,7 +37,9 @@ class TimeParam(click.ParamType[datetime]):
             return value
         parsed = parse_time_argument(str(value).strip(), datetime.now(UTC).astimezone(), future=self._future)
         if parsed is None:
-            self.fail(f"{value!r} is no time: {FORMAT_HINT}", param, ctx)
+            self.fail(
+                msg("cli.invalid_time", "invalid time {value!r}; {advice}", value=value, advice=FORMAT_HINT), param, ctx
+            )
         return parsed
 
 

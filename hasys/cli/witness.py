@@ -10,8 +10,9 @@ import sys
 
 from hasys.config.node_yaml_parser import load
 from hasys.model.errors import ConfigRefused, HasysError
+from hasys.model.text import concat, msg
 
-USAGE = "usage: hasys-witness --config FILE   (node.yaml of the witness, as 'hasys init' wrote it)"
+USAGE = "usage: hasys-witness --config FILE   (the witness's node.yaml, as written by 'hasys init')"
 
 
 def main() -> int:
@@ -26,7 +27,14 @@ def main() -> int:
     try:
         config = load(arguments[1])
         if config.me.role != "Witness":
-            raise ConfigRefused(f"{config.path}: {config.name} is no witness: use 'hasys node run'")
+            raise ConfigRefused(
+                msg(
+                    "node_config.not_a_witness",
+                    "{path}: {node} is not a witness; use 'hasys node run'",
+                    path=config.path,
+                    node=config.name,
+                )
+            )
         from hasys.node import certificate_renewal, machine_identity
         from hasys.store.main import run  # Imported late so that a refusal is immediate.
 
@@ -35,6 +43,6 @@ def main() -> int:
         certificate_renewal.start_watcher(config, command)
         run(config)
     except HasysError as e:
-        sys.stderr.write(f"hasys-witness: {e}\n")
+        sys.stderr.write(concat("hasys-witness: ", e, "\n"))
         return 1
     return 0

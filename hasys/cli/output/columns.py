@@ -10,8 +10,10 @@ from google.protobuf.timestamp_pb2 import Timestamp
 from hasys.api.schema.kinds import RESOURCES
 from hasys.api.schema.kinds.base import Column
 from hasys.api.schema.monitor_validation import monitor_type
+from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_conversion import format_duration, format_elapsed, format_time
 from hasys.cli.output.printing import TimeFormatter
+from hasys.model.text import concat, join_texts, msg
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 
@@ -71,13 +73,20 @@ def _format_results(monitor: pb.Monitor) -> str:
     return ",".join(f"{node}:{result.state}" for node, result in _active_results(monitor)) or "Waiting"
 
 
+def _format_result_messages(monitor: pb.Monitor) -> str:
+    results = _active_results(monitor)
+    return join_texts(
+        "; ", (concat(node, ": ", get_prose(result, "message")) for node, result in results if result.message)
+    )
+
+
 _NAME = Column("NAME", lambda o: o.metadata.name)
 _GROUP = Column("GROUP", lambda o: o.metadata.group)
 _RESOURCE_STATUS = (
     Column("NODE", lambda o: o.status.node),
     Column("STATE", _format_state),
     Column("AFTER", lambda o: ",".join(o.spec.after), wide=True),
-    Column("MESSAGE", lambda o: o.status.message, wide=True),
+    Column("MESSAGE", lambda o: get_prose(o.status, "message"), wide=True),
 )
 _TIME = Column("TIME", lambda o: format_time(o.time))
 _AGE = (Column("AGE", lambda pair: format_age(pair[0].metadata.created, pair[1])),)
@@ -92,20 +101,21 @@ COLUMNS: dict[str, tuple[Column, ...]] = {
         Column("EPOCH", lambda o: str(o.status.assignment.epoch)),
         Column("NODES", lambda o: ",".join(f"{n.name}:{n.priority}" for n in o.spec.nodes)),
         Column("FAILOVER", _format_failover, wide=True),
-        Column("REASON", lambda o: o.status.reason, wide=True),
+        Column("REASON", lambda o: get_prose(o.status, "reason"), wide=True),
     ),
     **{
         kind.name: (_GROUP, _NAME, *kind.columns, *_RESOURCE_STATUS, *kind.status_columns)
         for kind in RESOURCES.values()
     },
     "Monitor": (
-        _GROUP, _NAME,
+        _GROUP,
+        _NAME,
         Column("WATCHES", lambda o: monitor_type(o.spec)),
         Column("ON", lambda o: mpb.MonitorSpec.Where.Name(o.spec.on)),
         Column("INTERVAL", lambda o: format_duration(o.spec.interval) or "5s"),
         Column("ACTION", lambda o: mpb.MonitorSpec.Action.Name(o.spec.action)),
         Column("STATE", _format_results),
-        Column("MESSAGE", lambda o: "; ".join(f"{n}: {r.message}" for n, r in _active_results(o) if r.message)),
+        Column("MESSAGE", _format_result_messages),
     ),
     "Node": (
         _NAME,
@@ -113,7 +123,7 @@ COLUMNS: dict[str, tuple[Column, ...]] = {
         Column("STATE", lambda o: o.status.state),
         Column("DRAINED", lambda o: "yes" if o.spec.drained else "no"),
         Column("ADDRESSES", lambda o: ",".join(o.spec.addresses)),
-        Column("MESSAGE", lambda o: o.status.message, wide=True),
+        Column("MESSAGE", lambda o: get_prose(o.status, "message"), wide=True),
     ),
     "Fencing": (
         _NAME,
@@ -121,11 +131,21 @@ COLUMNS: dict[str, tuple[Column, ...]] = {
         Column("ACTION", lambda o: pb.FencingSpec.Action.Name(o.spec.action)),
         Column("NODES", lambda o: ",".join(o.spec.nodes)),
         Column("STATE", lambda o: "Failed" if o.status.failed else "Running" if o.status.operation else "Ready"),
-        Column("MESSAGE", lambda o: o.status.failed),
+        Column("MESSAGE", lambda o: get_prose(o.status, "failed")),
     ),
     "Access": (
         _NAME,
-        Column("PERSON", lambda o: o.spec.person or f"everybody in {o.spec.directory_group}"),
+        Column(
+            "PERSON",
+            lambda o: (
+                o.spec.person
+                or msg(
+                    "object_table.directory_group",
+                    "everybody in {directory_group}",
+                    directory_group=o.spec.directory_group,
+                )
+            ),
+        ),
         Column("ROLE", lambda o: pb.Access.Role.Name(o.spec.role)),
         Column("GROUPS", lambda o: _format_selector(o.spec)),
     ),
@@ -144,7 +164,7 @@ COLUMNS: dict[str, tuple[Column, ...]] = {
         Column("TOOK", lambda o: format_elapsed(o.status.duration)),
         Column("ACTOR", lambda o: o.spec.actor),
         Column("REASON", lambda o: o.spec.reason, wide=True),
-        Column("MESSAGE", lambda o: o.status.message, wide=True),
+        Column("MESSAGE", lambda o: get_prose(o.status, "message"), wide=True),
     ),
     "Event": (
         _TIME,
@@ -152,7 +172,7 @@ COLUMNS: dict[str, tuple[Column, ...]] = {
         Column("REASON", lambda o: o.reason),
         Column("OBJECT", lambda o: f"{o.regarding.kind}/{o.regarding.name}" if o.regarding.kind else ""),
         Column("NODE", lambda o: o.node),
-        Column("MESSAGE", lambda o: o.message),
+        Column("MESSAGE", lambda o: get_prose(o, "message")),
         Column("ACTOR", lambda o: o.actor, wide=True),
     ),
     "Cluster": (
@@ -161,4 +181,4 @@ COLUMNS: dict[str, tuple[Column, ...]] = {
         Column("TIMING", lambda o: _format_timing(o.spec)),
         Column("ID", lambda o: o.status.cluster_id, wide=True),
     ),
-}  # fmt: skip
+}

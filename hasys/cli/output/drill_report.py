@@ -2,17 +2,36 @@
 
 from __future__ import annotations
 
+from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_conversion import format_elapsed
 from hasys.cli.output.printing import TimeFormatter
+from hasys.model.text import msg
 from hasys.v1 import objects_pb2 as pb
 
-DRILL_OVERDUE_MESSAGE = "the last drill is too old: 'hasys drill' says why"
+DRILL_OVERDUE_MESSAGE = msg("drill_summary.overdue", "the last drill is too old; run 'hasys drill' for details")
 
 
 def format_drill_summary(report: pb.DrillReport, time_formatter: TimeFormatter) -> str:
     """Return one line that states the result of a drill and when it ran."""
     began = time_formatter(report.began) if report.HasField("began") else "-"
     if report.trouble:
-        return f"drill on {report.node} failed at {began}: {report.trouble}"
-    age = f" with data {format_elapsed(report.data_age)} old" if report.data_age.ToNanoseconds() else ""
-    return f"last proven on {report.node} at {began}: up in {format_elapsed(report.took)}{age}"
+        return msg(
+            "drill_summary.failed",
+            "drill on {node} failed at {began}: {error}",
+            node=report.node,
+            began=began,
+            error=get_prose(report, "trouble"),
+        )
+    age = (
+        msg("drill_summary.data_age", " with data {data_age} old", data_age=format_elapsed(report.data_age))
+        if report.data_age.ToNanoseconds()
+        else ""
+    )
+    return msg(
+        "drill_summary.passed",
+        "last drill passed on {node} at {began}: started in {took}{age}",
+        node=report.node,
+        began=began,
+        took=format_elapsed(report.took),
+        age=age,
+    )

@@ -13,28 +13,55 @@ from hasys.api.schema.failover_timeline import Timeline, TimelineMark
 from hasys.api.schema.protobuf_conversion import duration, format_duration, format_time
 from hasys.cli.language import translate
 from hasys.model.log_format import one_line
+from hasys.model.text import join_texts, msg
 
-TIMELINE_COLUMNS = ("  OFFSET", "LASTED", "NODE", "WHAT")
+TIMELINE_COLUMNS = ("  OFFSET", "DURATION", "NODE", "EVENT")
+_KIND_NAMES = {
+    "failover": msg("timeline_view.kind_failover", "failover"),
+    "move": msg("timeline_view.kind_move", "move"),
+    "restart": msg("timeline_view.kind_restart", "restart"),
+    "start": msg("timeline_view.kind_start", "start"),
+    "adoption": msg("timeline_view.kind_adoption", "adoption"),
+}
 
 
 def timeline_title(timeline: Timeline, time_formatter: Callable[[Timestamp], str] = format_time) -> str:
     """Return a one-line summary of a timeline."""
     route = (
-        f"from {timeline.previous} to {timeline.node}"
+        msg("timeline_view.route_between", "from {previous} to {node}", previous=timeline.previous, node=timeline.node)
         if timeline.previous not in ("", timeline.node)
-        else f"on {timeline.node}"
+        else msg("timeline_view.route_on", "on {node}", node=timeline.node)
     )
     outcome = (
-        "not finished"
+        msg("timeline_view.not_finished", "not finished")
         if timeline.ended is None
-        else f"{'done' if timeline.succeeded else 'not served'} after {_format_seconds(timeline.ended)}"
+        else (
+            msg("timeline_view.done", "done after {duration}", duration=_format_seconds(timeline.ended))
+            if timeline.succeeded
+            else msg(
+                "timeline_view.not_serving", "not serving after {duration}", duration=_format_seconds(timeline.ended)
+            )
+        )
     )
     clock_note = (
-        f"; the leader changed in between: clocks of {_format_clocks(timeline)}" if len(timeline.clocks) > 1 else ""
+        msg(
+            "timeline_view.leader_changed",
+            "; the leader changed meanwhile, so times are from the clocks of {nodes}",
+            nodes=_format_clocks(timeline),
+        )
+        if len(timeline.clocks) > 1
+        else ""
     )
-    return (
-        f"{timeline.group}: {timeline.kind} {route}, epoch {timeline.epoch}, {time_formatter(_start_time(timeline))}: "
-        f"{outcome}{clock_note}"
+    return msg(
+        "timeline_view.title",
+        "{group}: {kind} {route}, epoch {epoch}, {time}: {outcome}{clock_note}",
+        group=timeline.group,
+        kind=_KIND_NAMES.get(timeline.kind, timeline.kind),
+        route=route,
+        epoch=timeline.epoch,
+        time=time_formatter(_start_time(timeline)),
+        outcome=outcome,
+        clock_note=clock_note,
     )
 
 
@@ -90,7 +117,7 @@ def _start_time(timeline: Timeline) -> Timestamp:
 
 
 def _format_clocks(timeline: Timeline) -> str:
-    return ", ".join(clock or "the node itself" for clock in timeline.clocks)
+    return join_texts(", ", (clock or msg("timeline_view.own_clock", "the node itself") for clock in timeline.clocks))
 
 
 # ---------------------------------------------------------------- SVG image
@@ -126,7 +153,7 @@ def render_svg(timelines: Sequence[Timeline]) -> str:
         parts.append(f'<g transform="translate(0 {top})">\n{_svg_timeline(timeline, height)}</g>')
         top += height
     if not timelines:
-        top, parts = 2 * ROW_HEIGHT, [_svg_text(12, ROW_HEIGHT, "ink", "no change of its node is recorded")]
+        top, parts = 2 * ROW_HEIGHT, [_svg_text(12, ROW_HEIGHT, "ink", "no moves are recorded for this group")]
     return (
         f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {IMAGE_WIDTH} {top}" '
         f'width="{IMAGE_WIDTH}" height="{top}" role="img">\n'
@@ -159,7 +186,7 @@ def _svg_bar(mark: TimelineMark, y: int, scale: float) -> str:
         else _CSS_CLASSES.get(mark.reason, "step" if mark.duration else "moment")
     )
     timing = (
-        f"{_format_seconds(mark.begin)}, {_format_seconds(mark.duration)} long"
+        f"at {_format_seconds(mark.begin)}, for {_format_seconds(mark.duration)}"
         if mark.duration
         else _format_seconds(mark.begin)
     )

@@ -6,8 +6,10 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 from hasys.api.schema.kinds import copy_object, unwrap
+from hasys.api.schema.prose_fields import get_prose, set_prose
 from hasys.cli.cluster_connection import ClusterClient
 from hasys.model.placement_records import NodeState
+from hasys.model.text import msg
 from hasys.v1 import objects_pb2 as pb
 
 _INACTIVE_STATES = ("", "Stopped", "Unknown", "Idle")
@@ -26,7 +28,10 @@ async def mask_stale_states(
         result.append(masked := copy_object(obj))
         for node, report in _reported_states(masked):
             if node in lost:
-                report.message = f"{report.state} as last reported" + (f"; {report.message}" if report.message else "")
+                message = msg("object_table.last_reported", "{state} as last reported", state=report.state)
+                if report.message:
+                    message += "; " + get_prose(report, "message")
+                set_prose(report, message=message)
                 report.state = "Unknown"
     return result
 

@@ -14,6 +14,7 @@ from hasys.cli.cluster_connection import ClusterClient
 from hasys.cli.object_selection import Selection, Target
 from hasys.cli.output.printing import print_json
 from hasys.model.errors import NotFound, Refused
+from hasys.model.text import msg
 from hasys.v1 import objects_pb2 as pb
 
 
@@ -23,7 +24,12 @@ async def fetch_previous_manifests(cluster: ClusterClient, selection: Selection,
     Raises ``NotFound`` if no such change is recorded, and ``Refused`` if several groups had an object of that name.
     """
     if not selection.has_names:
-        raise click.UsageError("--previous needs a NAME: hasys events GROUP lists what was changed")
+        raise click.UsageError(
+            msg(
+                "previous_manifest.name_required",
+                "--previous requires a NAME; 'hasys events GROUP' lists the changed objects",
+            )
+        )
     response = await cluster.list("Event", selection.group)
     newest_first = sorted(
         (o.event for o in response.objects if o.event.before), key=lambda e: -e.metadata.resource_version
@@ -36,9 +42,23 @@ def _previous_manifest(newest_first: Sequence[pb.Event], target: Target, group: 
         (ref, event) for event in newest_first if _matches_target(ref := Ref.of_key(event.regarding), target, group)
     ]
     if len(groups := sorted({ref.group for ref, _ in changes})) > 1:
-        raise Refused(f"{target.name} is in the groups {', '.join(groups)}: say which with -g GROUP")
+        raise Refused(
+            msg(
+                "selection.ambiguous_name",
+                "{name} exists in several groups ({groups}); select one with -g GROUP",
+                name=target.name,
+                groups=", ".join(groups),
+            )
+        )
     if len(changes) < steps:
-        raise NotFound(f"{'/'.join(target.kinds)}/{target.name}: no change so long ago is recorded")
+        raise NotFound(
+            msg(
+                "previous_manifest.not_recorded",
+                "{kind}/{name}: no version that old is recorded",
+                kind="/".join(target.kinds),
+                name=target.name,
+            )
+        )
     return json.loads(changes[steps - 1][1].before)
 
 

@@ -19,6 +19,7 @@ from hasys.api.schema.protobuf_conversion import format_time
 from hasys.cli.context import CommandFunction
 from hasys.cli.language import translate
 from hasys.cli.output.tables import MESSAGE_INDENT, Table, TableLayout, wrap_text
+from hasys.model.text import msg
 from hasys.v1.api_pb2 import MemberView, NodeView
 
 TimeFormatter: TypeAlias = Callable[[Timestamp], str]
@@ -55,7 +56,11 @@ def styled_state(state: str, *, english: bool = False) -> Text:
 
 def format_role(member: MemberView | NodeView) -> str:
     """Return a member's role, followed by its site if it has one."""
-    return f"{member.role} at {member.site}" if member.site else member.role
+    return (
+        msg("status_view.role_at_site", "{role} at {site}", role=member.role, site=member.site)
+        if member.site
+        else member.role
+    )
 
 
 def make_time_formatter(*, exact: bool = False) -> TimeFormatter:

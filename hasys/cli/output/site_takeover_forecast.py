@@ -14,14 +14,15 @@ from hasys.config import NodeConfig
 from hasys.directories.storage.local_replica import read_lag
 from hasys.model.cluster_view import Group
 from hasys.model.errors import HasysError
+from hasys.model.text import msg
 from hasys.resources.postgresql.local_instance_discovery import find_cluster
 from hasys.resources.postgresql.recovery_point import is_usable, recovery_point
 from hasys.store.leader.view_conversion import group_of
 from hasys.store.sites.replica_selection import choose_recovery_node, has_no_directory_replica, is_in_sync
 from hasys.store.state_machine import ClusterStateMachine
 
-STARTS_HERE = "starts here"
-LOST_AFTER = "lost is everything after"
+STARTS_HERE = msg("takeover_forecast.starts_here", "starts here")
+LOST_AFTER = "loses all writes after"
 """The words before the time from which writes are lost. The disaster tests verify that time."""
 
 
@@ -71,15 +72,32 @@ def describe_start(group: Group, node: str, local: str, replicas: list[LocalRepl
         return STARTS_HERE
     if not node:
         fault = next((replica.fault for replica in replicas if replica.fault), "")
-        return f"does not start: {fault or 'no node at this site has a usable replica'}"
-    starts = STARTS_HERE if node == local else f"starts on {node}"
+        return msg(
+            "takeover_forecast.does_not_start",
+            "does not start: {cause}",
+            cause=fault or msg("takeover_forecast.no_usable_replica", "no node at this site has a usable replica"),
+        )
+    starts = STARTS_HERE if node == local else msg("takeover_forecast.starts_on", "starts on {node}", node=node)
     if node == local and replicas and all(replica.until for replica in replicas):
         oldest = min(replicas, key=lambda replica: replica.until)
         moment = datetime.fromtimestamp(oldest.until, UTC)
-        return f"{starts}; {LOST_AFTER} {moment:%Y-%m-%d %H:%M:%S} UTC ({oldest.clock}'s clock)"
+        return msg(
+            "takeover_forecast.loses_writes",
+            "{starts}; {en_phrase} {time} UTC ({node}'s clock)",
+            starts=starts,
+            en_phrase=LOST_AFTER,
+            time=f"{moment:%Y-%m-%d %H:%M:%S}",
+            node=oldest.clock,
+        )
     if is_in_sync(group, node):
-        return f"{starts}; its replicas were in sync at the last contact"
-    return f"{starts}; its replicas were not in sync, and an unknown amount of data is lost"
+        return msg(
+            "takeover_forecast.was_in_sync", "{starts}; its replicas were in sync at the last contact", starts=starts
+        )
+    return msg(
+        "takeover_forecast.unknown_loss",
+        "{starts}; its replicas were not in sync, and an unknown amount of data is lost",
+        starts=starts,
+    )
 
 
 def _inspect_local_replicas(group: Group, state: ClusterStateMachine, config: NodeConfig) -> list[LocalReplicaState]:
@@ -97,10 +115,21 @@ def _inspect_local_replicas(group: Group, state: ClusterStateMachine, config: No
     if (directories := read_lag(config.data_dir, group.name)) is not None and not directories.mixed:
         replicas.append(LocalReplicaState(directories.until, directories.clock))
     elif directories is not None and directories.modified:
-        replicas.append(LocalReplicaState(fault="its replica here was modified while hasys was not running"))
+        replicas.append(
+            LocalReplicaState(
+                fault=msg(
+                    "takeover_forecast.replica_modified", "its replica here was modified while hasys was not running"
+                )
+            )
+        )
     elif directories is not None or has_no_directory_replica(group, config.name):
         replicas.append(
-            LocalReplicaState(fault="its copy here never had a whole state, or was just being brought up to date")
+            LocalReplicaState(
+                fault=msg(
+                    "takeover_forecast.replica_inconsistent",
+                    "its replica here was never consistent, or was in the middle of a resync",
+                )
+            )
         )
     elif members and config.name not in members:
         replicas.append(LocalReplicaState())
@@ -111,7 +140,13 @@ def _inspect_database(name: str, cluster_name: str, system: str, primary: str) -
     try:
         cluster = find_cluster(cluster_name)
         if not is_usable(cluster, system):
-            return LocalReplicaState(fault=f"this node has no consistent replica of {name}")
+            return LocalReplicaState(
+                fault=msg(
+                    "takeover_forecast.no_consistent_replica",
+                    "this node has no consistent replica of {name}",
+                    name=name,
+                )
+            )
         return LocalReplicaState(asyncio.run(recovery_point(cluster)), primary)
     except (HasysError, OSError, SubprocessError):
         return LocalReplicaState()  # A failed inspection must not block recovery; the loss is reported as unknown.

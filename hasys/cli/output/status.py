@@ -10,22 +10,26 @@ from rich.text import Text
 from hasys.api.schema.json_output import (
     format_failover_bound,
 )
+from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_conversion import format_duration, format_elapsed, format_time, nanoseconds
 from hasys.cli.language import translate
 from hasys.cli.output.drill_report import DRILL_OVERDUE_MESSAGE, format_drill_summary
 from hasys.cli.output.printing import TimeFormatter, format_role, make_table, styled_state
 from hasys.cli.output.tables import SummaryLine
+from hasys.model.text import concat, join_texts, msg
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.operations import operation_name
 
+NOT_REDUNDANT = msg("status_view.not_redundant", "not redundant")
 PROCESS_COLUMNS = ("PROCESS", "PID", "UPTIME", "RESTARTS", "MEMORY")
 
 
 def process_row(process: mpb.OwnProcess) -> list[str]:
     """Return the table row for one of hasys's own processes on a node."""
     if not process.pid:
-        return [process.role, "does not run", "-", "-", "-"]
+        return [process.role, msg("status_view.process_not_running", "not running"), "-", "-", "-"]
     memory = f"{process.memory / 2**20:.0f} MiB"
     return [process.role, str(process.pid), format_duration(process.uptime), str(process.restarts), memory]
 
@@ -45,7 +49,11 @@ def render_status(
         columns = ("GROUP", "PHASE", "ACTIVE", "STANDBY", "FAILOVER", "BOUND", "REASON")
         parts += [make_table(columns, rows, optional=("FAILOVER",))]
     else:
-        placeholder = "no groups yet: hasys apply -f FILE" if status.cluster.quorum else "no groups are known here"
+        placeholder = (
+            msg("status_view.no_groups_yet", "no groups yet; create one with 'hasys apply -f FILE'")
+            if status.cluster.quorum
+            else msg("status_view.no_groups_known", "no groups are known to this member")
+        )
         parts += [Text(translate(placeholder), style="dim")]
     if events:
         parts += [
@@ -67,7 +75,7 @@ def event_row(event: pb.Event, time_formatter: TimeFormatter = format_time) -> l
     elapsed = f" ({format_elapsed(event.duration)})" if nanoseconds(event.duration) else ""
     return [
         Text(time_formatter(event.time)), styled_state(event.type), Text(translate(event.reason)), Text(subject),
-        Text(event.node or "-"), Text(translate(event.message) + elapsed),
+        Text(event.node or "-"), Text(translate(get_prose(event, "message")) + elapsed),
     ]  # fmt: skip
 
 
@@ -81,33 +89,68 @@ def _cluster_summary(cluster: api.ClusterView) -> SummaryLine:
     items = [Text.assemble((translate("cluster "), "dim"), (cluster.name, "bold"))]
     if cluster.quorum:
         items += [
-            _translated_text(f"leader {cluster.leader} (term {cluster.term})"),
+            _translated_text(
+                msg("status_view.leader", "leader {leader} (term {term})", leader=cluster.leader, term=cluster.term)
+            ),
             _translated_text("quorum", style="green"),
         ]
     else:
-        consequence = "nodes keep what they hold" if cluster.policy else "leases are not renewed"
-        items += [_translated_text(f"no quorum: nothing can be changed, {consequence}", style="bold red")]
+        items += [_translated_text(format_no_quorum(cluster), style="bold red")]
     if cluster.rival:
         items += [
-            _translated_text(f"{cluster.rival} has taken over and serves too: hasys site yield", style="bold red")
+            _translated_text(
+                msg(
+                    "status_view.competing_site",
+                    "{node} has taken over and is also serving; run 'hasys site yield'",
+                    node=cluster.rival,
+                ),
+                style="bold red",
+            )
         ]
     elif cluster.behind and cluster.quorum and not cluster.heir:
         move_command = f"hasys site move {cluster.home or cluster.leader}"
         items += [
             _translated_text(
-                f"members that served at another site follow only after: {move_command}", style="bold yellow"
+                msg(
+                    "status_view.members_behind",
+                    "members that served at another site rejoin only after '{command}'",
+                    command=move_command,
+                ),
+                style="bold yellow",
             )
         ]
     if cluster.heir:
-        items += [_translated_text(f"all is to go on at another site, with {cluster.heir}; "
-                                   "if that is lost: hasys site recover",
-                        style="bold red")]  # fmt: skip
-    items += [_translated_text(f"{cluster.voters} voters"), _translated_text(f"profile {cluster.profile}")]
+        items += [
+            _translated_text(
+                msg(
+                    "status_view.site_switchover",
+                    "site switchover to {node} is in progress; if that member is lost, run 'hasys site recover'",
+                    node=cluster.heir,
+                ),
+                style="bold red",
+            )
+        ]
+    items += [
+        _translated_text(msg("status_view.voters", "{count} voters", count=cluster.voters)),
+        _translated_text(msg("status_view.profile", "profile {profile}", profile=cluster.profile)),
+    ]
     if cluster.policy:
-        items += [_translated_text(f"policy {cluster.policy}")]
+        items += [_translated_text(msg("status_view.policy", "policy {policy}", policy=cluster.policy))]
     if bound := format_failover_bound(cluster):
-        items += [_translated_text(f"failover within {bound}")]
+        items += [_translated_text(msg("status_view.failover_bound", "failover within {bound}", bound=bound))]
     return SummaryLine(items)
+
+
+def format_no_quorum(cluster: api.ClusterView) -> str:
+    """Return the warning that the cluster has no quorum, with the consequence for its groups."""
+    if cluster.policy:
+        return msg("status_view.no_quorum_groups_kept", "no quorum: nothing can be changed, nodes keep their groups")
+    return msg("status_view.no_quorum_leases_expire", "no quorum: nothing can be changed, leases are not renewed")
+
+
+def format_named_state(name: str, state: str) -> str:
+    """Return a name followed by a state, such as ``web-app Failed``."""
+    return msg("status_view.named_state", "{name} {state}", name=name, state=state)
 
 
 def _translated_text(text: str, style: str = "") -> Text:
@@ -123,19 +166,19 @@ def _node_row(node: api.NodeView, *, has_leader: bool) -> list[str | Text]:
         lease, guard = Text("-", style="dim"), Text("-", style="dim")
     else:
         lease = (
-            _translated_text(f"epoch {node.lease.epoch}", "green")
+            _translated_text(msg("status_view.lease_epoch", "epoch {epoch}", epoch=node.lease.epoch), "green")
             if node.lease.valid
             else _translated_text("none", "yellow")
         )
         guard = _guard_cell(node.guard)
-    message = node.message or node.guard.message
+    message = get_prose(node, "message") or get_prose(node.guard, "message")
     return [Text(node.name, style="bold"), _translated_text(format_role(node)), styled_state(node.state), lease, guard,
             Text(node.version or "-"), _translated_text(message)]  # fmt: skip
 
 
 def _guard_cell(guard: api.GuardView) -> Text:
     if not guard.armed:
-        return _translated_text("guard must run", style="bold red")
+        return _translated_text(msg("status_view.guard_not_running", "guard not running"), style="bold red")
     watchdog = guard.watchdog or "none"
     return styled_state("armed") + Text("" if watchdog == "none" else f", {watchdog}")
 
@@ -143,13 +186,21 @@ def _guard_cell(guard: api.GuardView) -> Text:
 def _group_rows(group: api.GroupView, time_formatter: TimeFormatter) -> Iterable[list[str | Text]]:
     standby = ", ".join(sorted(name for name, role in group.nodes.items() if role == "Standby"))
     serving = [name for name, role in sorted(group.nodes.items()) if role == "Active"]
-    active = f"{len(serving)} of {len(group.seats)}" if group.seats else group.active
+    active = (
+        msg("status_view.instances_serving", "{count} of {total}", count=len(serving), total=len(group.seats))
+        if group.seats
+        else group.active
+    )
     mode = styled_state("paused" if group.paused else group.failover_mode)
     yield [
-        Text(group.name, style="bold"), styled_state(group.phase), Text(translate(active) or "-"),
-        Text(standby or "-"), mode, Text(format_failover_bound(group) or "-"),
+        Text(group.name, style="bold"),
+        styled_state(group.phase),
+        Text((translate(active) if group.seats else active) or "-"),
+        Text(standby or "-"),
+        mode,
+        Text(format_failover_bound(group) or "-"),
         Text(_group_notes(group, time_formatter), "" if group.redundant else "yellow"),
-    ]  # fmt: skip
+    ]
     if group.seats:
         yield from _instance_rows(group.seats)
         return
@@ -158,13 +209,15 @@ def _group_rows(group: api.GroupView, time_formatter: TimeFormatter) -> Iterable
         branch = "└" if i == last else "├"
         yield [
             Text(f" {branch} {resource.kind}/{resource.name}"), styled_state(resource.state),
-            Text(resource.node or "-"), Text(""), Text(""), Text(""), _translated_text(resource.message),
+            Text(resource.node or "-"), Text(""), Text(""), Text(""),
+            _translated_text(get_prose(resource, "message")),
         ]  # fmt: skip
     for i, monitor in enumerate(group.monitors, start=len(group.resources)):
         branch = "└" if i == last else "├"
         yield [
             Text(f" {branch} Monitor/{monitor.name}"), styled_state(monitor.state), Text(monitor.node or "-"),
-            Text(""), Text(""), Text(""), _translated_text(monitor.message),
+            Text(""), Text(""), Text(""),
+            _translated_text(get_prose(monitor, "message")),
         ]  # fmt: skip
 
 
@@ -172,24 +225,45 @@ def _instance_rows(instances: Sequence[api.SeatView]) -> Iterable[list[str | Tex
     """Yield a row for each farm instance, with its share of the clients and its problems."""
     for instance in instances:
         branch = "└" if instance is instances[-1] else "├"
-        parts = [translate("answers for the others") if instance.relay else "", translate(instance.why)]
+        parts = [
+            translate(msg("status_view.relay", "relay node")) if instance.relay else "",
+            translate(get_prose(instance, "why")),
+        ]
         parts += [
-            translate(f"{m.name} {m.state}: {m.message}") for m in instance.monitors if m.state not in ("Ok", "Waiting")
+            translate(concat(format_named_state(m.name, m.state), ": ", get_prose(m, "message")))
+            for m in instance.monitors
+            if m.state not in ("Ok", "Waiting")
         ]
         yield [
-            Text(f" {branch} {instance.node}"), styled_state(instance.phase),
-            Text(translate(f"clients: {instance.percent} %")),
-            Text(""), Text(""), Text(""), Text("; ".join(filter(None, parts))),
-        ]  # fmt: skip
+            Text(f" {branch} {instance.node}"),
+            styled_state(instance.phase),
+            Text(translate(msg("status_view.client_share", "clients: {percent} %", percent=instance.percent))),
+            Text(""),
+            Text(""),
+            Text(""),
+            Text("; ".join(filter(None, parts))),
+        ]
 
 
 def _group_notes(group: api.GroupView, time_formatter: TimeFormatter) -> str:
     """Return the REASON cell of a group: its reason, redundancy, failover settings, scheduled operations and drill."""
-    stopped_note = f"since {time_formatter(group.since)}: hasys start {group.name}" if group.stopped else ""
-    resume_note = f"on again at {time_formatter(group.paused_until)}" if group.HasField("paused_until") else ""
+    stopped_note = (
+        msg(
+            "status_view.stopped_since",
+            "since {time}; run 'hasys start {group}'",
+            time=time_formatter(group.since),
+            group=group.name,
+        )
+        if group.stopped
+        else ""
+    )
+    resume_note = (
+        msg("status_view.resumes_at", "resumes at {time}", time=time_formatter(group.paused_until))
+        if group.HasField("paused_until")
+        else ""
+    )
     planned = [
-        f"{operation.type.lower()}{operation.node and f' to {operation.node}'} at {time_formatter(operation.at)}: "
-        f"{operation.operation}"
+        _format_planned(operation.type, operation.node, time_formatter(operation.at), operation.operation)
         for operation in group.planned
     ]
     drill = [
@@ -198,22 +272,37 @@ def _group_notes(group: api.GroupView, time_formatter: TimeFormatter) -> str:
     ]
     return "; ".join(
         translate(part)
-        for part in (group.reason, stopped_note, _redundancy_notes(group), resume_note, *planned, *drill)
+        for part in (get_prose(group, "reason"), stopped_note, _redundancy_notes(group), resume_note, *planned, *drill)
         if part
     )
 
 
+def _format_planned(operation_type: str, node: str, time: str, operation: str) -> str:
+    action = operation_name(operation_type)
+    if node:
+        return msg(
+            "status_view.planned_to_node",
+            "{action} to {node} at {time}: {operation}",
+            action=action,
+            node=node,
+            time=time,
+            operation=operation,
+        )
+    return msg("status_view.planned", "{action} at {time}: {operation}", action=action, time=time, operation=operation)
+
+
 def _redundancy_notes(group: api.GroupView) -> str:
     """Return the notes on a group's redundancy and failover mode, omitting anything that its reason already states."""
-    notes = group.reason
-    cause = group.alone if group.alone not in notes else ""
-    if not group.redundant and (group.active or not notes):
-        notes += "; not redundant" + (f": {cause}" if cause else "")
-    for node, obstacle in sorted(group.hindered.items()):
-        if f"{node}: {obstacle}" not in notes:
-            notes += f"; {node}: {obstacle}"
+    notes: list[str] = []
+    if not group.redundant and (group.active or not group.reason):
+        cause = get_prose(group, "alone") if group.alone not in group.reason else ""
+        notes.append(concat(NOT_REDUNDANT, ": ", cause) if cause else NOT_REDUNDANT)
+    for node, obstacle in get_prose(group, "hindered").items():
+        note = concat(node, ": ", obstacle)
+        if note not in "; ".join([group.reason, *notes]):
+            notes.append(note)
     if group.paused:
-        notes += "; automatic failover is off"
+        notes.append(msg("status_view.failover_paused", "automatic failover is off"))
     elif group.failover_mode == "Manual":
-        notes += "; moves only by hand"
-    return notes.removeprefix(group.reason).removeprefix("; ")
+        notes.append(msg("status_view.manual_failover", "manual failover only"))
+    return join_texts("; ", notes)

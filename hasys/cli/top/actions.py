@@ -7,19 +7,20 @@ from dataclasses import dataclass
 
 from google.protobuf.duration_pb2 import Duration
 
+from hasys.cli.language import translate
 from hasys.cli.top.cluster_state import ClusterSnapshot, Subject
+from hasys.model.text import msg
 from hasys.v1 import objects_pb2 as pb
+from hasys.workflows.operations import operation_name
 
 _Type = pb.OperationSpec.Type
 
-_FORCE_WARNING = (
-    "FORCED: conditions are skipped, the node that has it is fenced and not asked to stop in order."
-    " What its programs had not written yet is lost. A planned move is 's'."
+_FORCE_WARNING = msg(
+    "top.force_warning",
+    "FORCED: preconditions are skipped, and the Active is fenced instead of stopped gracefully. Data that "
+    "its programs have not written yet is lost. For a planned switchover, press 's'.",
 )
-_FENCE_CONFIRM_WARNING = (
-    "You swear that {node} is OFF and stays off. Its leases count as over at once: if it still runs, two nodes"
-    " serve the same address and write the same data. Look at the machine first."
-)
+_TABLE_NAMES = {"groups": msg("top.table_groups", "groups"), "nodes": msg("top.table_nodes", "nodes")}
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,9 +59,14 @@ def _switchover_prompt(snapshot: ClusterSnapshot, name: str) -> ActionPrompt | N
     view = snapshot.group(name)
     if view is None or not view.active or not others:
         return None
-    best = Choice("the best other node", pb.OperationSpec(type=_Type.Switchover, group=name))
+    best = Choice(
+        msg("top.choice_best_node", "the best other node"), pb.OperationSpec(type=_Type.Switchover, group=name)
+    )
     named = [Choice(node, pb.OperationSpec(type=_Type.Switchover, group=name, node=node)) for node in others]
-    return ActionPrompt(f"Move {name} away from {view.active}, in order. Where to?", (best, *named))
+    return ActionPrompt(
+        msg("top.ask_switchover", "Move {group} gracefully off {node}. To which node?", group=name, node=view.active),
+        (best, *named),
+    )
 
 
 def _force_prompt(snapshot: ClusterSnapshot, name: str) -> ActionPrompt | None:
@@ -68,7 +74,7 @@ def _force_prompt(snapshot: ClusterSnapshot, name: str) -> ActionPrompt | None:
         Choice(node, pb.OperationSpec(type=_Type.Failover, group=name, node=node, force=True))
         for node in _other_nodes(snapshot, name)
     ]
-    question = f"Force {name} to which node?"
+    question = msg("top.ask_force", "Force {group} to which node?", group=name)
     return ActionPrompt(question, tuple(choices), _FORCE_WARNING, confirmation_text=name) if choices else None
 
 
@@ -77,15 +83,22 @@ def _pause_prompt(snapshot: ClusterSnapshot, name: str) -> ActionPrompt | None:
     if view is None:
         return None
     if view.stopped:
-        return ActionPrompt(f"Start {name} again?", (Choice("start", pb.OperationSpec(type=_Type.Start, group=name)),))
-    stop = Choice("stop the group instead", pb.OperationSpec(type=_Type.Stop, group=name))
+        return ActionPrompt(
+            msg("top.ask_start", "Start {group} again?", group=name),
+            (Choice(operation_name("Start"), pb.OperationSpec(type=_Type.Start, group=name)),),
+        )
+    stop = Choice(msg("top.choice_stop", "stop the group instead"), pb.OperationSpec(type=_Type.Stop, group=name))
     if view.paused:
-        resume = Choice("resume", pb.OperationSpec(type=_Type.Resume, group=name))
-        return ActionPrompt(f"Switch the automatic failover of {name} on again?", (resume, stop))
-    pause = Choice("pause", pb.OperationSpec(type=_Type.Pause, group=name))
+        resume = Choice(operation_name("Resume"), pb.OperationSpec(type=_Type.Resume, group=name))
+        return ActionPrompt(
+            msg("top.ask_resume", "Re-enable automatic failover for {group}?", group=name), (resume, stop)
+        )
+    pause = Choice(operation_name("Pause"), pb.OperationSpec(type=_Type.Pause, group=name))
     timed_pause = pb.OperationSpec(type=_Type.Pause, group=name, lasts=Duration(seconds=2 * 3600))
-    question = f"Switch the automatic failover of {name} off? What runs keeps running."
-    return ActionPrompt(question, (pause, Choice("pause for two hours", timed_pause), stop))
+    question = msg("top.ask_pause", "Disable automatic failover for {group}? Its resources keep running.", group=name)
+    return ActionPrompt(
+        question, (pause, Choice(msg("top.choice_pause_two_hours", "pause for two hours"), timed_pause), stop)
+    )
 
 
 def _retry_prompt(snapshot: ClusterSnapshot, name: str) -> ActionPrompt | None:
@@ -93,9 +106,20 @@ def _retry_prompt(snapshot: ClusterSnapshot, name: str) -> ActionPrompt | None:
     if view is None:
         return None
     failed = [r.name for r in view.resources if r.state == "Failed"]
-    retry_all = Choice("all that failed", pb.OperationSpec(type=_Type.Retry, group=name))
-    steps = [Choice(f"only {step}", pb.OperationSpec(type=_Type.Retry, group=name, step=step)) for step in failed]
-    return ActionPrompt(f"Run again what failed in {name}? What runs is not touched.", (retry_all, *steps))
+    retry_all = Choice(
+        msg("top.choice_retry_all", "all failed resources"), pb.OperationSpec(type=_Type.Retry, group=name)
+    )
+    steps = [
+        Choice(
+            msg("top.choice_retry_one", "only {step}", step=step),
+            pb.OperationSpec(type=_Type.Retry, group=name, step=step),
+        )
+        for step in failed
+    ]
+    return ActionPrompt(
+        msg("top.ask_retry", "Retry the failed resources of {group}? Running resources are not affected.", group=name),
+        (retry_all, *steps),
+    )
 
 
 def _drain_prompt(snapshot: ClusterSnapshot, name: str) -> ActionPrompt | None:
@@ -104,11 +128,17 @@ def _drain_prompt(snapshot: ClusterSnapshot, name: str) -> ActionPrompt | None:
         return None
     if view.state == "Drained":
         spec = pb.OperationSpec(type=_Type.Undrain, node=name)
-        return ActionPrompt(f"Let {name} be used again? Nothing moves back by itself.", (Choice("undrain", spec),))
+        return ActionPrompt(
+            msg("top.ask_undrain", "Allow {node} to run groups again? This does not move any group back.", node=name),
+            (Choice(operation_name("Undrain"), spec),),
+        )
     spec = pb.OperationSpec(type=_Type.Drain, node=name)
     active_groups = [g.name for g in snapshot.status.groups if g.active == name]
-    note = f" {', '.join(active_groups)} will move." if active_groups else ""
-    return ActionPrompt(f"Move everything away from {name}, and give it nothing?{note}", (Choice("drain", spec),))
+    note = msg("top.drain_moves_groups", " {names} will move.", names=", ".join(active_groups)) if active_groups else ""
+    return ActionPrompt(
+        msg("top.ask_drain", "Move all groups off {node} and keep them off?{note}", node=name, note=note),
+        (Choice(operation_name("Drain"), spec),),
+    )
 
 
 def _fence_confirm_prompt(snapshot: ClusterSnapshot, name: str) -> ActionPrompt | None:
@@ -117,9 +147,15 @@ def _fence_confirm_prompt(snapshot: ClusterSnapshot, name: str) -> ActionPrompt 
         return None
     spec = pb.OperationSpec(type=_Type.FenceConfirm, node=name)
     return ActionPrompt(
-        f"Confirm that {name} is off?",
-        (Choice("it is off", spec),),
-        _FENCE_CONFIRM_WARNING.format(node=name),
+        msg("top.ask_fence_confirm", "Confirm that {node} is powered off?", node=name),
+        (Choice(msg("top.choice_powered_off", "it is powered off"), spec),),
+        msg(
+            "top.fence_confirm_warning",
+            "You confirm that {node} is powered OFF and stays off. Its leases are treated as expired immediately. "
+            "If it is still running, two nodes will serve the same address and write the same data. "
+            "Check the machine first.",
+            node=name,
+        ),
         confirmation_text=name,
     )
 
@@ -128,7 +164,11 @@ def _restart_process_prompt(snapshot: ClusterSnapshot, name: str) -> ActionPromp
     view = snapshot.node(name)
     roles = [p.role for p in view.figures.own if p.role != "supervisor"] if view else []
     choices = [Choice(role, pb.OperationSpec(type=_Type.RestartProcess, node=name, role=role)) for role in roles]
-    question = f"Restart which of hasys's own processes on {name}? What the groups run is not touched."
+    question = msg(
+        "top.ask_restart_process",
+        "Restart which hasys process on {node}? The resources of groups are not affected.",
+        node=name,
+    )
     return ActionPrompt(question, tuple(choices)) if choices else None
 
 
@@ -138,8 +178,8 @@ KEY_ACTIONS: Sequence[KeyAction] = (
     KeyAction("p", "Pause/stop", "groups", _pause_prompt),
     KeyAction("r", "Retry", "groups", _retry_prompt),
     KeyAction("d", "Drain/undrain", "nodes", _drain_prompt),
-    KeyAction("c", "Confirm it is off", "nodes", _fence_confirm_prompt),
-    KeyAction("k", "Restart a process", "nodes", _restart_process_prompt),
+    KeyAction("c", msg("top.key_fence_confirm", "Confirm power-off"), "nodes", _fence_confirm_prompt),
+    KeyAction("k", msg("top.key_restart_process", "Restart a process"), "nodes", _restart_process_prompt),
 )
 
 
@@ -147,9 +187,23 @@ def prompt_for_key(snapshot: ClusterSnapshot, key: str, subject: Subject | None)
     """Return the prompt for pressing ``key`` on a row, or a message that explains why there is none."""
     action = next(c for c in KEY_ACTIONS if c.key == key)
     if subject is None or subject.panel != action.panel:
-        return f"{action.label}: choose a line of the {action.panel} first (Tab)"
+        return msg(
+            "top.select_row_first",
+            "{action}: select a row in the {table} table first (Tab)",
+            action=translate(action.label),
+            table=_TABLE_NAMES[action.panel],
+        )
     prompt = action.build_prompt(snapshot, subject.key)
-    return prompt if prompt is not None else f"{action.label}: not possible for {subject.key} now"
+    return (
+        prompt
+        if prompt is not None
+        else msg(
+            "top.action_unavailable",
+            "{action}: not available for {name} now",
+            action=translate(action.label),
+            name=subject.key,
+        )
+    )
 
 
 def _other_nodes(snapshot: ClusterSnapshot, name: str) -> list[str]:

@@ -21,6 +21,7 @@ from hasys.cli.top.details import render_details
 from hasys.cli.top.screens import AskScreen, DetailScreen
 from hasys.cli.top.status_feed import SnapshotFeed
 from hasys.model.errors import HasysError
+from hasys.model.text import msg
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.operations import describe_operation, run_operation
 
@@ -28,7 +29,7 @@ _OPERATION_TIMEOUT_SECONDS = 90.0
 """How long to wait for an operation. After that it continues and is reported as in progress."""
 _COLORED_COLUMNS = ("PHASE", "STATE", "FAILOVER")
 """The columns whose values are colored according to their meaning."""
-_HINT = "Tab: next table   Enter: all about a line   Escape: back"
+_HINT = msg("top.hint", "Tab: next table   Enter: details   Escape: back")
 
 _CSS = """
 #headline { height: auto; max-height: 2; text-style: bold; }
@@ -134,7 +135,10 @@ class TopApp(App[None]):
         for panel in COLUMNS:
             yield PanelTable(panel)
         yield Static(translate(_HINT), id="note", markup=False)
-        yield Input(id="filter", placeholder=translate("words to look for; Enter keeps them, Escape shows all"))
+        yield Input(
+            id="filter",
+            placeholder=translate(msg("top.filter_placeholder", "filter text; Enter applies it, Escape clears it")),
+        )
         yield Footer()
 
     def on_mount(self) -> None:
@@ -175,7 +179,11 @@ class TopApp(App[None]):
             self.screen.redraw()
 
     def _headline(self) -> str:
-        filtered = "  " + translate(f"[only: {self._filter_text}]") if self._filter_text else ""
+        filtered = (
+            "  " + translate(msg("top.filter_active", "[filter: {filter_text}]", filter_text=self._filter_text))
+            if self._filter_text
+            else ""
+        )
         return (
             translate(
                 format_headline(self.feed.snapshot, asyncio.get_running_loop().time() - self.feed.last_response_at)
@@ -232,12 +240,12 @@ class TopApp(App[None]):
 
     def _handle_choice(self, spec: pb.OperationSpec | None) -> None:
         if spec is None:
-            self._show_note("not confirmed: nothing was done")
+            self._show_note(msg("cli.not_confirmed", "not confirmed; nothing was done"))
         else:
             self.run_worker(self._execute_operation(spec), exit_on_error=False)
 
     async def _execute_operation(self, spec: pb.OperationSpec) -> None:
-        self._show_note(f"{describe_operation(spec)} ...")
+        self._show_note(describe_operation(spec) + " ...")
         try:
             with operation_errors(spec):
                 self._show_note(

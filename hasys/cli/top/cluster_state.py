@@ -8,8 +8,11 @@ from datetime import UTC, datetime
 from typing import NamedTuple
 
 from hasys.api.schema.kinds import Ref, ref_of
+from hasys.api.schema.prose_fields import get_prose
 from hasys.cli.language import translate
 from hasys.cli.output.printing import TimeFormatter, format_short_time
+from hasys.cli.output.status import NOT_REDUNDANT, format_named_state, format_no_quorum
+from hasys.model.text import concat, join_texts, msg
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
@@ -119,11 +122,13 @@ def _group_rows(snapshot: ClusterSnapshot) -> list[Row]:
 
 def _group_cells(group: api.GroupView) -> tuple[str, ...]:
     standby = ",".join(sorted(name for name, role in group.nodes.items() if role == "Standby"))
-    monitor_notes = [f"{m.name} {m.state}" for m in group.monitors if m.state not in _NORMAL_MONITOR_STATES]
-    resource_notes = [f"{r.name} {r.state}" for r in group.resources if r.state == "Failed"]
-    notes = [group.reason, *resource_notes, *monitor_notes, "" if group.redundant else "not redundant"]
+    monitor_notes = [
+        format_named_state(m.name, m.state) for m in group.monitors if m.state not in _NORMAL_MONITOR_STATES
+    ]
+    resource_notes = [format_named_state(r.name, r.state) for r in group.resources if r.state == "Failed"]
+    notes = [get_prose(group, "reason"), *resource_notes, *monitor_notes, "" if group.redundant else NOT_REDUNDANT]
     mode = "paused" if group.paused else group.failover_mode
-    return (group.name, group.phase, group.active or "-", standby or "-", mode, "; ".join(n for n in notes if n))
+    return (group.name, group.phase, group.active or "-", standby or "-", mode, join_texts("; ", filter(None, notes)))
 
 
 def _node_rows(snapshot: ClusterSnapshot) -> list[Row]:
@@ -134,20 +139,31 @@ def _node_rows(snapshot: ClusterSnapshot) -> list[Row]:
 def _node_cells(node: api.NodeView, *, has_leader: bool) -> tuple[str, ...]:
     """Return the cells of a node's row. Lease and guard state are known only if there is a leader to receive them."""
     guard_unknown = not has_leader or node.role == "Witness" or node.state == "Lost"
-    lease = "-" if guard_unknown else f"epoch {node.lease.epoch}" if node.lease.valid else "none"
+    lease = (
+        "-"
+        if guard_unknown
+        else msg("status_view.lease_epoch", "epoch {epoch}", epoch=node.lease.epoch)
+        if node.lease.valid
+        else "none"
+    )
     cpu, memory = (f"{node.figures.cpu:.0f}%", f"{node.figures.memory:.0f}%") if node.HasField("figures") else "--"
-    guard = "guard must run" if not guard_unknown and not node.guard.armed else ""
+    guard = (
+        msg("status_view.guard_not_running", "guard not running") if not guard_unknown and not node.guard.armed else ""
+    )
     notes = [
         guard,
-        node.message or node.guard.message,
-        *(f"{i}: {fault}" for i, fault in sorted(node.networks.items())),
+        get_prose(node, "message") or get_prose(node.guard, "message"),
+        *(concat(i, ": ", fault) for i, fault in get_prose(node, "networks").items()),
     ]
-    return (node.name, node.role, node.state, lease, cpu, memory, "; ".join(n for n in notes if n))
+    return (node.name, node.role, node.state, lease, cpu, memory, join_texts("; ", filter(None, notes)))
 
 
 def _monitor_rows(snapshot: ClusterSnapshot) -> list[Row]:
     return [
-        Row(f"{group.name}/{m.name}", (f"{group.name}/{m.name}", m.state, m.watches, m.node or "-", m.message))
+        Row(
+            f"{group.name}/{m.name}",
+            (f"{group.name}/{m.name}", m.state, m.watches, m.node or "-", get_prose(m, "message")),
+        )
         for group in snapshot.status.groups
         for m in group.monitors
     ]
@@ -156,19 +172,32 @@ def _monitor_rows(snapshot: ClusterSnapshot) -> list[Row]:
 def _event_rows(snapshot: ClusterSnapshot) -> list[Row]:
     """Return the event rows, newest first, because only a few fit on the screen."""
     format_time = snapshot.time_formatter()
-    return [Row(e.metadata.name, (format_time(e.time), e.reason, e.message)) for e in reversed(snapshot.events)]
+    return [
+        Row(e.metadata.name, (format_time(e.time), e.reason, get_prose(e, "message")))
+        for e in reversed(snapshot.events)
+    ]
 
 
 def format_headline(snapshot: ClusterSnapshot, response_age: float) -> str:
     """Return a one-line summary of the cluster. ``response_age`` is the seconds since a server last responded."""
     cluster = snapshot.status.cluster
     if response_age > STALE_AFTER_SECONDS:
-        return (
-            f"{cluster.name}: no server has answered for {response_age:.0f} s; trying on (this is what was known then)"
+        return msg(
+            "top.no_response",
+            "{cluster}: no response from any server for {seconds:.0f} s; retrying (showing the last known state)",
+            cluster=cluster.name,
+            seconds=response_age,
         )
     if not cluster.quorum:
-        consequence = "nodes keep what they hold" if cluster.policy else "leases are not renewed"
-        return f"{cluster.name}: no quorum: nothing can be changed, {consequence}"
-    leader = f"leader {cluster.leader} (term {cluster.term})"
-    policy = f"  policy {cluster.policy}" if cluster.policy else ""
-    return f"{cluster.name}  {leader}  quorum  {cluster.voters} voters  profile {cluster.profile}{policy}"
+        return concat(cluster.name, ": ", format_no_quorum(cluster))
+    leader = msg("status_view.leader", "leader {leader} (term {term})", leader=cluster.leader, term=cluster.term)
+    policy = ("  " + msg("status_view.policy", "policy {policy}", policy=cluster.policy)) if cluster.policy else ""
+    return msg(
+        "top.headline",
+        "{cluster}  {leader}  quorum  {voters} voters  profile {profile}{policy}",
+        cluster=cluster.name,
+        leader=leader,
+        voters=cluster.voters,
+        profile=cluster.profile,
+        policy=policy,
+    )

@@ -14,6 +14,7 @@ from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.context import context_option
 from hasys.cli.optional_dependencies import requires_extra
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 
 
 @click.command()
@@ -26,7 +27,7 @@ def top() -> None:
     and keeps retrying.
     """
     if not (sys.stdin.isatty() and sys.stdout.isatty()) or os.environ.get("TERM", "dumb") == "dumb":
-        raise Refused("top needs a terminal; in a script or a pipe use 'hasys status -w'")
+        raise Refused(msg("top.needs_terminal", "top needs a terminal; in a script or a pipe, use 'hasys status -w'"))
     with requires_extra("top"):
         import textual  # noqa: F401  # fail before contacting the cluster
     run_with_client(_run)

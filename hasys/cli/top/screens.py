@@ -13,6 +13,7 @@ from textual.widgets import Footer, Input, OptionList, Static
 from hasys.cli.language import translate
 from hasys.cli.output.printing import wrap_lines
 from hasys.cli.top.actions import ActionPrompt
+from hasys.model.text import msg
 from hasys.v1 import objects_pb2 as pb
 
 
@@ -49,7 +50,7 @@ class DetailScreen(Screen[None]):
 class AskScreen(ModalScreen[pb.OperationSpec | None]):
     """The confirmation dialog for an action. Its result is the chosen operation, or None if the user declines."""
 
-    BINDINGS = [Binding("escape", "no", translate("No, leave it"), priority=True)]  # noqa: RUF012
+    BINDINGS = [Binding("escape", "no", translate(msg("top.choice_cancel", "No, cancel")), priority=True)]  # noqa: RUF012
 
     def __init__(self, prompt: ActionPrompt) -> None:
         super().__init__()
@@ -61,13 +62,23 @@ class AskScreen(ModalScreen[pb.OperationSpec | None]):
             yield Static(translate(self._prompt.question), markup=False, classes="question")
             if self._prompt.warning:
                 yield Static(translate(self._prompt.warning), markup=False, classes="warning")
-            options = (translate(f"Yes: {choice.label}") for choice in self._prompt.choices)
-            yield OptionList(translate("No, leave it"), *options, markup=False)
+            options = (
+                translate(msg("top.choice_yes", "Yes: {message}", message=choice.label))
+                for choice in self._prompt.choices
+            )
+            yield OptionList(translate(msg("top.choice_cancel", "No, cancel")), *options, markup=False)
             if self._prompt.confirmation_text:
                 yield Input(
-                    placeholder=translate(f"type {self._prompt.confirmation_text} and Enter to confirm"), id="typed"
+                    placeholder=translate(
+                        msg(
+                            "top.type_to_confirm",
+                            "type {name} and press Enter to confirm",
+                            name=self._prompt.confirmation_text,
+                        )
+                    ),
+                    id="typed",
                 )
-            yield Static(translate("Up/Down, Enter: choose    Escape: no"), markup=False)
+            yield Static(translate(msg("top.dialog_hint", "Up/Down, Enter: select    Escape: cancel")), markup=False)
 
     def on_mount(self) -> None:
         choices = self.query_one(OptionList)
