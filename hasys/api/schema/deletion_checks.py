@@ -6,6 +6,7 @@ from hasys.api.schema import farm_expansion, group_dependencies
 from hasys.api.schema.errors import Fault
 from hasys.api.schema.kinds import KINDS, Ref, resource_in
 from hasys.api.schema.resource_claims import StateReader
+from hasys.model.text import msg
 from hasys.v1 import objects_pb2 as pb
 
 
@@ -15,7 +16,13 @@ def check_deletion(ref: Ref, view: StateReader) -> list[Fault]:
     A resource that others start after, or a group that others need, cannot be deleted until those references are gone.
     """
     if farm := farm_expansion.owning_farm(ref, pb.Metadata()):
-        return [Fault(ref, "", f"belongs to farm {farm}: change that")]
+        return [
+            Fault(
+                ref,
+                "",
+                msg("validation.generated_by_farm", "is generated from farm {farm}: edit the farm instead", farm=farm),
+            )
+        ]
     if not KINDS[ref.kind].grouped:
         return group_dependencies.check_not_needed(ref, view) if ref.kind == "Group" else []
     dependents = [
@@ -27,4 +34,14 @@ def check_deletion(ref: Ref, view: StateReader) -> list[Fault]:
     ]
     if not dependents:
         return []
-    return [Fault(ref, "", f"{', '.join(dependents)} comes after it: change or delete that first")]
+    return [
+        Fault(
+            ref,
+            "",
+            msg(
+                "validation.resource_has_dependents",
+                "is listed in spec.after of {names}: change or delete those resources first",
+                names=", ".join(dependents),
+            ),
+        )
+    ]

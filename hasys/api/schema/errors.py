@@ -16,7 +16,7 @@ from hasys.model import compat
 from hasys.model.errors import Conflict, HasysError, NoMajority, NotFound, Refused, TimedOut, Unavailable, Unknown
 from hasys.model.log_format import one_line
 from hasys.model.message_codes import Code
-from hasys.model.text import encode_codes, join_texts, map_pieces, restore_codes
+from hasys.model.text import concat, encode_codes, join_texts, map_pieces, msg, restore_codes
 from hasys.v1 import api_pb2
 
 FAULTS = "hasys-faults-bin"
@@ -137,7 +137,7 @@ def to_status(error: HasysError) -> tuple[grpc.StatusCode, str, Trailing]:
     return code, text, tuple(trailing)
 
 
-NO_ROLE = "the client certificate names no role of hasys"
+NO_ROLE = msg("authentication.no_role", "the client certificate names no role of hasys")
 
 
 class Older(Denied):
@@ -149,12 +149,18 @@ def from_status(error: grpc.aio.AioRpcError) -> HasysError:
 
     A broken connection becomes :class:`Unknown`, because the request may have been applied.
     """
-    code, text = error.code(), error.details() or "no reason given"
+    code, text = error.code(), error.details() or msg("api.no_details", "no reason given")
     pairs: Any = error.trailing_metadata() or ()
     trailing: dict[str, str | bytes] = dict(pairs)
     text = restore_codes(text, str(trailing.get(CODES, "")))
     if text == NO_ROLE:
-        return Older(f"{text}, or one that a later version knows: finish the upgrade first")
+        return Older(
+            msg(
+                "authentication.role_unknown_to_server",
+                "{cause}, or its role requires a later version: finish the upgrade first",
+                cause=text,
+            )
+        )
     reason, _, argument = str(trailing.get(REASON) or compat.parse_reason(text)).partition("/")
     match code:
         case grpc.StatusCode.PERMISSION_DENIED if reason == Code.NOT_A_MEMBER:
@@ -170,7 +176,9 @@ def from_status(error: grpc.aio.AioRpcError) -> HasysError:
         case grpc.StatusCode.UNAUTHENTICATED:
             return Denied(text)
         case grpc.StatusCode.UNIMPLEMENTED:
-            return Refused("this server runs a version that does not know it: finish the upgrade first")
+            return Refused(
+                msg("api.unimplemented", "this server's version does not support the request: finish the upgrade first")
+            )
         case grpc.StatusCode.ALREADY_EXISTS:
             return Refused(text)
     kind = next((kind for kind, mapped in _STATUS_CODES if mapped is code), Unknown)
@@ -185,7 +193,11 @@ def _truncate(text: str) -> str:
         "utf-8", "ignore"
     )
     omitted = text.count("\n") - head.count("\n")
-    return f"{head}\n... and {omitted} more" if omitted else f"{head} ..."
+    return (
+        concat(head, "\n", msg("validation.more_faults", "... and {count} more", count=omitted))
+        if omitted
+        else f"{head} ..."
+    )
 
 
 def _select_faults(faults: Sequence[Fault]) -> api_pb2.Faults:

@@ -9,6 +9,7 @@ from typing import NamedTuple
 from hasys.api.schema.errors import Invalid
 from hasys.api.schema.kinds import group_of
 from hasys.api.schema.protobuf_conversion import nanoseconds
+from hasys.model.text import msg
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
@@ -35,7 +36,14 @@ def parse_cursor(text: str) -> EventCursor:
     """Parse ``e1234`` or ``e1234@56789``. An empty text is the start of the history. Raise ``Invalid`` otherwise."""
     match = _CURSOR.fullmatch(text or "e0")
     if match is None:
-        raise Invalid((), f"{text[:40]!r} is no event: write its name, as in e1234")
+        raise Invalid(
+            (),
+            msg(
+                "event_filter.invalid_cursor",
+                "{text!r} is not an event name: expected a name such as e1234",
+                text=text[:40],
+            ),
+        )
     return EventCursor(int(match[2] or 0), int(match[1]))
 
 
@@ -47,7 +55,15 @@ def compile_filter(event_filter: api.EventFilter) -> Callable[[pb.Object], bool]
     after, before = parse_cursor(event_filter.after), parse_cursor(event_filter.before)
     for name in event_filter.types:
         if name not in EVENT_TYPES:
-            raise Invalid((), f"there is no event of type {name[:40]!r}: use one of {', '.join(EVENT_TYPES)}")
+            raise Invalid(
+                (),
+                msg(
+                    "event_filter.unknown_type",
+                    "unknown event type {name!r}: use one of {names}",
+                    name=name[:40],
+                    names=", ".join(EVENT_TYPES),
+                ),
+            )
     since = nanoseconds(event_filter.since) if event_filter.HasField("since") else None
     until = nanoseconds(event_filter.until) if event_filter.HasField("until") else None
     types, reasons = frozenset(event_filter.types), frozenset(event_filter.reasons)

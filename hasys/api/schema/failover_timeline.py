@@ -8,10 +8,11 @@ changed during the timeline; the differences between those leaders' wall clocks 
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 
 from hasys.api.schema.protobuf_conversion import nanoseconds
+from hasys.model.text import concat, msg, restore_codes
 from hasys.v1 import objects_pb2 as pb
 
 START_REASONS = {
@@ -28,22 +29,33 @@ SERVING_REASONS = ("GroupRunning", "GroupDegraded")
 LEAD_SECONDS, TRAIL_SECONDS = 10.0, 60.0
 """How long before the decision, and how long after the end, an event still belongs to the timeline."""
 
-_LABELS = {
-    "ResourceFailed": "{name} fails",
-    "MonitorFailed": "monitor {name} fails",
-    "ResourceStopped": "{name} stops",
-    "StopFailed": "{name} does not stop by itself",
-    "StopOverdue": "the stop time has passed",
-    "Fenced": "fenced",
-    "GroupGranted": "granted",
-    "GroupPermitted": "permitted",
-    "ResourceStarted": "{name} starts",
-    "ResourceAdopted": "{name} is found running",
-    "FirstAnswer": "first answer, seen by monitor {name}",
-    "GroupRunning": "running",
-    "GroupDegraded": "degraded",
-    "GroupFailed": "failed",
-    "GroupBlocked": "blocked",
+_TRANSITION_LABELS = {
+    "failover": msg("failover_timeline.failover", "failover"),
+    "move": msg("failover_timeline.move", "move"),
+    "restart": msg("failover_timeline.restart", "restart"),
+    "start": msg("failover_timeline.start", "start"),
+    "adoption": msg("failover_timeline.adoption", "adoption"),
+}
+_LABELS: dict[str, Callable[[str], str]] = {
+    "ResourceFailed": (lambda name: msg("failover_timeline.resource_failed", "{name} failed", name=name)),
+    "MonitorFailed": (lambda name: msg("failover_timeline.monitor_failed", "monitor {name} failed", name=name)),
+    "ResourceStopped": (lambda name: msg("failover_timeline.resource_stopped", "{name} stopped", name=name)),
+    "StopFailed": (lambda name: msg("failover_timeline.stop_failed", "{name} failed to stop", name=name)),
+    "StopOverdue": (lambda _: msg("failover_timeline.stop_timed_out", "stop timed out")),
+    "Fenced": lambda _: msg("failover_timeline.fenced", "fenced"),
+    "GroupGranted": lambda _: msg("failover_timeline.granted", "granted"),
+    "GroupPermitted": lambda _: msg("failover_timeline.permitted", "permitted"),
+    "ResourceStarted": (lambda name: msg("failover_timeline.resource_started", "{name} started", name=name)),
+    "ResourceAdopted": (
+        lambda name: msg("failover_timeline.resource_adopted", "{name} was already running", name=name)
+    ),
+    "FirstAnswer": (
+        lambda name: msg("failover_timeline.first_response", "first response, seen by monitor {name}", name=name)
+    ),
+    "GroupRunning": lambda _: msg("failover_timeline.running", "running"),
+    "GroupDegraded": lambda _: msg("failover_timeline.degraded", "degraded"),
+    "GroupFailed": lambda _: msg("failover_timeline.failed", "failed"),
+    "GroupBlocked": lambda _: msg("failover_timeline.blocked", "blocked"),
 }
 _FAILURE_REASONS = ("ResourceFailed", "MonitorFailed")
 _OLD_EPOCH_REASONS = (*_FAILURE_REASONS, "ResourceStopped", "StopFailed", "Fenced")
@@ -127,7 +139,7 @@ def _group_name(event: pb.Event) -> str:
 
 def build_timeline(begin: pb.Event, events: Sequence[pb.Event]) -> Timeline:
     """Return the timeline that starts with the event ``begin``. ``events`` are the group's events around that time."""
-    decided = _time_ns(begin)
+    decided, cause = _time_ns(begin), restore_codes(begin.cause, begin.codes)
     old_node, _ = _previous_holder(begin, events)
     related = related_events(begin, events)
     detected = decided - nanoseconds(begin.duration)
@@ -136,15 +148,31 @@ def build_timeline(begin: pb.Event, events: Sequence[pb.Event]) -> Timeline:
     marks = [_to_mark(event, start_ns) for event in related]
     if detected < decided:
         marks.insert(
-            0, TimelineMark((detected - start_ns) / 1e9, offset, leader, f"detected: {begin.cause}", "Detected")
+            0,
+            TimelineMark(
+                (detected - start_ns) / 1e9,
+                offset,
+                leader,
+                msg("failover_timeline.detected", "detected: {cause}", cause=cause),
+                "Detected",
+            ),
         )
-    route = f"from {old_node} to {begin.node}" if old_node and old_node != begin.node else f"on {begin.node}"
-    decision = f"decided: {START_REASONS[begin.reason]} {route}" + ("" if detected < decided else f": {begin.cause}")
+    route = (
+        msg("failover_timeline.between_nodes", "from {source} to {target}", source=old_node, target=begin.node)
+        if old_node and old_node != begin.node
+        else msg("failover_timeline.on_node", "on {node}", node=begin.node)
+    )
+    decision = msg(
+        "failover_timeline.decided",
+        "decided: {kind} {route}",
+        kind=_TRANSITION_LABELS[START_REASONS[begin.reason]],
+        route=route,
+    ) + ("" if detected < decided else concat(": ", cause))
     marks.insert(int(detected < decided), TimelineMark(offset, offset, leader, decision, begin.reason))
     marks.sort(key=lambda mark: (mark.begin, mark.end))
     clocks = dict.fromkeys(event.clock for event in (begin, *related))
     return Timeline(
-        _group_name(begin), begin.epoch, START_REASONS[begin.reason], old_node, begin.node, begin.cause, begin.actor,
+        _group_name(begin), begin.epoch, START_REASONS[begin.reason], old_node, begin.node, cause, begin.actor,
         start_ns, offset, tuple(marks), tuple(clocks),
     )  # fmt: skip
 
@@ -188,9 +216,9 @@ def _step_duration_ns(event: pb.Event) -> int:
 
 def _to_mark(event: pb.Event, start_ns: int) -> TimelineMark:
     end = _time_ns(event) - start_ns
-    label = _LABELS[event.reason].format(name=event.regarding.name)
+    label = _LABELS[event.reason](event.regarding.name)
     if event.reason in _REASONS_WITH_CAUSE and event.cause:
-        label = f"{label}: {event.cause}"
+        label = concat(label, ": ", restore_codes(event.cause, event.codes))
     node = event.clock if event.actor == "controller" and event.clock else event.node
     return TimelineMark((end - _step_duration_ns(event)) / 1e9, end / 1e9, node, label, event.reason)
 

@@ -14,6 +14,7 @@ from hasys.api.schema.kinds import Ref, Resource, copy_object, ref_of, resource_
 from hasys.model.cluster_level import FARM_STICKY_CHANGES
 from hasys.model.farm_names import MAX_INSTANCES_PER_NODE, farm_of, instance_name, is_instance
 from hasys.model.placement_records import Phase
+from hasys.model.text import msg
 from hasys.v1 import objects_pb2 as pb
 
 
@@ -29,17 +30,36 @@ def check_group(group: pb.Group, old: pb.Group | None) -> Iterator[Problem]:
     weights = [node.weight for node in spec.nodes if node.HasField("weight")]
     if spec.mode != pb.GroupSpec.Farm:
         if spec.HasField("farm"):
-            yield "spec.farm", "belongs to mode Farm alone"
+            yield "spec.farm", msg("validation.farm_only", "is valid only in mode Farm")
         elif weights:
-            yield "spec.nodes", "a weight belongs to mode Farm alone: take it out"
+            yield "spec.nodes", msg("validation.weight_farm_only", "weight is valid only in mode Farm: remove it")
         return
     if len(weights) == len(spec.nodes) and not any(weights):
-        yield "spec.nodes", "every weight is 0: no node would get clients; give one of them more"
+        yield (
+            "spec.nodes",
+            msg(
+                "validation.all_weights_zero",
+                "every weight is 0, so no node would receive clients: increase at least one",
+            ),
+        )
     if spec.failover.gates:
-        yield "spec.failover.gates", "a farm has no Standby that could wait: take them out"
+        yield (
+            "spec.failover.gates",
+            msg(
+                "validation.farm_preconditions",
+                "preconditions do not apply to a farm, which has no Standby: remove them",
+            ),
+        )
     if old is not None and old.spec.farm.sticky != spec.farm.sticky and not _is_stopped(old):
         name = group.metadata.name
-        yield "spec.farm.sticky", f"cannot change while clients are served: type 'hasys stop {name}' first"
+        yield (
+            "spec.farm.sticky",
+            msg(
+                "validation.sticky_while_serving",
+                "cannot be changed while the farm serves clients: run 'hasys stop {group}' first",
+                group=name,
+            ),
+        )
 
 
 def check_instance_limit(farm: pb.Group, others: Iterable[pb.Group]) -> Iterator[Problem]:
@@ -54,7 +74,12 @@ def check_instance_limit(farm: pb.Group, others: Iterable[pb.Group]) -> Iterator
         if farm_counts[node.name] >= MAX_INSTANCES_PER_NODE:
             yield (
                 f"spec.nodes[{index}].name",
-                f"node {node.name!r} serves {MAX_INSTANCES_PER_NODE} farms already: use another one",
+                msg(
+                    "validation.too_many_farms",
+                    "node {node!r} already serves {count} farms: use another node",
+                    node=node.name,
+                    count=MAX_INSTANCES_PER_NODE,
+                ),
             )
 
 
@@ -63,16 +88,32 @@ def check_member(member: Resource, group: pb.Group) -> Iterator[Problem]:
     obstacle, name = resource_kind(member).farm_obstacle, group.metadata.name
     if group.spec.mode != pb.GroupSpec.Farm:
         if isinstance(member, pb.VirtualIP) and member.spec.HasField("way_in"):
-            yield "spec.wayIn", f"group {name!r} is no Farm: take it out"
+            yield (
+                "spec.wayIn",
+                msg("validation.not_a_farm", "group {group!r} is not a Farm: remove this field", group=name),
+            )
     elif obstacle:
-        yield "kind", f"group {name!r} is a Farm: {obstacle}; put it into a group of mode Mirror"
+        yield (
+            "kind",
+            msg(
+                "validation.kind_not_for_farm",
+                "group {group!r} is a Farm: {reason}; use a group of mode Mirror",
+                group=name,
+                reason=obstacle,
+            ),
+        )
     elif isinstance(member, pb.VirtualIP):
         network = ipaddress.ip_interface(member.spec.address).network
         if network.num_addresses == 1 and member.spec.way_in != pb.Balancer:
             example = f"{network.network_address}/{24 if network.version == 4 else 64}"
             yield (
                 "spec.address",
-                f"the nodes of a farm share the address in its network: write that too, as in {example}",
+                msg(
+                    "validation.farm_address_needs_network",
+                    "the nodes of a farm share the address within its network: specify the network's prefix "
+                    "length, as in {example}",
+                    example=example,
+                ),
             )
 
 

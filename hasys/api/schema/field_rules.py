@@ -14,6 +14,7 @@ from google.protobuf.message_factory import GetMessageClass
 
 from hasys.api.schema.protobuf_conversion import format_duration, nanoseconds, parse_duration
 from hasys.api.schema.string_formats import FORMAT_CHECKS
+from hasys.model.text import msg
 from hasys.v1 import rules_pb2
 
 DEFAULT_MAX_CHARS = 16 * 1024
@@ -259,13 +260,28 @@ def _as_problems(error: str) -> list[Problem]:
 def _check_count(count: int, field: FieldInfo) -> list[Problem]:
     maximum, minimum = field.max_length or DEFAULT_MAX_ITEMS, max(field.rule.min_items, field.required)
     if count > maximum:
-        return _as_problems(f"{count} items: at most {maximum}")
-    return _as_problems(f"must have at least {minimum} item{'s' if minimum > 1 else ''}") if count < minimum else []
+        return _as_problems(
+            msg(
+                "field.too_many_items", "has {count} items: at most {maximum} are allowed", count=count, maximum=maximum
+            )
+        )
+    return (
+        _as_problems(
+            msg(
+                "field.too_few_items",
+                "must have at least {minimum} item{en_s}",
+                minimum=minimum,
+                en_s="s" if minimum > 1 else "",
+            )
+        )
+        if count < minimum
+        else []
+    )
 
 
 def _check_message(value: Any, field: FieldInfo) -> list[Problem]:
     if value is None:
-        return _as_problems("is missing") if field.required else []
+        return _as_problems(msg("field.missing", "is missing")) if field.required else []
     if field.duration:
         return _check_duration(value, field)
     return _problems(value) if field.message is not None else []
@@ -275,16 +291,30 @@ def _check_duration(value: Duration, field: FieldInfo) -> list[Problem]:
     secs, nanos = value.seconds, value.nanos
     total = secs * 1_000_000_000 + nanos
     if total < field.min_duration_ns or (secs > 0 > nanos) or not -1e9 < nanos < 1e9:
-        return _as_problems(f"{format_duration(value)} is too short: at least {field.rule.min_duration or '0s'}")
+        return _as_problems(
+            msg(
+                "field.duration_too_short",
+                "{value} is too short: the minimum is {minimum}",
+                value=format_duration(value),
+                minimum=field.rule.min_duration or "0s",
+            )
+        )
     if field.max_duration_ns and total > field.max_duration_ns:
-        return _as_problems(f"{format_duration(value)} is too long: at most {field.rule.max_duration}")
+        return _as_problems(
+            msg(
+                "field.duration_too_long",
+                "{value} is too long: the maximum is {maximum}",
+                value=format_duration(value),
+                maximum=field.rule.max_duration,
+            )
+        )
     return []
 
 
 def _check_scalar(value: Any, field: FieldInfo) -> list[Problem]:
     rule = field.rule
     if field.required and not value:
-        return _as_problems("is missing")
+        return _as_problems(msg("field.missing", "is missing"))
     if isinstance(value, str):
         return _as_problems(
             _check_text(value, field.max_length or DEFAULT_MAX_CHARS)
@@ -293,20 +323,44 @@ def _check_scalar(value: Any, field: FieldInfo) -> list[Problem]:
     if (enum := field.descriptor.enum_type) is not None:
         if value not in enum.values_by_number:
             return _as_problems(
-                f"{value} is unknown: use one of {', '.join(enum_value.name for enum_value in enum.values)}"
+                msg(
+                    "field.unknown_value",
+                    "{value} is unknown: use one of {names}",
+                    value=value,
+                    names=", ".join(enum_value.name for enum_value in enum.values),
+                )
             )
     elif isinstance(value, int):
         if rule.has_minimum and value < rule.minimum:
-            return _as_problems(f"{value} is too small: at least {rule.minimum}")
+            return _as_problems(
+                msg(
+                    "field.too_small",
+                    "{value} is too small: the minimum is {minimum}",
+                    value=value,
+                    minimum=rule.minimum,
+                )
+            )
         if rule.has_maximum and value > rule.maximum:
-            return _as_problems(f"{value} is too large: at most {rule.maximum}")
+            return _as_problems(
+                msg(
+                    "field.too_large",
+                    "{value} is too large: the maximum is {maximum}",
+                    value=value,
+                    maximum=rule.maximum,
+                )
+            )
     return []
 
 
 def _check_text(text: str, max_chars: int) -> str:
     if len(text) > max_chars:
-        return f"{len(text)} characters: at most {max_chars}"
-    return "contains a NUL character" if "\0" in text else ""
+        return msg(
+            "field.text_too_long",
+            "has {count} characters: at most {maximum} are allowed",
+            count=len(text),
+            maximum=max_chars,
+        )
+    return msg("field.contains_nul", "contains a NUL character") if "\0" in text else ""
 
 
 def _check_format(check_format: Callable[[str], str] | None, text: str) -> str:
@@ -315,8 +369,14 @@ def _check_format(check_format: Callable[[str], str] | None, text: str) -> str:
 
 def _check_union(present: Sequence[str], members: Iterable[str], required: bool) -> list[Problem]:
     if len(present) > 1:
-        return _as_problems(f"has both {' and '.join(present)}: give one of them")
-    return _as_problems(f"must have one of {' or '.join(members)}") if required and not present else []
+        return _as_problems(
+            msg("field.conflicting_fields", "has more than one of {names}: specify only one", names=", ".join(present))
+        )
+    return (
+        _as_problems(msg("field.one_required", "must have one of {names}", names=", ".join(members)))
+        if required and not present
+        else []
+    )
 
 
 # ---------------------------------------------------------------- immutable fields
@@ -339,6 +399,12 @@ def immutable_changes(old: Message, new: Message, path: str) -> Iterator[Problem
         field_path = f"{path}.{field.json_name}"
         if field.rule.immutable:
             if getattr(old, field.name) != getattr(new, field.name):
-                yield field_path, "cannot change: delete the object, wait until it is gone, and create it again"
+                yield (
+                    field_path,
+                    msg(
+                        "field.immutable",
+                        "cannot be changed: delete the object, wait until it is gone, and create it again",
+                    ),
+                )
         elif field.message is not None and not field.repeated:
             yield from immutable_changes(getattr(old, field.name), getattr(new, field.name), field_path)

@@ -8,6 +8,7 @@ from hasys.api.schema.cycle_detection import find_cycle
 from hasys.api.schema.errors import Fault
 from hasys.api.schema.kinds import Ref
 from hasys.api.schema.resource_claims import StateReader
+from hasys.model.text import msg
 from hasys.v1 import objects_pb2 as pb
 
 
@@ -20,18 +21,36 @@ def check_needs(ref: Ref, group: pb.Group, view: StateReader, applied: Mapping[R
     for index, name in enumerate(group.spec.needs):
         field = f"spec.needs[{index}]"
         if name in group.spec.needs[:index]:
-            yield Fault(ref, field, f"group {name!r} is named twice")
+            yield Fault(ref, field, msg("validation.duplicate_group", "group {group!r} is listed twice", group=name))
         elif name == ref.name:
-            yield Fault(ref, field, "is the group itself: take it out")
+            yield Fault(ref, field, msg("validation.needs_itself", "a group cannot need itself: remove this entry"))
         elif name not in groups:
-            yield Fault(ref, field, f"group {name!r} does not exist: apply it before or together")
+            yield Fault(
+                ref,
+                field,
+                msg(
+                    "validation.group_not_applied",
+                    "group {group!r} does not exist: apply it first or in the same request",
+                    group=name,
+                ),
+            )
         elif groups[name].metadata.HasField("deleting"):
-            yield Fault(ref, field, f"group {name!r} is being deleted")
+            yield Fault(
+                ref, field, msg("validation.needed_group_deleting", "group {group!r} is being deleted", group=name)
+            )
     cycle = find_cycle({name: [other for other in entry.spec.needs if other != name] for name, entry in groups.items()})
     first = next((name for name in cycle if Ref("Group", "", name) in applied), "")
     if first == ref.name:
         cycle_text = " -> ".join(cycle)
-        yield Fault(ref, "spec.needs", f"goes round in a circle: {cycle_text}: none of them could start: take one out")
+        yield Fault(
+            ref,
+            "spec.needs",
+            msg(
+                "validation.group_cycle",
+                "dependency cycle {cycle}: none of these groups could start; remove one dependency",
+                cycle=cycle_text,
+            ),
+        )
 
 
 def check_not_needed(ref: Ref, view: StateReader) -> list[Fault]:
@@ -41,8 +60,9 @@ def check_not_needed(ref: Ref, view: StateReader) -> list[Fault]:
         for obj in view.list("Group")
         if ref.name in obj.group.spec.needs and not obj.group.metadata.HasField("deleting")
     ]
-    message = (
-        f"{', '.join(sorted(dependents))} cannot start without it: take it out of spec.needs there, "
-        "or delete that first"
+    message = msg(
+        "validation.group_has_dependents",
+        "is needed by {names}: remove it from their spec.needs, or delete those groups first",
+        names=", ".join(sorted(dependents)),
     )
     return [Fault(ref, "", message)] if dependents else []

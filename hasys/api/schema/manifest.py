@@ -26,6 +26,7 @@ from hasys.api.schema.validation import check_object
 from hasys.api.schema.yaml_tree import Scalar, YamlList, YamlMapping, YamlSyntaxError, YamlValue, scalar_type
 from hasys.model.errors import Refused
 from hasys.model.log_format import one_line
+from hasys.model.text import concat, join_texts, msg
 from hasys.v1 import objects_pb2 as pb
 
 __all__ = ["InvalidManifest", "ManifestFault", "Manifests", "load", "to_json", "to_yaml"]
@@ -56,15 +57,19 @@ class ManifestFault:
     message: str
 
     def __str__(self) -> str:
-        return one_line(f"{self.file}:{self.line}: {self.field + ': ' if self.field else ''}{self.message}")
+        return one_line(concat(f"{self.file}:{self.line}: ", f"{self.field}: " if self.field else "", self.message))
 
 
 class InvalidManifest(Refused):
     """The input is not a valid manifest. ``faults`` lists the errors in source order."""
 
     def __init__(self, faults: Sequence[ManifestFault]) -> None:
-        more = [f"... and {len(faults) - MAX_FAULTS} more"] if len(faults) > MAX_FAULTS else []
-        super().__init__("\n".join([*map(str, faults[:MAX_FAULTS]), *more]))
+        more = (
+            [msg("validation.more_faults", "... and {count} more", count=len(faults) - MAX_FAULTS)]
+            if len(faults) > MAX_FAULTS
+            else []
+        )
+        super().__init__(join_texts("\n", [*map(str, faults[:MAX_FAULTS]), *more]))
         self.faults = tuple(faults[:MAX_FAULTS])
 
 
@@ -97,8 +102,8 @@ class Manifests:
         origin = self._origins.get(fault.ref)
         if origin is None:
             return str(fault)
-        detail = f"{fault.field}: {fault.message}" if fault.field else fault.message
-        return one_line(f"{origin.file}:{origin.line_of(fault.field)}: {detail}")
+        detail = concat(fault.field, ": ", fault.message) if fault.field else fault.message
+        return one_line(concat(origin.file, ":", origin.line_of(fault.field), ": ", detail))
 
 
 def load(sources: Sequence[tuple[str, str]], *, names_only: bool = False) -> Manifests:
@@ -115,7 +120,13 @@ def load(sources: Sequence[tuple[str, str]], *, names_only: bool = False) -> Man
             ref = ref_of(obj)
             earlier = manifests._origins.get(ref)
             if earlier is not None and ref.name:
-                message = f"{ref} was given at {earlier.file}:{earlier.line} already: take one out"
+                message = msg(
+                    "manifest.duplicate_object",
+                    "{ref} is already defined at {file}:{line}: remove one definition",
+                    ref=ref,
+                    file=earlier.file,
+                    line=earlier.line,
+                )
                 reader.add_fault(origin.line_of("metadata.name"), "metadata.name", message)
                 continue
             manifests.objects.append(obj)
@@ -126,7 +137,13 @@ def load(sources: Sequence[tuple[str, str]], *, names_only: bool = False) -> Man
     if faults:
         raise InvalidManifest(faults)
     if not manifests.objects:
-        raise Refused(f"{', '.join(file for file, _ in sources) or 'input'}: no object in it")
+        raise Refused(
+            msg(
+                "manifest.no_objects",
+                "{names}: no objects found",
+                names=", ".join((file for file, _ in sources)) or "input",
+            )
+        )
     return manifests
 
 
@@ -166,7 +183,11 @@ class _Parser:
 
     def _parse_object(self, value: YamlValue) -> Iterator[tuple[pb.Object, _Origin]]:
         if not isinstance(value, YamlMapping):
-            self.add_fault(value.line, "", "expected an object with apiVersion, kind, metadata and spec")
+            self.add_fault(
+                value.line,
+                "",
+                msg("manifest.expected_object", "expected an object with apiVersion, kind, metadata and spec"),
+            )
             return
         fault_count, self._lines, self._bad_paths = len(self.faults), {}, set()
         metadata = value.entries.get("metadata")
@@ -185,10 +206,14 @@ class _Parser:
             *(entry.json_name for entry in field_rules.fields_of(message.DESCRIPTOR)),
         }
         for name, line in value.duplicates:
-            self.add_fault(line, name, "is given twice: take one out")
+            self.add_fault(line, name, msg("manifest.duplicate_field", "is specified twice: remove one"))
         for name in value.entries:
             if name not in known:
-                self.add_fault(value.lines[name], name, f"unknown field{suggest_name(name, known)}")
+                self.add_fault(
+                    value.lines[name],
+                    name,
+                    msg("manifest.unknown_field", "unknown field{hint}", hint=suggest_name(name, known)),
+                )
         for entry in field_rules.fields_of(message.DESCRIPTOR):
             if entry.json_name in value.entries and entry.name != "status":
                 self._lines[entry.json_name] = value.lines[entry.json_name]
@@ -215,15 +240,33 @@ class _Parser:
         version = self._text_at(value, "apiVersion")
         if version != API_VERSION:
             line = value.lines.get("apiVersion", value.line)
-            self.add_fault(line, "apiVersion", f"is {version!r}: write {API_VERSION}" if version else
-                       f"is missing: write {API_VERSION}")  # fmt: skip
+            self.add_fault(
+                line,
+                "apiVersion",
+                msg(
+                    "manifest.wrong_api_version",
+                    "{version!r} is not supported: use {expected}",
+                    version=version,
+                    expected=API_VERSION,
+                )
+                if version
+                else msg("manifest.api_version_missing", "is missing: use {expected}", expected=API_VERSION),
+            )
         name = self._text_at(value, "kind")
         kind = KINDS.get(name)
         if kind is None:
             line = value.lines.get("kind", value.line)
             writable = [known.name for known in KINDS.values() if known.user_writable]
-            problem = f"{name[:40]!r} is unknown" if name else "is missing"
-            self.add_fault(line, "kind", f"{problem}: use one of {', '.join(writable)}")
+            problem = (
+                msg("manifest.unknown_kind", "{name!r} is unknown", name=name[:40])
+                if name
+                else msg("field.missing", "is missing")
+            )
+            self.add_fault(
+                line,
+                "kind",
+                msg("manifest.choose_kind", "{cause}: use one of {names}", cause=problem, names=", ".join(writable)),
+            )
         return kind if version == API_VERSION else None
 
     @staticmethod
@@ -242,9 +285,15 @@ class _Parser:
             self._parse_field(message, fields[mapping], value, path)
             return
         if not isinstance(value, YamlMapping):
-            expected = "text or a mapping" if scalar else "a mapping"
-            example = f": write {{name: {value.text[:64]}}}" if "name" in fields and isinstance(value, Scalar) else ""
-            self.add_fault(value.line, path, f"expected {expected}, got {_describe_value(value)}{example}")
+            expected = (
+                msg("manifest.text_or_mapping", "text or a mapping") if scalar else msg("manifest.mapping", "a mapping")
+            )
+            example = (
+                msg("manifest.example", ": use {example}", example=f"{{name: {value.text[:64]}}}")
+                if "name" in fields and isinstance(value, Scalar)
+                else ""
+            )
+            self.add_fault(value.line, path, (_type_mismatch(expected, value) + example))
             return
         message.SetInParent()
         spellings = {field_info.json_name: field_info for field_info in fields.values()}
@@ -253,14 +302,20 @@ class _Parser:
             child_path = f"{path}.{name}"
             field_info = spellings.get(name)
             if field_info is None:
-                self.add_fault(value.lines[name], child_path[:200], f"unknown field{suggest_name(name, spellings)}")
+                self.add_fault(
+                    value.lines[name],
+                    child_path[:200],
+                    msg("manifest.unknown_field", "unknown field{hint}", hint=suggest_name(name, spellings)),
+                )
                 continue
             self._lines[child_path] = value.lines[name]
             self._parse_field(message, field_info, item, child_path)
 
     def _report_duplicates(self, value: YamlMapping, path: str) -> None:
         for name, line in value.duplicates:
-            self.add_fault(line, f"{path}.{name}"[:200], "is given twice: take one out")
+            self.add_fault(
+                line, f"{path}.{name}"[:200], msg("manifest.duplicate_field", "is specified twice: remove one")
+            )
 
     def _parse_field(self, message: Message, field_info: field_rules.FieldInfo, value: YamlValue, path: str) -> None:
         if isinstance(value, Scalar) and _is_null(value):
@@ -282,9 +337,11 @@ class _Parser:
     def _parse_list(self, message: Message, field_info: field_rules.FieldInfo, value: YamlValue, path: str) -> None:
         if not isinstance(value, YamlList):
             example = (
-                f": write {suggest_list(value.text[:200], field_info.json_name)}" if isinstance(value, Scalar) else ""
+                msg("manifest.example", ": use {example}", example=suggest_list(value.text[:200], field_info.json_name))
+                if isinstance(value, Scalar)
+                else ""
             )
-            self.add_fault(value.line, path, f"expected a list, got {_describe_value(value)}{example}")
+            self.add_fault(value.line, path, (_type_mismatch(msg("manifest.list", "a list"), value) + example))
             return
         target: Any = getattr(message, field_info.name)
         for index, item in enumerate(value.items):
@@ -299,7 +356,7 @@ class _Parser:
         """Parse a scalar value. Return None after recording a fault."""
         field_type = field_info.descriptor.type
         if not isinstance(value, Scalar):
-            self.add_fault(value.line, path, f"expected {_describe_expected(field_info)}, got {_describe_value(value)}")
+            self.add_fault(value.line, path, _type_mismatch(_describe_expected(field_info), value))
             return None
         if field_type == FieldDescriptor.TYPE_MESSAGE:
             return None  # timestamps are output only
@@ -315,7 +372,7 @@ class _Parser:
 
     def _parse_map(self, message: Message, field_info: field_rules.FieldInfo, value: YamlValue, path: str) -> None:
         if not isinstance(value, YamlMapping):
-            self.add_fault(value.line, path, f"expected a mapping, got {_describe_value(value)}")
+            self.add_fault(value.line, path, _type_mismatch(msg("manifest.mapping", "a mapping"), value))
             return
         self._report_duplicates(value, path)
         target: Any = getattr(message, field_info.name)
@@ -325,7 +382,7 @@ class _Parser:
             if field_info.message is not None:
                 self._parse_message(target[name], item, child_path)
             elif not isinstance(item, Scalar):
-                self.add_fault(item.line, child_path, f"expected text, got {_describe_value(item)}")
+                self.add_fault(item.line, child_path, _type_mismatch(msg("manifest.text", "text"), item))
             elif (text := self._parse_string(item, child_path)) is not None:
                 target[name] = text
 
@@ -333,18 +390,27 @@ class _Parser:
     def _parse_bool(self, value: Scalar, path: str) -> bool | None:
         if value.plain and scalar_type(value.text) == "truth":
             return value.text.lower() == "true"
-        self.add_fault(value.line, path, f"expected true or false, got {_describe_value(value)}")
+        self.add_fault(value.line, path, _type_mismatch(msg("manifest.boolean", "true or false"), value))
         return None
 
     def _parse_string(self, value: Scalar, path: str) -> str | None:
         if _is_null(value):
-            self.add_fault(value.line, path, 'expected text, got nothing: write "" or take it out')
+            self.add_fault(
+                value.line, path, msg("manifest.null_text", 'expected text, got nothing: use "" or remove the field')
+            )
         elif value.plain and scalar_type(value.text) != "text":
             self.add_fault(
-                value.line, path, f'expected text, got {_describe_value(value)}: write "{value.text[:40]}" in quotes'
+                value.line,
+                path,
+                msg(
+                    "manifest.unquoted_text",
+                    'expected text, got {actual}: write "{text}" in quotes',
+                    actual=_describe_value(value),
+                    text=value.text[:40],
+                ),
             )
         elif any("\ud800" <= character <= "\udfff" for character in value.text):
-            self.add_fault(value.line, path, "contains what is no text")
+            self.add_fault(value.line, path, msg("manifest.invalid_unicode", "contains invalid Unicode characters"))
         else:
             return value.text
         return None
@@ -354,16 +420,35 @@ class _Parser:
         names = enum_type.values_by_name if enum_type is not None else {}
         if value.text in names:
             return int(names[value.text].number)
-        self.add_fault(value.line, path, f"{value.text[:40]!r} is unknown: use one of {', '.join(names)}")
+        self.add_fault(
+            value.line,
+            path,
+            msg(
+                "field.unknown_value",
+                "{value} is unknown: use one of {names}",
+                value=repr(value.text[:40]),
+                names=", ".join(names),
+            ),
+        )
         return None
 
     def _parse_integer(self, field_info: field_rules.FieldInfo, value: Scalar, path: str) -> int | None:
         if not value.plain or not _INTEGER.fullmatch(value.text):
-            self.add_fault(value.line, path, f"expected a whole number, got {_describe_value(value)}")
+            self.add_fault(value.line, path, _type_mismatch(msg("manifest.integer", "an integer"), value))
             return None
         minimum, maximum = _RANGES[field_info.descriptor.type]
         if len(value.text) > 20 or not minimum <= int(value.text) <= maximum:
-            self.add_fault(value.line, path, f"{value.text[:40]} is out of range: {minimum} to {maximum}")
+            self.add_fault(
+                value.line,
+                path,
+                msg(
+                    "manifest.out_of_range",
+                    "{value} is out of range: use {minimum} to {maximum}",
+                    value=value.text[:40],
+                    minimum=minimum,
+                    maximum=maximum,
+                ),
+            )
             return None
         return int(value.text)
 
@@ -372,30 +457,36 @@ def _is_null(value: Scalar) -> bool:
     return value.plain and scalar_type(value.text) == "nothing"
 
 
+def _type_mismatch(expected: str, value: YamlValue) -> str:
+    return msg(
+        "manifest.type_mismatch", "expected {expected}, got {actual}", expected=expected, actual=_describe_value(value)
+    )
+
+
 def _describe_value(value: YamlValue) -> str:
     """Describe a YAML value for an error message."""
     if isinstance(value, YamlMapping):
-        return "a mapping"
+        return msg("manifest.mapping", "a mapping")
     if isinstance(value, YamlList):
-        return "a list"
+        return msg("manifest.list", "a list")
     text = value.text if len(value.text) <= 40 else value.text[:37] + "..."
     if not value.plain:
-        return f"the text {text!r}"
+        return msg("manifest.text_value", "the text {text!r}", text=text)
     match scalar_type(value.text):
         case "nothing":
-            return "nothing"
+            return msg("manifest.nothing", "nothing")
         case "truth":
             return text
         case "number":
-            return f"the number {text}"
+            return msg("manifest.number_value", "the number {text}", text=text)
     return repr(text)
 
 
 def _describe_expected(field_info: field_rules.FieldInfo) -> str:
     if field_info.duration:
-        return "a duration like 1.5s"
+        return msg("manifest.duration", "a duration such as 1.5s")
     return {
-        FieldDescriptor.TYPE_STRING: "text",
-        FieldDescriptor.TYPE_BOOL: "true or false",
-        FieldDescriptor.TYPE_ENUM: "a name",
-    }.get(field_info.descriptor.type, "a whole number")
+        FieldDescriptor.TYPE_STRING: msg("manifest.text", "text"),
+        FieldDescriptor.TYPE_BOOL: msg("manifest.boolean", "true or false"),
+        FieldDescriptor.TYPE_ENUM: msg("manifest.name", "a name"),
+    }.get(field_info.descriptor.type, msg("manifest.integer", "an integer"))

@@ -8,6 +8,7 @@ from collections.abc import Collection
 from difflib import get_close_matches
 
 from hasys.api.schema.yaml_tree import scalar_type
+from hasys.model.text import msg
 
 _SHELL_SYNTAX = re.compile(r"[|&;<>$`*?~()\n]")
 """Matches the characters that only a shell interprets."""
@@ -48,5 +49,9 @@ def suggest_name(name: str, known: Collection[str]) -> str:
         else get_close_matches(name[:64], list(known), n=1)
     )
     if matches:
-        return f"; did you mean {matches[0]!r}?"
-    return f"; known are {', '.join(sorted(known))}" if len(known) <= 16 else ""
+        return msg("manifest.suggestion", "; did you mean {name!r}?", name=matches[0])
+    return (
+        msg("manifest.known_names", "; valid names are {names}", names=", ".join(sorted(known)))
+        if len(known) <= 16
+        else ""
+    )

@@ -7,6 +7,7 @@ from urllib.parse import urlsplit
 
 from hasys.api.schema.field_rules import Problem, fields_of
 from hasys.model.placement_records import Phase
+from hasys.model.text import msg
 from hasys.v1 import monitors_pb2 as mpb
 
 _FIRST_SETTING_FIELD = 30
@@ -40,40 +41,73 @@ def check(spec: mpb.MonitorSpec) -> Iterator[Problem]:
     path = f"spec.{kind}"
     match kind:
         case "process":
-            yield from _check_not_empty(path, "names or patterns", spec.process.names, spec.process.patterns)
+            yield from _check_not_empty(
+                path, msg("validation.process_targets", "names or patterns"), spec.process.names, spec.process.patterns
+            )
             yield from _check_lengths(f"{path}.names", spec.process.names)
             yield from _check_lengths(f"{path}.patterns", spec.process.patterns)
         case "processCount":
             yield from _check_bounds(path, spec.process_count)
         case "network":
             yield from _check_not_empty(
-                path, "interfaces or addresses", spec.network.interfaces, spec.network.addresses
+                path,
+                msg("validation.network_targets", "interfaces or addresses"),
+                spec.network.interfaces,
+                spec.network.addresses,
             )
         case "ping":
             if not spec.ping.addresses and not spec.ping.gateway:
-                yield path, "names nothing to ask: give addresses, or gateway: true"
+                yield path, msg("validation.ping_without_target", "has no target: set addresses, or gateway: true")
         case "traffic":
             yield from _check_bounds(path, spec.traffic)
         case "tcp":
             if spec.tcp.send and not spec.tcp.expect:
-                yield f"{path}.send", "nothing is expected in return: give expect too"
+                yield (
+                    f"{path}.send",
+                    msg("validation.send_needs_expect", "requires an expected response: set expect too"),
+                )
         case "http":
             yield from _check_http(spec.http)
         case "script":
             script = spec.script
             if script.HasField("minimum") and script.HasField("maximum") and script.minimum > script.maximum:
-                yield f"{path}.minimum", f"{script.minimum} is more than the maximum, {script.maximum}"
+                yield (
+                    f"{path}.minimum",
+                    msg(
+                        "validation.minimum_above_maximum",
+                        "{minimum} is greater than the maximum, {maximum}",
+                        minimum=script.minimum,
+                        maximum=script.maximum,
+                    ),
+                )
         case "mount":
             if spec.mount.unmounted and spec.mount.read_only_allowed:
-                yield f"{path}.unmounted", "what is not mounted is not read-only either: take out one of the two"
+                yield (
+                    f"{path}.unmounted",
+                    msg(
+                        "validation.unmounted_read_only",
+                        "cannot be combined with readOnlyAllowed: remove one of the two",
+                    ),
+                )
         case "volume":
             if spec.volume.device and (spec.volume.HasField("used_limit") or spec.volume.write):
-                yield f"{path}.device", "a device has no files: usedLimit and write need path"
+                yield (
+                    f"{path}.device",
+                    msg("validation.device_without_path", "a device has no files: usedLimit and write require path"),
+                )
         case "group":
             known = [phase.value for phase in Phase]
             for index, phase in enumerate(spec.group.phases):
                 if phase not in known:
-                    yield f"{path}.phases[{index}]", f"{phase[:40]!r} is unknown: use {', '.join(known)}"
+                    yield (
+                        f"{path}.phases[{index}]",
+                        msg(
+                            "field.unknown_value",
+                            "{value} is unknown: use one of {names}",
+                            value=repr(phase[:40]),
+                            names=", ".join(known),
+                        ),
+                    )
 
 
 def check_references(spec: mpb.MonitorSpec, resources: Mapping[str, str]) -> Iterator[Problem]:
@@ -91,7 +125,12 @@ def check_references(spec: mpb.MonitorSpec, resources: Mapping[str, str]) -> Ite
 
 
 def _unknown_resource(name: str, known: Sequence[str]) -> str:
-    return f"the group has no {name!r}: it has {', '.join(known) or 'none'}"
+    return msg(
+        "validation.monitor_resource_unknown",
+        "the group has no {name!r} (available: {names})",
+        name=name,
+        names=", ".join(known) or msg("validation.none", "none"),
+    )
 
 
 def _check_action(spec: mpb.MonitorSpec) -> Iterator[Problem]:
@@ -99,36 +138,70 @@ def _check_action(spec: mpb.MonitorSpec) -> Iterator[Problem]:
         spec.service.not_started, spec.service.crashed, spec.service.hung, spec.service.restarting,
     )  # fmt: skip
     if restarts and not spec.HasField("restart"):
-        yield "spec.restart", "is missing: action Restart needs a resource or a command"
+        yield (
+            "spec.restart",
+            msg("validation.restart_missing", "is missing: action Restart requires a resource or a command"),
+        )
     if spec.HasField("restart") and not restarts:
-        yield "spec.restart", "is never used: set action: Restart, or take it out"
+        yield "spec.restart", msg("validation.restart_unused", "is never used: set action: Restart, or remove it")
     where = mpb.MonitorSpec.Where.Name(spec.on)
     if where != "Active" and restarts:
-        yield "spec.on", f"a restart happens where the group runs: take out on: {where}, or choose another action"
+        yield (
+            "spec.on",
+            msg(
+                "validation.restart_not_on_active",
+                "a restart is possible only on the Active: remove on: {where}, or choose another action",
+                where=where,
+            ),
+        )
     if where != "Active" and spec.HasField("virtual_ip"):
-        yield "spec.on", f"a virtual IP is on the Active only: take out on: {where}"
+        yield (
+            "spec.on",
+            msg(
+                "validation.virtual_ip_not_on_active",
+                "a virtual IP exists only on the Active: remove on: {where}",
+                where=where,
+            ),
+        )
     if where == "Active" and spec.action == mpb.MonitorSpec.Prefer:
-        yield "spec.on", "is missing: action Prefer compares the nodes, so write on: All"
+        yield (
+            "spec.on",
+            msg("validation.prefer_needs_all", "is missing: action Prefer compares the nodes, so set on: All"),
+        )
     if where == "Standby" and spec.action == mpb.MonitorSpec.Stop:
-        yield "spec.action", "the group does not run on a Standby: there is nothing to stop"
+        yield (
+            "spec.action",
+            msg("validation.stop_on_standby", "the group does not run on a Standby, so there is nothing to stop"),
+        )
 
 
 def _check_not_empty(path: str, names: str, *lists: Sequence[str]) -> Iterator[Problem]:
     if not any(lists):
-        yield path, f"names nothing to watch: give {names}"
+        yield path, msg("validation.monitor_without_target", "has nothing to check: set {names}", names=names)
 
 
 def _check_lengths(path: str, texts: Sequence[str]) -> Iterator[Problem]:
     for index, text in enumerate(texts):
         if not text or len(text) > MAX_PATTERN_CHARS:
-            yield f"{path}[{index}]", f"must have 1 to {MAX_PATTERN_CHARS} characters"
+            yield (
+                f"{path}[{index}]",
+                msg("validation.pattern_length", "must have 1 to {maximum} characters", maximum=MAX_PATTERN_CHARS),
+            )
 
 
 def _check_bounds(path: str, monitor: mpb.ProcessCountMonitor | mpb.TrafficMonitor) -> Iterator[Problem]:
     if not monitor.HasField("minimum") and not monitor.HasField("maximum"):
-        yield path, "has no limit: give minimum, maximum or both"
+        yield path, msg("validation.no_limit", "has no limit: set minimum, maximum or both")
     elif monitor.HasField("minimum") and monitor.HasField("maximum") and monitor.minimum > monitor.maximum:
-        yield f"{path}.minimum", f"{monitor.minimum} is more than the maximum, {monitor.maximum}"
+        yield (
+            f"{path}.minimum",
+            msg(
+                "validation.minimum_above_maximum",
+                "{minimum} is greater than the maximum, {maximum}",
+                minimum=monitor.minimum,
+                maximum=monitor.maximum,
+            ),
+        )
 
 
 def _check_http(monitor: mpb.HttpMonitor) -> Iterator[Problem]:
@@ -137,14 +210,24 @@ def _check_http(monitor: mpb.HttpMonitor) -> Iterator[Problem]:
         url = urlsplit(monitor.url)
         port = url.port
     except ValueError as e:
-        yield path, f"is no URL: {e}"
+        yield path, msg("validation.invalid_url", "is not a valid URL: {output}", output=e)
         return
     if url.scheme not in ("http", "https") or not url.hostname:
-        yield path, "is no URL of a web server: write it like http://127.0.0.1:8080/health"
+        yield path, msg("validation.not_http_url", "is not an HTTP or HTTPS URL such as http://127.0.0.1:8080/health")
     elif port == 0 or any(ord(char) <= 32 or ord(char) == 127 for char in monitor.url):
-        yield path, "has port 0, white space or control characters in it"
+        yield path, msg("validation.url_characters", "contains port 0, white space or control characters")
     elif url.username or url.password:
-        yield path, "must not hold a password: everybody who may read the group could read it"
+        yield (
+            path,
+            msg("validation.url_password", "must not contain a password: anyone who can view the group could read it"),
+        )
     for index, status in enumerate(monitor.statuses):
         if not 100 <= status <= 599:
-            yield f"spec.http.statuses[{index}]", f"{status} is no HTTP status: 100 to 599"
+            yield (
+                f"spec.http.statuses[{index}]",
+                msg(
+                    "validation.invalid_http_status",
+                    "{status} is not an HTTP status code: use 100 to 599",
+                    status=status,
+                ),
+            )

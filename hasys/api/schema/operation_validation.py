@@ -9,6 +9,7 @@ from hasys.api.schema import field_rules, string_formats
 from hasys.api.schema.errors import Fault
 from hasys.api.schema.kinds import RESOURCE_KINDS, Ref
 from hasys.api.schema.resource_claims import StateReader
+from hasys.model.text import msg
 from hasys.v1 import objects_pb2 as pb
 
 MAX_COMMAND_BYTES = 8 * 1024
@@ -57,48 +58,138 @@ def check_operation(ref: Ref, spec: pb.OperationSpec, view: StateReader) -> list
     """Return the faults of an operation request."""
     faults = [Fault(ref, field, message) for field, message in field_rules.check(spec, "spec")]
     faults.extend(
-        Fault(ref, f"spec.{field}", f"is missing: {pb.OperationSpec.Type.Name(spec.type)} needs it")
+        Fault(
+            ref,
+            f"spec.{field}",
+            msg(
+                "validation.operation_field_missing",
+                "is missing: type {type} requires it",
+                type=pb.OperationSpec.Type.Name(spec.type),
+            ),
+        )
         for field in _REQUIRED_FIELDS.get(spec.type, ())
         if not getattr(spec, field)
     )
     if spec.type == pb.OperationSpec.Fence or spec.by or spec.HasField("fencing"):
-        return [Fault(ref, "spec.type", "Fence is asked for by the leader alone: kind Fencing says how and when")]
+        return [
+            Fault(
+                ref,
+                "spec.type",
+                msg(
+                    "validation.fence_by_leader_only",
+                    "only the leader can request Fence: configure fencing with kind Fencing",
+                ),
+            )
+        ]
     if spec.type != pb.OperationSpec.Run and (spec.command or spec.user or spec.HasField("timeout")):
-        faults.append(Fault(ref, "spec.command", "belongs to the type Run alone"))
+        faults.append(
+            Fault(
+                ref,
+                "spec.command",
+                msg("validation.operation_type_only", "is valid only for type{en_s} {names}", en_s="", names="Run"),
+            )
+        )
     for field, allowed_types in _TYPE_SPECIFIC_FIELDS.items():
         if (spec.HasField(field) if field != "cancels" else spec.cancels) and spec.type not in allowed_types:
-            types = " and ".join(pb.OperationSpec.Type.Name(allowed) for allowed in allowed_types)
-            word = "types" if len(allowed_types) > 1 else "type"
-            faults.append(Fault(ref, f"spec.{field}", f"belongs to the {word} {types} alone"))
+            types = ", ".join(pb.OperationSpec.Type.Name(allowed) for allowed in allowed_types)
+            faults.append(
+                Fault(
+                    ref,
+                    f"spec.{field}",
+                    msg(
+                        "validation.operation_type_only",
+                        "is valid only for type{en_s} {names}",
+                        en_s="s" * (len(allowed_types) > 1),
+                        names=types,
+                    ),
+                )
+            )
     if spec.type == pb.OperationSpec.Run and spec.group:
-        faults.append(Fault(ref, "spec.group", "a command runs on a node: leave the group out"))
+        faults.append(
+            Fault(ref, "spec.group", msg("validation.run_with_group", "a command runs on a node: omit the group"))
+        )
     if spec.type == pb.OperationSpec.RestartProcess:
         faults.extend(_restart_faults(ref, spec))
     if sum(len(word.encode()) for word in spec.command) > MAX_COMMAND_BYTES:
-        faults.append(Fault(ref, "spec.command", f"is longer than {MAX_COMMAND_BYTES} bytes: put it into a script"))
+        faults.append(
+            Fault(
+                ref,
+                "spec.command",
+                msg(
+                    "validation.command_too_long",
+                    "is longer than {maximum} bytes: put the command in a script",
+                    maximum=MAX_COMMAND_BYTES,
+                ),
+            )
+        )
     if faults:
         return faults
     group = view.group(spec.group) if spec.group else None
     if spec.group and group is None:
-        faults.append(Fault(ref, "spec.group", f"group {spec.group!r} does not exist"))
+        faults.append(
+            Fault(ref, "spec.group", msg("api.group_not_found", "group {group!r} does not exist", group=spec.group))
+        )
     if spec.node and view.node(spec.node) is None:
-        faults.append(Fault(ref, "spec.node", f"node {spec.node!r} does not exist"))
+        faults.append(
+            Fault(ref, "spec.node", msg("api.node_not_found", "node {node!r} does not exist", node=spec.node))
+        )
     elif spec.node and group is not None and spec.node not in [candidate.name for candidate in group.spec.nodes]:
         candidates = ", ".join(candidate.name for candidate in group.spec.nodes)
         faults.append(
-            Fault(ref, "spec.node", f"group {spec.group!r} cannot run on {spec.node!r}: only on {candidates}")
+            Fault(
+                ref,
+                "spec.node",
+                msg(
+                    "validation.node_not_candidate",
+                    "group {group!r} cannot run on {node!r}, only on {names}",
+                    group=spec.group,
+                    node=spec.node,
+                    names=candidates,
+                ),
+            )
         )
     if spec.type == pb.OperationSpec.Resolve and spec.role not in ("active", "standby"):
-        faults.append(Fault(ref, "spec.role", f"{spec.role!r} is unknown: use active or standby"))
+        faults.append(
+            Fault(
+                ref,
+                "spec.role",
+                msg(
+                    "field.unknown_value",
+                    "{value} is unknown: use one of {names}",
+                    value=repr(spec.role),
+                    names=", ".join(("active", "standby")),
+                ),
+            )
+        )
     if spec.step and group is not None:
         names = [member.name for member in view.members_of(spec.group) if member.kind in RESOURCE_KINDS]
         if spec.step not in names:
-            faults.append(Fault(ref, "spec.step", f"group {spec.group!r} has no resource {spec.step!r}"))
+            faults.append(
+                Fault(
+                    ref,
+                    "spec.step",
+                    msg(
+                        "validation.unknown_step",
+                        "group {group!r} has no resource {name!r}",
+                        group=spec.group,
+                        name=spec.step,
+                    ),
+                )
+            )
     return faults
 
 
 def _restart_faults(ref: Ref, spec: pb.OperationSpec) -> Iterator[Fault]:
     if spec.role not in ("", *_PROCESSES):
-        yield Fault(ref, "spec.role", f"{spec.role!r} is no process: use {', '.join(_PROCESSES)}")
+        yield Fault(
+            ref,
+            "spec.role",
+            msg(
+                "validation.unknown_process",
+                "{name!r} is not a hasys process: use one of {names}",
+                name=spec.role,
+                names=", ".join(_PROCESSES),
+            ),
+        )
     if spec.group:
-        yield Fault(ref, "spec.group", "a process runs on a node: leave the group out")
+        yield Fault(ref, "spec.group", msg("validation.process_with_group", "a process runs on a node: omit the group"))

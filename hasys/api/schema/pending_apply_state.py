@@ -15,6 +15,7 @@ from hasys.api.schema.resource_claims import (
     share_a_node,
 )
 from hasys.model.farm_names import is_instance
+from hasys.model.text import msg
 from hasys.v1 import objects_pb2 as pb
 
 _MOUNTED_KINDS = tuple(kind.name for kind in RESOURCES.values() if kind.mount_point)
@@ -73,26 +74,45 @@ class PendingState:
         """Return the names of the nodes that can run groups, for a message."""
         nodes = (obj.node for obj in self.stored.list("Node"))
         names = [node.metadata.name for node in nodes if node.spec.role != pb.NodeSpec.Witness]
-        return ", ".join(names) or "the names given to 'hasys init'"
+        return ", ".join(names) or msg("validation.initial_node_names", "the names given to 'hasys init'")
 
     def prune_hint(self, other: Ref, successor: Ref) -> str:
         """Return a hint to use ``--prune`` if ``other`` may be the same object under its old name."""
         renamed = other not in self._applied and other.group == successor.group
-        return f"; if this takes the place of {other.name}, apply with --prune" if renamed else ""
+        return (
+            msg("validation.prune_hint", "; if this replaces {name}, apply with --prune", name=other.name)
+            if renamed
+            else ""
+        )
 
     def check_group_node(self, ref: Ref, node: str, field: str) -> Iterator[Problem]:
         """Check that ``node``, the value of ``field``, is empty or one of the nodes of the resource's group."""
         if node and (group := self.group(ref.group)) is not None:
             nodes = [candidate.name for candidate in group.spec.nodes]
             if node not in nodes:
-                yield field, f"{node!r} is none of the nodes of group {ref.group!r}: use one of {', '.join(nodes)}"
+                yield (
+                    field,
+                    msg(
+                        "validation.node_not_in_group",
+                        "{node!r} is not a node of group {group!r}: use one of {names}",
+                        node=node,
+                        group=ref.group,
+                        names=", ".join(nodes),
+                    ),
+                )
 
     def check_exclusive(self, ref: Ref, member: Resource) -> Iterator[Problem]:
         """Check that no other resource of this kind that can run on the same node has the same claims."""
         for other, theirs in self._neighbors(ref, ref.kind):
             for field, value in claims_of(member).items():
                 if claims_of(theirs).get(field) == value:
-                    message = f"{value} belongs to {other} of group {other.group!r} already"
+                    message = msg(
+                        "validation.already_claimed",
+                        "{value} is already used by {other} of group {group!r}",
+                        value=value,
+                        other=other,
+                        group=other.group,
+                    )
                     yield f"spec.{field}", message + self.prune_hint(other, ref)
 
     def check_mount(self, ref: Ref, member: Resource, field: str) -> Iterator[Problem]:
@@ -100,14 +120,34 @@ class PendingState:
         for other, theirs in self._neighbors(ref, *_MOUNTED_KINDS):
             for claim, value in claims_of(member).items():
                 if claims_of(theirs).get(claim) == value:
-                    message = f"{value} belongs to {other} of group {other.group!r} already"
-                    yield f"spec.{claim}", f"{message}: it cannot be mounted twice{self.prune_hint(other, ref)}"
+                    message = msg(
+                        "validation.already_claimed",
+                        "{value} is already used by {other} of group {group!r}",
+                        value=value,
+                        other=other,
+                        group=other.group,
+                    )
+                    yield (
+                        f"spec.{claim}",
+                        msg(
+                            "validation.cannot_mount_twice",
+                            "{cause}: it cannot be mounted twice{hint}",
+                            cause=message,
+                            hint=self.prune_hint(other, ref),
+                        ),
+                    )
             point, their_point = mount_point_of(member), mount_point_of(theirs)
             if point is not None and their_point is not None and mount_points_overlap(point, their_point):
                 yield (
                     field,
-                    f"{point} and {their_point} of {other} in group {other.group!r} "
-                    "lie in each other's way: choose another",
+                    msg(
+                        "validation.mount_points_overlap",
+                        "{path} overlaps {other_path} of {other} in group {group!r}: choose another path",
+                        path=point,
+                        other_path=their_point,
+                        other=other,
+                        group=other.group,
+                    ),
                 )
 
     def _neighbors(self, ref: Ref, *kinds: str) -> Iterator[tuple[Ref, Resource]]:

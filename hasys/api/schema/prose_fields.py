@@ -54,6 +54,15 @@ def replace_prose(message: Message, function: Callable[[str], str]) -> None:
         names = [name for name in prose_fields(part.DESCRIPTOR) if getattr(part, name)]
         if names:
             set_prose(part, **{name: _map_value(get_prose(part, name), function) for name in names})
+        elif prose_fields(part.DESCRIPTOR):
+            part.ClearField(CODES_FIELD)
+
+
+def clear_codes(message: Message) -> None:
+    """Remove all codes from a message, at any depth. The texts stay as they are."""
+    for part in _with_descendants(message):
+        if prose_fields(part.DESCRIPTOR):
+            part.ClearField(CODES_FIELD)
 
 
 def _with_descendants(message: Message) -> Iterator[Message]:

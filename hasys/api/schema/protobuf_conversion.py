@@ -16,6 +16,7 @@ from google.protobuf.duration_pb2 import Duration
 from google.protobuf.message import Message
 from google.protobuf.timestamp_pb2 import Timestamp
 
+from hasys.model.text import msg
 from hasys.model.timing import LEGACY_PROFILES, InvalidTiming, Timing, resolve_profile
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import rules_pb2
@@ -58,11 +59,20 @@ def parse_duration(text: str) -> Duration:
     """
     if not _DURATION.fullmatch(text):
         if re.fullmatch(r"\d+(\.\d+)?", text, re.ASCII):
-            raise ValueError(f"{text!r} has no unit: write {text}s or {text}ms")
-        raise ValueError(f"{text[:40]!r} is no duration: write it like 500ms, 1.5s, 2m or 1h")
+            raise ValueError(
+                msg(
+                    "format.duration_without_unit",
+                    "{quoted} has no unit: use {text}s or {text}ms",
+                    quoted=repr(text),
+                    text=text,
+                )
+            )
+        raise ValueError(
+            msg("format.duration", "{text!r} is not a duration such as 500ms, 1.5s, 2m or 1h", text=text[:40])
+        )
     total = int(sum(Decimal(number) * _UNITS[unit] for number, unit in _DURATION_TERM.findall(text)))
     if total > _MAX_DURATION_NS:
-        raise ValueError(f"{text!r} is too long")
+        raise ValueError(msg("format.duration_too_long", "{text!r} is too long", text=text))
     return _from_nanoseconds(total)
 
 

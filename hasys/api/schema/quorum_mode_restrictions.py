@@ -8,18 +8,21 @@ from hasys.api.schema.errors import Fault
 from hasys.api.schema.kinds import ref_of
 from hasys.api.schema.protobuf_conversion import requested_timing
 from hasys.api.schema.resource_claims import StateReader
+from hasys.model.text import msg
 from hasys.v1 import objects_pb2 as pb
 
 ETCD_ELECTION_SECONDS = 2.0
 """The time that etcd with its default settings may need to elect a leader. It accepts no writes in the meantime."""
 _ALONE_ALLOWED = "alone-allowed"
 """The two-node policy under which both nodes may serve at once."""
-_DATABASE_NEEDS_WITNESS = (
-    "two members cannot record which copy counts while one is away: make the cluster with a witness"
+_DATABASE_NEEDS_WITNESS = msg(
+    "validation.database_needs_witness",
+    "two members cannot record which replica is current while one is unreachable: create the cluster with a witness",
 )
-_BOTH_MAY_WRITE_REQUIRED = (
-    "with the policy alone-allowed both nodes write while the link between them is cut, and later the files of one are "
-    "set aside: say bothMayWrite: true, or make the cluster with a witness"
+_BOTH_MAY_WRITE_REQUIRED = msg(
+    "validation.both_may_write_required",
+    "with policy alone-allowed, both nodes write while the link between them is down, and the files of one "
+    "are quarantined later: set bothMayWrite: true, or create the cluster with a witness",
 )
 
 
@@ -44,8 +47,9 @@ def check_etcd(objects: Iterable[pb.Object]) -> Iterator[Fault]:
     """
     for obj in objects:
         if obj.HasField("cluster") and requested_timing(obj.cluster.spec).ttl <= ETCD_ELECTION_SECONDS:
-            message = (
-                f"an election of etcd outlasts such a lease: take profile wan, "
-                f"or a ttl above {ETCD_ELECTION_SECONDS:g}s"
+            message = msg(
+                "validation.ttl_too_short_for_etcd",
+                "an etcd election takes longer than this lease: use profile wan, or a ttl above {seconds:g}s",
+                seconds=ETCD_ELECTION_SECONDS,
             )
             yield Fault(ref_of(obj), "spec.timing.ttl", message)

@@ -13,6 +13,7 @@ from collections.abc import Callable, Mapping
 
 from hasys.model import cgroup_path_validation
 from hasys.model.rates import parse_rate
+from hasys.model.text import msg
 from hasys.v1 import rules_pb2
 
 MAX_USER_NAME_CHARS = 256
@@ -47,15 +48,24 @@ def check_label(text: str) -> str:
     if _LABEL.fullmatch(text):
         return ""
     suggestion = re.sub(r"[^a-z0-9]+", "-", text.lower()).strip("-")
-    hint = f": write {suggestion}" if _LABEL.fullmatch(suggestion) and text.isascii() else ""
-    return f"{_quote(text)} is no DNS label: use a-z, 0-9 and '-', at most 63 characters, no '-' at either end{hint}"
+    hint = (
+        msg("format.label_suggestion", "; try {suggestion}", suggestion=suggestion)
+        if _LABEL.fullmatch(suggestion) and text.isascii()
+        else ""
+    )
+    return msg(
+        "format.dns_label",
+        "{text} is not a valid DNS label: use a-z, 0-9 and '-', at most 63 characters, no '-' at either end{hint}",
+        text=_quote(text),
+        hint=hint,
+    )
 
 
 def check_domain(text: str) -> str:
     """Fully qualified DNS name."""
     if _DOMAIN.fullmatch(text) and len(text) <= _MAX_DOMAIN_CHARS:
         return ""
-    return f"{_quote(text)} is no whole name of a service in the DNS: write it like shop.example.com"
+    return msg("format.domain", "{text} is not a fully qualified DNS name such as shop.example.com", text=_quote(text))
 
 
 def check_ip_prefix(text: str) -> str:
@@ -64,25 +74,66 @@ def check_ip_prefix(text: str) -> str:
     try:
         interface = ipaddress.ip_interface(text)
     except ValueError:
-        return f"{_quote(text)} is no address with prefix length: write it like 10.0.0.1/24 or fd00::1/64"
+        return msg(
+            "format.ip_prefix",
+            "{text} is not an address with a prefix length, such as 10.0.0.1/24 or fd00::1/64",
+            text=_quote(text),
+        )
     if not slash:
-        return f"{_quote(text)} has no prefix length: write {text}/{24 if interface.version == 4 else 64}"
+        return msg(
+            "format.prefix_missing",
+            "{text} has no prefix length: use {address}/{length}",
+            text=_quote(text),
+            address=text,
+            length=24 if interface.version == 4 else 64,
+        )
     if not text.rpartition("/")[2].isdecimal():
-        return f"{_quote(text)}: write the prefix as a length: {address}/{interface.network.prefixlen}"
+        return msg(
+            "format.netmask",
+            "{text}: specify the prefix as a length, as in {address}/{length}",
+            text=_quote(text),
+            address=address,
+            length=interface.network.prefixlen,
+        )
     ip, network = interface.ip, interface.network
     if isinstance(ip, ipaddress.IPv6Address) and ip.ipv4_mapped is not None:
-        return f"{address} is an address of IPv4: write {ip.ipv4_mapped}/24"
+        return msg(
+            "format.ipv4_mapped",
+            "{address} is an IPv4 address: use {ipv4_address}/24",
+            address=address,
+            ipv4_address=ip.ipv4_mapped,
+        )
     if not network.prefixlen:
-        return f"{_quote(text)} would be the way to every address there is: write the prefix length of your network"
+        return msg(
+            "format.prefix_zero",
+            "{text} would add a route to every address: use the prefix length of your network",
+            text=_quote(text),
+        )
     if ip.is_unspecified or ip.is_multicast or ip.is_loopback or ip == ipaddress.IPv4Address("255.255.255.255"):
-        return f"{address} cannot move between nodes: use an address of your network"
+        return msg(
+            "format.address_not_movable",
+            "{address} cannot move between nodes: use an address in your network",
+            address=address,
+        )
     if "%" in text:
-        return f"{_quote(text)}: leave the scope out: the interface is a field of its own"
+        return msg(
+            "format.address_scope", "{text}: remove the scope; the interface is a separate field", text=_quote(text)
+        )
     if interface.version == 4 and network.prefixlen < 31:
         if ip == network.network_address:
-            return f"{address} is the name of the network {network}: use an address inside it"
+            return msg(
+                "format.network_address",
+                "{address} is the network address of {network}: use a host address",
+                address=address,
+                network=network,
+            )
         if ip == network.broadcast_address:
-            return f"{address} is the broadcast address of {network}: use an address inside it"
+            return msg(
+                "format.broadcast_address",
+                "{address} is the broadcast address of {network}: use a host address",
+                address=address,
+                network=network,
+            )
     return ""
 
 
@@ -91,32 +142,47 @@ def check_ip_address(text: str) -> str:
     try:
         ipaddress.ip_address(text)
     except ValueError:
-        return f"{_quote(text)} is no IP address"
+        return msg("format.ip_address", "{text} is not a valid IP address", text=_quote(text))
     return ""
 
 
 def check_interface(text: str) -> str:
     """Linux interface name."""
     if ":" in text:
-        return f"{_quote(text)} is the label of an address: write the interface, {_quote(text.partition(':')[0])}"
+        return msg(
+            "format.address_label",
+            "{text} is an address label: use the interface name {interface}",
+            text=_quote(text),
+            interface=_quote(text.partition(":")[0]),
+        )
     if _INTERFACE.fullmatch(text) and text not in (".", ".."):
         return ""
-    return f"{_quote(text)} is no interface name: 1 to 15 characters, no '/' and no white space"
+    return msg(
+        "format.interface",
+        "{text} is not a valid interface name: use 1 to 15 characters, without '/' or white space",
+        text=_quote(text),
+    )
 
 
 def check_absolute_path(text: str) -> str:
     """Absolute path."""
     if text.startswith("/") and len(text) < 4096:
         return ""
-    return f"{_quote(text)} is no absolute path: begin with '/'"
+    return msg("format.absolute_path", "{text} is not an absolute path: it must begin with '/'", text=_quote(text))
 
 
 def check_mount_point(text: str) -> str:
     """Mount point that does not hide a system directory."""
     if not _PATH.fullmatch(text) or _DOTS & set(text.split("/")):
-        return f"{_quote(text)} is no plain absolute path: letters, digits and ._+@- between single '/'"
+        return msg(
+            "format.plain_path",
+            "{text} is not a valid absolute path: use only letters, digits and ._+@- separated by single '/'",
+            text=_quote(text),
+        )
     if text in _SYSTEM_PATHS or text.startswith(_SYSTEM_TREES):
-        return f"{text} belongs to the system: mount below /srv, /mnt or /var/lib, for example"
+        return msg(
+            "format.system_path", "{text} is a system path: mount under /srv, /mnt or /var/lib, for example", text=text
+        )
     return ""
 
 
@@ -125,64 +191,111 @@ def check_directory(text: str) -> str:
     first, *names = text.split("/")
     plain = text.isprintable() and "\\" not in text and len(text) <= _MAX_DIRECTORY_CHARS
     if first or not plain or any(name in ("", ".", "..") or name != name.strip() for name in names):
-        return f"{_quote(text)} is no path of a directory: write it like /srv/files, without '/' at its end"
+        return msg(
+            "format.directory",
+            "{text} is not a valid directory path: use a path such as /srv/files, without a trailing '/'",
+            text=_quote(text),
+        )
     return check_mount_point("/".join([first, *("x" if not _PATH.fullmatch(f"/{name}") else name for name in names)]))
 
 
 def check_relative_path(text: str) -> str:
     """Path of a subdirectory, relative to the enclosing directory."""
     if any(char in text for char in "*?["):
-        return f"{_quote(text)} is a pattern: name whole directories"
+        return msg("format.path_pattern", "{text} is a pattern: specify whole directories", text=_quote(text))
     if _RELATIVE_PATH.fullmatch(text) and not _DOTS & set(text.split("/")):
         return ""
-    return f"{_quote(text)} is no path from the directory on: write it like 15/main/log, without '/' at either end"
+    return msg(
+        "format.relative_path",
+        "{text} is not a valid relative path: use a path such as 15/main/log, without a leading or trailing '/'",
+        text=_quote(text),
+    )
 
 
 def check_persistent_file(text: str) -> str:
     """Absolute path of a file that survives a reboot."""
     if not _PATH.fullmatch(text) or _DOTS & set(text.split("/")):
-        return f"{_quote(text)} is no plain absolute path: letters, digits and ._+@- between single '/'"
-    return f"{text} does not outlive a reboot: name a file of a disk" if text.startswith(_VOLATILE_TREES) else ""
+        return msg(
+            "format.plain_path",
+            "{text} is not a valid absolute path: use only letters, digits and ._+@- separated by single '/'",
+            text=_quote(text),
+        )
+    return (
+        msg("format.volatile_file", "{text} does not survive a reboot: specify a file on a disk", text=text)
+        if text.startswith(_VOLATILE_TREES)
+        else ""
+    )
 
 
 def check_mode(text: str) -> str:
     """Permissions in octal."""
-    return "" if _MODE.fullmatch(text) else f'{_quote(text)} is no mode: write it like "0640"'
+    return (
+        ""
+        if _MODE.fullmatch(text)
+        else msg("format.file_mode", '{text} is not a file mode such as "0640"', text=_quote(text))
+    )
 
 
 def check_rate(text: str) -> str:
     """Bytes per second."""
-    return "" if parse_rate(text) else f"{_quote(text)} is no rate, or too small: write it like 200MB/s"
+    return (
+        ""
+        if parse_rate(text)
+        else msg(
+            "format.rate", "{text} is not a valid rate, or is too small: use a value such as 200MB/s", text=_quote(text)
+        )
+    )
 
 
 def check_share_option(text: str) -> str:
     """One option of exports(5), or one line of smb.conf(5)."""
     if not text or not text.isprintable() or len(text) > 1000 or text[0] in "#;[":
-        return f"{_quote(text)} is not one printable option"
+        return msg("format.share_option", "{text} is not a single printable option", text=_quote(text))
     return ""
 
 
 def check_service_unit(text: str) -> str:
     """Name of a systemd service."""
     if not _UNIT.fullmatch(text) and _UNIT.fullmatch(f"{text}.service"):
-        return f"{_quote(text)} is no whole name of a service: write {text}.service"
+        return msg(
+            "format.service_suffix",
+            "{text} is not a full service name: use {name}.service",
+            text=_quote(text),
+            name=text,
+        )
     if not _UNIT.fullmatch(text):
-        return f"{_quote(text)} is no name of a service: write it like nginx.service or postgresql@15-main.service"
+        return msg(
+            "format.service",
+            "{text} is not a service name such as nginx.service or postgresql@15-main.service",
+            text=_quote(text),
+        )
     if text.endswith("@.service"):
-        return f"{text} is a template: name one of its services, like postgresql@15-main.service"
-    return "hasys cannot manage itself" if text.startswith("hasys") else ""
+        return msg(
+            "format.service_template",
+            "{text} is a template: specify an instance, such as postgresql@15-main.service",
+            text=text,
+        )
+    return msg("format.own_service", "hasys cannot manage itself") if text.startswith("hasys") else ""
 
 
 def check_fence_agent(text: str) -> str:
     """Name or absolute path of a fence agent."""
     if _FENCE_AGENT.fullmatch(text) or (text.startswith("/") and not check_absolute_path(text)):
         return ""
-    return f"{_quote(text)} is no fence agent: write its name, like fence_ipmilan, or its absolute path"
+    return msg(
+        "format.fence_agent",
+        "{text} is not a fence agent: use a name such as fence_ipmilan, or an absolute path",
+        text=_quote(text),
+    )
 
 
 def check_fence_option(text: str) -> str:
     """Single-line value that is passed to a fence agent."""
-    return "" if text.isprintable() and len(text) <= 1000 else f"{_quote(text)} is not one printable line"
+    return (
+        ""
+        if text.isprintable() and len(text) <= 1000
+        else msg("format.single_line", "{text} is not a single printable line", text=_quote(text))
+    )
 
 
 def check_network(text: str) -> str:
@@ -192,26 +305,38 @@ def check_network(text: str) -> str:
     except ValueError:
         parsed = None
     if parsed is None or "/" not in text:
-        return f"{_quote(text)} is no network: write it like 192.0.2.0/24 or fd00::/64"
-    return "" if ipaddress.ip_interface(text).ip == parsed.network_address else f"{text} is one address: write {parsed}"
+        return msg("format.network", "{text} is not a network such as 192.0.2.0/24 or fd00::/64", text=_quote(text))
+    return (
+        ""
+        if ipaddress.ip_interface(text).ip == parsed.network_address
+        else msg("format.network_host_bits", "{text} is a host address: use {network}", text=text, network=parsed)
+    )
 
 
 def check_postgresql(text: str) -> str:
     """PostgreSQL cluster as Debian's packages name it, or its data directory."""
     if _POSTGRESQL.fullmatch(text) or (_PATH.fullmatch(text) and not _DOTS & set(text.split("/"))):
         return ""
-    return f"{_quote(text)} is no PostgreSQL cluster: write it like 15/main (pg_lsclusters), or the data directory"
+    return msg(
+        "format.postgresql_cluster",
+        "{text} is not a PostgreSQL cluster: use a name such as 15/main (see pg_lsclusters), or the data directory",
+        text=_quote(text),
+    )
 
 
 def check_cgroup(text: str) -> str:
     """Control group of one program, relative to the root of the hierarchy."""
     error = cgroup_path_validation.path_error(text)
-    return f"{_quote(text)} {error}" if error else ""
+    return msg("format.mismatch", "{text} {error}", text=_quote(text), error=error) if error else ""
 
 
 def check_signal(text: str) -> str:
     """Signal: SIGTERM, TERM or 15."""
-    return "" if signal_number(text) else f"{_quote(text)} is no signal: write it like SIGTERM, TERM or 15"
+    return (
+        ""
+        if signal_number(text)
+        else msg("format.signal", "{text} is not a signal such as SIGTERM, TERM or 15", text=_quote(text))
+    )
 
 
 def signal_number(text: str) -> int:
@@ -227,9 +352,18 @@ def signal_number(text: str) -> int:
 def check_user_name(text: str) -> str:
     """Name of a user or of a directory service group, as shown in the history: one printable line."""
     if not text or text != text.strip() or not text.isprintable():
-        return f"{text[:40]!a} is no name: one line of printable characters, without a space at either end"
+        return msg(
+            "format.user_name",
+            "{text!a} is not a valid name: use one line of printable characters, without leading or trailing spaces",
+            text=text[:40],
+        )
     return (
-        f"{text[:40]}...: a name has at most {MAX_USER_NAME_CHARS} characters"
+        msg(
+            "format.user_name_too_long",
+            "{text}... is too long: a name has at most {maximum} characters",
+            text=text[:40],
+            maximum=MAX_USER_NAME_CHARS,
+        )
         if len(text) > MAX_USER_NAME_CHARS
         else ""
     )
@@ -245,14 +379,16 @@ def _pattern_check(description: str, pattern: str, error: str) -> Callable[[str]
     regex = re.compile(pattern, re.ASCII)
 
     def check(text: str) -> str:
-        return "" if regex.fullmatch(text) else f"{_quote(text)} {error}"
+        return "" if regex.fullmatch(text) else msg("format.mismatch", "{text} {error}", text=_quote(text), error=error)
 
     check.__doc__ = description
     return check
 
 
 check_system_user = _pattern_check(
-    "User name or decimal uid.", r"[a-z_][a-z0-9_-]{0,31}\$?|\d{1,10}", "is no user name or uid"
+    "User name or decimal uid.",
+    r"[a-z_][a-z0-9_-]{0,31}\$?|\d{1,10}",
+    msg("format.system_user", "is not a valid user name or uid"),
 )
 
 FORMAT_CHECKS: Mapping[int, Callable[[str], str]] = {
@@ -266,24 +402,32 @@ FORMAT_CHECKS: Mapping[int, Callable[[str], str]] = {
     rules_pb2.FORMAT_ENV_NAME: _pattern_check(
         "Name of an environment variable.",
         r"[A-Za-z_][A-Za-z0-9_]{0,254}",
-        "is no name of an environment variable: use letters, digits and '_', no digit first",
+        msg(
+            "format.environment_variable",
+            "is not a valid environment variable name: use letters, digits and '_', and do not begin with a digit",
+        ),
     ),
     rules_pb2.FORMAT_SIGNAL: check_signal,
     rules_pb2.FORMAT_IP: check_ip_address,
     rules_pb2.FORMAT_DEVICE: _pattern_check(
         "Path of a block device.",
         r"/dev(/(?!\.\.?(/|$))[\w.+@:=-]+)+",
-        "is no path of a device: write it like /dev/disk/by-id/...",
+        msg("format.device", "is not a device path such as /dev/disk/by-id/..."),
     ),
     rules_pb2.FORMAT_MOUNT_POINT: check_mount_point,
     rules_pb2.FORMAT_DIRECTORY: check_directory,
     rules_pb2.FORMAT_FS_TYPE: _pattern_check(
-        "Type of a file system.", r"[a-z0-9][a-z0-9._-]{0,31}", "is no type of a file system: write it like ext4 or xfs"
+        "Type of a file system.",
+        r"[a-z0-9][a-z0-9._-]{0,31}",
+        msg("format.file_system_type", "is not a file system type such as ext4 or xfs"),
     ),
     rules_pb2.FORMAT_MOUNT_OPTION: _pattern_check(
         "One option of mount(8).",
         r"[\w.+@:=/%-]{1,128}",
-        "is no mount option: write one per item, like noatime or data=ordered",
+        msg(
+            "format.mount_option",
+            "is not a valid mount option: use one option per item, such as noatime or data=ordered",
+        ),
     ),
     rules_pb2.FORMAT_SERVICE_UNIT: check_service_unit,
     rules_pb2.FORMAT_FENCE_AGENT: check_fence_agent,
@@ -291,7 +435,7 @@ FORMAT_CHECKS: Mapping[int, Callable[[str], str]] = {
     rules_pb2.FORMAT_DRBD_RESOURCE: _pattern_check(
         'Name of a resource of DRBD; to its tools "all" means every one.',
         r"(?!all$)[A-Za-z0-9_][\w.+-]{0,63}",
-        "is no name of a DRBD resource: write it as drbd.conf does, like r0",
+        msg("format.drbd_resource", "is not a valid DRBD resource name: use the name in drbd.conf, such as r0"),
     ),
     rules_pb2.FORMAT_POSTGRESQL: check_postgresql,
     rules_pb2.FORMAT_NETWORK: check_network,
@@ -303,12 +447,14 @@ FORMAT_CHECKS: Mapping[int, Callable[[str], str]] = {
     rules_pb2.FORMAT_SHARE: _pattern_check(
         "Name of a share of SMB.",
         r"[\w][\w.-]{0,78}\$?",
-        "is no name of a share: use letters, digits, '.', '_' and '-'",
+        msg("format.share_name", "is not a valid share name: use letters, digits, '.', '_' and '-'"),
     ),
     rules_pb2.FORMAT_SHARE_OPTION: check_share_option,
     rules_pb2.FORMAT_PERSON: check_user_name,
     rules_pb2.FORMAT_SHA256: _pattern_check(
-        "SHA-256, as 64 hexadecimal digits.", r"[0-9a-f]{64}", "is no SHA-256: write 64 digits 0-9 and a-f"
+        "SHA-256, as 64 hexadecimal digits.",
+        r"[0-9a-f]{64}",
+        msg("format.sha256", "is not a SHA-256 digest: use 64 hexadecimal digits (0-9, a-f)"),
     ),
 }
 

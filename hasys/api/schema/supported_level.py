@@ -11,6 +11,7 @@ from collections.abc import Iterable
 from hasys.api.schema.kinds import KINDS
 from hasys.model.cluster_level import BASE_LEVEL, HIGHEST_FEATURE_LEVEL
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 
 LEVEL = max(HIGHEST_FEATURE_LEVEL, *(kind.level for kind in KINDS.values()))
 """The level that this version supports."""
@@ -31,6 +32,11 @@ def check_supported(required: int) -> None:
     """
     if required > LEVEL:
         raise Refused(
-            f"this version understands level {LEVEL}, the cluster needs {required}: "
-            "install the version of the other members here"
+            msg(
+                "api.level_unsupported",
+                "this version supports cluster level {level}, but the cluster requires level {required}: "
+                "install the version that the other members run",
+                level=LEVEL,
+                required=required,
+            )
         )

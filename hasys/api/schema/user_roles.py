@@ -13,6 +13,7 @@ from unicodedata import normalize
 
 from hasys.api.schema.field_rules import Problem
 from hasys.model.farm_names import farm_of
+from hasys.model.text import msg
 from hasys.v1 import objects_pb2 as pb
 
 
@@ -81,6 +82,18 @@ def check(message: pb.Access | pb.Manager) -> Iterator[Problem]:
     """Yield the cross-field problems of an Access or a Manager whose individual fields are valid."""
     if isinstance(message, pb.Manager):
         if message.spec.ceiling == pb.Access.Administrator:
-            yield "spec.ceiling", "a manager may be an Editor at most: administrators type their commands"
+            yield (
+                "spec.ceiling",
+                msg(
+                    "validation.manager_ceiling",
+                    "the highest role for a manager is Editor: administrators must use the command line",
+                ),
+            )
     elif message.spec.role == pb.Access.Administrator and (message.spec.groups or message.spec.labels):
-        yield "spec.role", "an Administrator is one for everything: leave groups and labels out"
+        yield (
+            "spec.role",
+            msg(
+                "validation.administrator_scope",
+                "the Administrator role applies to all groups: remove groups and labels",
+            ),
+        )

@@ -30,6 +30,7 @@ from hasys.api.schema.protobuf_conversion import requested_timing
 from hasys.api.schema.resource_claims import (
     StateReader,
 )
+from hasys.model.text import msg
 from hasys.model.timing import InvalidTiming
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
@@ -53,14 +54,48 @@ def check_object(obj: pb.Object) -> list[Fault]:
     ref, message = ref_of(obj), unwrap(obj)
     kind = KINDS[ref.kind]
     if not kind.user_writable or isinstance(message, pb.Event):
-        return [Fault(ref, "kind", f"{kind.plural} are written by hasys itself: they cannot be applied")]
+        return [
+            Fault(
+                ref,
+                "kind",
+                msg(
+                    "validation.kind_read_only", "{kinds} are managed by hasys and cannot be applied", kinds=kind.plural
+                ),
+            )
+        ]
     if farm := farm_expansion.owning_farm(ref, message.metadata):
-        return [Fault(ref, "", f"belongs to farm {farm}: change that")]
+        return [
+            Fault(
+                ref,
+                "",
+                msg("validation.generated_by_farm", "is generated from farm {farm}: edit the farm instead", farm=farm),
+            )
+        ]
     faults = [Fault(ref, field, error) for field, error in field_rules.check(message.metadata, "metadata")]
     if kind.grouped and not ref.group:
-        faults.append(Fault(ref, "metadata.group", f"is missing: name the group that this {kind.name} belongs to"))
+        faults.append(
+            Fault(
+                ref,
+                "metadata.group",
+                msg(
+                    "validation.group_missing",
+                    "is missing: specify the group that this {kind} belongs to",
+                    kind=kind.name,
+                ),
+            )
+        )
     elif not kind.grouped and ref.group:
-        faults.append(Fault(ref, "metadata.group", f"a {kind.name} belongs to no group: take it out"))
+        faults.append(
+            Fault(
+                ref,
+                "metadata.group",
+                msg(
+                    "validation.kind_not_grouped",
+                    "kind {kind} does not belong to a group: remove this field",
+                    kind=kind.name,
+                ),
+            )
+        )
     faults.extend(Fault(ref, field, error) for field, error in field_rules.check(spec_of(message), "spec"))
     if not faults:
         resource = resource_in(obj)
@@ -83,10 +118,24 @@ def _cross_field_problems(message: ObjectMessage) -> Iterator[field_rules.Proble
     elif isinstance(message, pb.Fencing):
         for option in message.spec.options:
             if option == "action":
-                yield "spec.options.action", "is chosen by hasys: set spec.action instead"
+                yield (
+                    "spec.options.action",
+                    msg("validation.fence_action_option", "is set by hasys: use spec.action instead"),
+                )
             elif any(word in option.lower() for word in _SECRET_KEYWORDS):
-                hint = f"write it as a line {option}=... into spec.secretFile, on the nodes"
-                yield f"spec.options.{option}", f"looks like a secret, and everybody could read it: {hint}"
+                hint = msg(
+                    "validation.use_secret_file",
+                    "add a line {option}=... to spec.secretFile on the nodes",
+                    option=option,
+                )
+                yield (
+                    f"spec.options.{option}",
+                    msg(
+                        "validation.option_is_secret",
+                        "looks like a secret, which every user could read here: {advice}",
+                        advice=hint,
+                    ),
+                )
 
 
 _SECRET_KEYWORDS = ("passw", "secret", "token", "community")
@@ -109,12 +158,18 @@ class _Validator:
         seen: set[Ref] = set()
         for index, obj in enumerate(self._objects):
             if kind_of(obj) is None:
-                yield Fault(Ref("Object", "", str(index)), "kind", f"is missing: use one of {', '.join(KINDS)}")
+                yield Fault(
+                    Ref("Object", "", str(index)),
+                    "kind",
+                    msg("validation.kind_missing", "is missing: use one of {names}", names=", ".join(KINDS)),
+                )
                 continue
             ref = ref_of(obj)
             problems = check_object(obj)
             if ref in seen:
-                problems.append(Fault(ref, "metadata.name", "is given twice in this input"))
+                problems.append(
+                    Fault(ref, "metadata.name", msg("validation.duplicate_object", "is defined twice in this input"))
+                )
             yield from problems
             seen.add(ref)
             if not problems:
@@ -135,7 +190,9 @@ class _Validator:
     def _check_against_state(self, ref: Ref, obj: pb.Object) -> Iterator[Fault]:
         message, old = unwrap(obj), self._view.get(ref)
         if old is not None and not isinstance(message, pb.Event):
-            hint = ", or give the new one another name and apply with --prune" if ref.group else ""
+            hint = (
+                msg("validation.rename_hint", ", or rename the new object and apply with --prune") if ref.group else ""
+            )
             for field, error in field_rules.immutable_changes(spec_of(unwrap(old)), spec_of(message), "spec"):
                 yield Fault(ref, field, error + hint)
         if isinstance(message, pb.Group):
@@ -143,7 +200,11 @@ class _Validator:
         elif isinstance(message, pb.Fencing):
             yield from self._check_fencing(ref, message)
         elif isinstance(message, pb.Cluster) and old is None:
-            yield Fault(ref, "metadata.name", "is not this cluster: 'hasys get clusters' shows its name")
+            yield Fault(
+                ref,
+                "metadata.name",
+                msg("validation.wrong_cluster", "is not the name of this cluster: see 'hasys get clusters'"),
+            )
         elif (member := resource_in(obj)) is not None:
             yield from self._check_resource(ref, member)
         elif isinstance(message, pb.Monitor):
@@ -155,11 +216,30 @@ class _Validator:
             field = f"spec.nodes[{index}].name"
             node = self._view.node(candidate.name)
             if candidate.name in seen:
-                yield Fault(ref, field, f"node {candidate.name!r} is named twice")
+                yield Fault(
+                    ref, field, msg("validation.duplicate_node", "node {node!r} is listed twice", node=candidate.name)
+                )
             elif node is None:
-                yield Fault(ref, field, f"node {candidate.name!r} does not exist: use {self._state.node_list()}")
+                yield Fault(
+                    ref,
+                    field,
+                    msg(
+                        "validation.unknown_node",
+                        "node {node!r} does not exist: use {names}",
+                        node=candidate.name,
+                        names=self._state.node_list(),
+                    ),
+                )
             elif node.spec.role == pb.NodeSpec.Witness:
-                yield Fault(ref, field, f"node {candidate.name!r} is a witness: it votes and runs nothing")
+                yield Fault(
+                    ref,
+                    field,
+                    msg(
+                        "validation.node_is_witness",
+                        "node {node!r} is a witness, which votes but cannot run groups",
+                        node=candidate.name,
+                    ),
+                )
             seen.add(candidate.name)
         yield from (
             Fault(ref, field, message)
@@ -185,21 +265,56 @@ class _Validator:
             )
             field = f"spec.failover.gates[{index}]"
             if obj is None:
-                yield Fault(ref, field, f"the group has no monitor {name!r}: apply it together with the group")
+                yield Fault(
+                    ref,
+                    field,
+                    msg(
+                        "validation.precondition_unknown",
+                        "the group has no monitor {name!r}: apply it together with the group",
+                        name=name,
+                    ),
+                )
             elif obj.monitor.spec.on == mpb.MonitorSpec.Active:
-                yield Fault(ref, field, f"monitor {name!r} looks on the Active alone: give it on: Standby, or on: All")
+                yield Fault(
+                    ref,
+                    field,
+                    msg(
+                        "validation.precondition_on_active",
+                        "monitor {name!r} runs only on the Active: set on: Standby or on: All",
+                        name=name,
+                    ),
+                )
 
     def _check_fencing(self, ref: Ref, fencing: pb.Fencing) -> Iterator[Fault]:
         node = self._view.node(ref.name)
         if node is None or node.spec.role == pb.NodeSpec.Witness:
             yield Fault(
-                ref, "metadata.name", f"is no node that runs groups: name it like one of {self._state.node_list()}"
+                ref,
+                "metadata.name",
+                msg(
+                    "validation.fencing_name",
+                    "is not a node that runs groups: use one of {names}",
+                    names=self._state.node_list(),
+                ),
             )
         for index, name in enumerate(fencing.spec.nodes):
             other = self._view.node(name)
             if other is None or other.spec.role == pb.NodeSpec.Witness or name == ref.name:
-                message = "is the node itself" if name == ref.name else "is no node that runs groups"
-                yield Fault(ref, f"spec.nodes[{index}]", f"{name!r} {message}: it cannot run the agent")
+                message = (
+                    msg("validation.is_fenced_node", "is the node to be fenced")
+                    if name == ref.name
+                    else msg("validation.runs_no_groups", "is not a node that runs groups")
+                )
+                yield Fault(
+                    ref,
+                    f"spec.nodes[{index}]",
+                    msg(
+                        "validation.cannot_run_fence_agent",
+                        "{node!r} {reason}, so it cannot run the fence agent",
+                        node=name,
+                        reason=message,
+                    ),
+                )
 
     def _check_resource(self, ref: Ref, member: Resource) -> Iterator[Fault]:
         yield from self._check_member(ref)
@@ -216,7 +331,9 @@ class _Validator:
             yield Fault(ref, field, message)
         for field, other in (("group.name", monitor.spec.group.name), ("copy.group", monitor.spec.copy.group)):
             if other and self._state.group(other) is None:
-                yield Fault(ref, f"spec.{field}", f"group {other!r} does not exist")
+                yield Fault(
+                    ref, f"spec.{field}", msg("api.group_not_found", "group {group!r} does not exist", group=other)
+                )
             elif field == "copy.group" and other:
                 yield from self._check_replica_monitor(ref, monitor.spec.copy)
 
@@ -225,17 +342,39 @@ class _Validator:
             member.name for member in self._state.resources(monitor.group) if RESOURCES[member.kind].has_replicas
         )
         if monitor.database not in known:
-            message = f"group {monitor.group!r} copies no {monitor.database!r}: it copies {', '.join(known) or 'none'}"
+            message = msg(
+                "validation.not_replicated",
+                "group {group!r} has no replicated resource {name!r} (available: {names})",
+                group=monitor.group,
+                name=monitor.database,
+                names=", ".join(known) or msg("validation.none", "none"),
+            )
             yield Fault(ref, "spec.copy.database", message)
 
     def _check_member(self, ref: Ref) -> Iterator[Fault]:
         """Check the rules that apply to every object that belongs to a group."""
         group = self._state.group(ref.group)
         if group is None:
-            yield Fault(ref, "metadata.group", f"group {ref.group!r} does not exist: apply it before or together")
+            yield Fault(
+                ref,
+                "metadata.group",
+                msg(
+                    "validation.group_not_applied",
+                    "group {group!r} does not exist: apply it first or in the same request",
+                    group=ref.group,
+                ),
+            )
             return
         if group.metadata.HasField("deleting"):
-            yield Fault(ref, "metadata.group", f"group {ref.group!r} is being deleted: wait until it is gone")
+            yield Fault(
+                ref,
+                "metadata.group",
+                msg(
+                    "validation.group_deleting",
+                    "group {group!r} is being deleted: wait until it is gone",
+                    group=ref.group,
+                ),
+            )
         yield from self._check_unique_name(ref)
 
     def _check_unique_name(self, ref: Ref) -> Iterator[Fault]:
@@ -246,7 +385,12 @@ class _Validator:
             if other != first and self._view.get(other) is not None and not self._state.is_going_away(other):
                 others.append(other)
         for other in others:
-            message = f"{other} has this name in group {ref.group!r} already: choose another"
+            message = msg(
+                "validation.name_in_use",
+                "{other} already has this name in group {group!r}: choose another name",
+                other=other,
+                group=ref.group,
+            )
             yield Fault(ref, "metadata.name", message + self._state.prune_hint(other, ref))
 
     # ------------------------------------------------------------ start order
@@ -268,10 +412,24 @@ class _Validator:
         for ref, member in members.items():
             for index, other in enumerate(member.spec.after):
                 if other not in dependencies:
-                    known = ", ".join(sorted(set(dependencies) - {ref.name})) or "none"
-                    message = f"group {group!r} has no resource {other!r}: it has {known}"
+                    known = ", ".join(sorted(set(dependencies) - {ref.name})) or msg("validation.none", "none")
+                    message = msg(
+                        "validation.unknown_predecessor",
+                        "group {group!r} has no resource {name!r} (available: {names})",
+                        group=group,
+                        name=other,
+                        names=known,
+                    )
                     yield Fault(ref, f"spec.after[{index}]", message)
         cycle = find_cycle(dependencies)
         if cycle:
             culprit = next(ref for ref in members if ref.name == cycle[0])
-            yield Fault(culprit, "spec.after", f"goes round in a circle: {' -> '.join(cycle)}: take one arrow out")
+            yield Fault(
+                culprit,
+                "spec.after",
+                msg(
+                    "validation.start_order_cycle",
+                    "dependency cycle {cycle}: remove one dependency",
+                    cycle=" -> ".join(cycle),
+                ),
+            )

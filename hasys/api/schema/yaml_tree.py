@@ -12,6 +12,8 @@ from typing import TypeAlias
 
 import yaml
 
+from hasys.model.text import msg
+
 MAX_DEPTH = 24
 """The maximum nesting depth, which exceeds that of any hasys object."""
 MAX_NODES = 200_000
@@ -23,7 +25,11 @@ _NUMBER = re.compile(r"[-+]?(\d[\d_]*(\.\d*)?|\.\d+)([eE][-+]?\d+)?|0x[0-9a-fA-F
 _NULLS = ("", "~", "null", "Null", "NULL")
 _BOOLEANS = ("true", "True", "TRUE", "false", "False", "FALSE")
 
-_INVISIBLE_CHARS = {"\u00a0": "a no-break space", "\u3000": "a full-width space", "\t": "a tab"}
+_INVISIBLE_CHARS = {
+    "\u00a0": msg("yaml.no_break_space", "a no-break space"),
+    "\u3000": msg("yaml.full_width_space", "a full-width space"),
+    "\t": msg("yaml.tab", "a tab"),
+}
 """Characters that look like spaces but that YAML does not treat as spaces."""
 
 _LOADER = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
@@ -93,27 +99,42 @@ class _OpenCollection:
 def parse(text: str) -> Iterator[YamlValue]:
     """Yield the documents in the text. Raise :class:`YamlSyntaxError` at the first error."""
     if len(text) > MAX_CHARS:
-        raise YamlSyntaxError(1, f"more than {MAX_CHARS >> 20} MiB: split it")
+        raise YamlSyntaxError(
+            1, msg("yaml.too_large", "the input is larger than {maximum} MiB: split it", maximum=MAX_CHARS >> 20)
+        )
     try:
         yield from _documents(text)
     except yaml.YAMLError as e:
         mark = getattr(e, "problem_mark", None) or getattr(e, "context_mark", None)
         problem = getattr(e, "problem", None) or getattr(e, "reason", None) or str(e).partition("\n")[0]
         line = mark.line if mark else 0
-        raise YamlSyntaxError(line + 1, f"no YAML: {problem}{_invisible_hint(text, line)}") from None
+        raise YamlSyntaxError(
+            line + 1,
+            msg("yaml.invalid", "invalid YAML: {output}{hint}", output=problem, hint=_invisible_hint(text, line)),
+        ) from None
     except UnicodeError:
-        raise YamlSyntaxError(1, "no YAML: it contains what is no text") from None
+        raise YamlSyntaxError(
+            1, msg("yaml.invalid_unicode", "invalid YAML: the input contains invalid Unicode characters")
+        ) from None
 
 
 def _invisible_hint(text: str, line: int) -> str:
     """Return a hint about a Markdown fence or an invisible character in the faulty or preceding line, or ""."""
     nearby_lines = text.split("\n", line + 1)[max(0, line - 1) : line + 1]
     if nearby_lines and nearby_lines[-1].startswith("```"):
-        return ": take out the line with ```"
+        return msg("yaml.markdown_fence", "; remove the line with ```")
     description = next(
         (name for nearby in reversed(nearby_lines) for char, name in _INVISIBLE_CHARS.items() if char in nearby), ""
     )
-    return f": there is {description} in the text: type plain spaces instead" if description else ""
+    return (
+        msg(
+            "yaml.invisible_character",
+            "; the text contains {description}: use plain spaces instead",
+            description=description,
+        )
+        if description
+        else ""
+    )
 
 
 def _documents(text: str) -> Iterator[YamlValue]:
@@ -122,15 +143,25 @@ def _documents(text: str) -> Iterator[YamlValue]:
     for event in yaml.parse(text, Loader=_LOADER):
         line = event.start_mark.line + 1 if event.start_mark else 1
         if isinstance(event, yaml.AliasEvent):
-            raise YamlSyntaxError(line, "aliases (*name) are not supported: write the value out")
+            raise YamlSyntaxError(
+                line, msg("yaml.alias", "aliases (*name) are not supported: repeat the value instead")
+            )
         if isinstance(event, yaml.ScalarEvent | yaml.MappingStartEvent | yaml.SequenceStartEvent):
             count += 1
             if count > MAX_NODES:
-                raise YamlSyntaxError(line, f"more than {MAX_NODES} values: split it")
+                raise YamlSyntaxError(
+                    line,
+                    msg(
+                        "yaml.too_many_values", "the input has more than {maximum} values: split it", maximum=MAX_NODES
+                    ),
+                )
             node = _new_node(event, line)
             if not isinstance(node, Scalar):
                 if len(stack) >= MAX_DEPTH:
-                    raise YamlSyntaxError(line, f"nested deeper than {MAX_DEPTH} levels")
+                    raise YamlSyntaxError(
+                        line,
+                        msg("yaml.too_deep", "the input is nested deeper than {maximum} levels", maximum=MAX_DEPTH),
+                    )
                 stack.append(_OpenCollection(node))
                 continue
         elif isinstance(event, yaml.MappingEndEvent | yaml.SequenceEndEvent):
@@ -145,7 +176,7 @@ def _documents(text: str) -> Iterator[YamlValue]:
 
 def _new_node(event: yaml.ScalarEvent | yaml.MappingStartEvent | yaml.SequenceStartEvent, line: int) -> YamlValue:
     if event.tag not in (None, "!", _TEXT_TAG):
-        raise YamlSyntaxError(line, f"the tag {event.tag[:60]} is not supported: take it out")
+        raise YamlSyntaxError(line, msg("yaml.tag", "the tag {tag} is not supported: remove it", tag=event.tag[:60]))
     if isinstance(event, yaml.MappingStartEvent):
         return YamlMapping(line)
     if isinstance(event, yaml.SequenceStartEvent):
@@ -158,7 +189,7 @@ def _attach(parent: _OpenCollection, node: YamlValue) -> None:
         parent.node.items.append(node)
     elif parent.key is None:
         if not isinstance(node, Scalar):
-            raise YamlSyntaxError(node.line, "a key must be plain text")
+            raise YamlSyntaxError(node.line, msg("yaml.complex_key", "a key must be plain text"))
         parent.key = node
     else:
         key, parent.key = parent.key, None

@@ -104,7 +104,7 @@ def unwrap(obj: pb.Object) -> ObjectMessage:
     """Return the message inside the envelope. Raise ``ValueError`` if the envelope is empty."""
     field = obj.WhichOneof("kind")
     if field is None:
-        raise ValueError("empty envelope")
+        raise ValueError("the envelope is empty")
     message: ObjectMessage = getattr(obj, field)
     return message
 
@@ -135,7 +135,7 @@ def ref_of(obj: pb.Object) -> Ref:
     """Return the identity of an object. Raise ``ValueError`` if the envelope is empty."""
     field = obj.WhichOneof("kind")
     if field is None:
-        raise ValueError("empty envelope")
+        raise ValueError("the envelope is empty")
     meta = getattr(obj, field).metadata
     return Ref(_BY_FIELD[field].name, meta.group, meta.name)
 

@@ -4,11 +4,16 @@ from __future__ import annotations
 
 from hasys.api.schema.kinds.base import Column, ResourceKind
 from hasys.model import cluster_level
+from hasys.model.text import msg
 from hasys.v1 import objects_pb2 as pb
 
 
 def _feature_level(file: pb.ConfigFile) -> tuple[str, int] | None:
-    return ("the check of a file", cluster_level.CONFIG_FILE_CHECKS) if file.spec.HasField("check") else None
+    return (
+        (msg("feature.config_file_check", "checking a ConfigFile"), cluster_level.CONFIG_FILE_CHECKS)
+        if file.spec.HasField("check")
+        else None
+    )
 
 
 KIND = ResourceKind[pb.ConfigFile](
@@ -20,7 +25,7 @@ KIND = ResourceKind[pb.ConfigFile](
     level=9,
     feature_level=_feature_level,
     check_in_state=lambda ref, file, state: state.check_exclusive(ref, file),
-    farm_obstacle="each node may have another one",
+    farm_obstacle=msg("validation.farm_config_file", "the file could differ between nodes"),
     claims=lambda file: {"path": file.spec.path},
     editable=("reload.timeout",),
     columns=(Column("PATH", lambda file: file.spec.path),),

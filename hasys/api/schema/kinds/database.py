@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from hasys.api.schema.kinds.base import RESTARTS_COLUMN, Column, ResourceKind, format_argv
 from hasys.api.schema.protobuf_conversion import seconds_of
+from hasys.model.text import msg
 from hasys.v1 import objects_pb2 as pb
 
 KIND = ResourceKind[pb.Database](
@@ -12,7 +13,7 @@ KIND = ResourceKind[pb.Database](
     plural="databases",
     aliases=("db", "dbs"),
     message=pb.Database,
-    farm_obstacle="every node would start it on data of its own",
+    farm_obstacle=msg("validation.farm_database", "every node would start it with its own data"),
     editable=("startTimeout", "stopTimeout", "statusTimeout", "checkInterval", "restart"),
     start_duration=lambda database: seconds_of(database.spec, "start_timeout"),
     columns=(

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.kinds.base import Column, Ref, ResourceKind
+from hasys.model.text import msg
 from hasys.v1 import objects_pb2 as pb
 
 if TYPE_CHECKING:
@@ -17,11 +18,23 @@ def _check_in_state(ref: Ref, dns_name: pb.DnsName, state: PendingState) -> Iter
     known = [member.name for member in state.resources(ref.group) if member.kind == "VirtualIP"]
     for index, name in enumerate(dns_name.spec.addresses):
         if name not in known:
-            message = f"group {ref.group!r} has no VirtualIP {name!r}: it has {', '.join(sorted(known)) or 'none'}"
+            message = msg(
+                "validation.unknown_virtual_ip",
+                "group {group!r} has no VirtualIP {name!r} (available: {names})",
+                group=ref.group,
+                name=name,
+                names=", ".join(sorted(known)) or msg("validation.none", "none"),
+            )
             yield f"spec.addresses[{index}]", message
     for other, obj in state.objects(ref.kind):
         if other != ref and _claims(obj.dns_name) == _claims(dns_name):
-            message = f"{dns_name.spec.name} belongs to {other} of group {other.group!r} already"
+            message = msg(
+                "validation.already_claimed",
+                "{value} is already used by {other} of group {group!r}",
+                value=dns_name.spec.name,
+                other=other,
+                group=other.group,
+            )
             yield "spec.name", message + state.prune_hint(other, ref)
 
 
@@ -37,7 +50,7 @@ KIND = ResourceKind[pb.DnsName](
     message=pb.DnsName,
     level=15,
     check_in_state=_check_in_state,
-    farm_obstacle="its address is the same on every node",
+    farm_obstacle=msg("validation.farm_dns_name", "its address is the same on every node"),
     claims=_claims,
     awaits_release=False,
     editable=("ttl", "addresses"),

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.kinds.base import Column, Ref, Resource, ResourceKind
+from hasys.model.text import msg
 from hasys.v1 import objects_pb2 as pb
 
 if TYPE_CHECKING:
@@ -20,24 +21,60 @@ def _check_spec(spec: pb.LoadBalancerSpec) -> Iterator[Problem]:
     for index, server in enumerate(spec.servers):
         path, address, port = f"spec.servers[{index}]", ipaddress.ip_address(server.address), server.port or spec.port
         if address.version != virtual_address.version:
-            yield f"{path}.address", f"{address} and {virtual_address} are of different versions of IP: use one"
+            yield (
+                f"{path}.address",
+                msg(
+                    "validation.ip_version_mismatch",
+                    "{address} and {virtual_address} have different IP versions: use only one version",
+                    address=address,
+                    virtual_address=virtual_address,
+                ),
+            )
         elif address == virtual_address:
-            yield f"{path}.address", f"{address} is the address of the balancer: name the server's own"
+            yield (
+                f"{path}.address",
+                msg(
+                    "validation.server_is_balancer",
+                    "{address} is the load balancer's address: use the server's own address",
+                    address=address,
+                ),
+            )
         if (str(address), port) in seen:
-            yield f"{path}.address", f"{address} port {port} is named twice"
+            yield (
+                f"{path}.address",
+                msg("validation.duplicate_server", "{address} port {port} is listed twice", address=address, port=port),
+            )
         seen.add((str(address), port))
         if port != spec.port and spec.forwarding != pb.LoadBalancerSpec.NAT:
-            yield f"{path}.port", f"{port} is not the balancer's port, {spec.port}: only forwarding: NAT changes it"
+            yield (
+                f"{path}.port",
+                msg(
+                    "validation.port_needs_nat",
+                    "{port} differs from the load balancer's port {balancer_port}: this requires forwarding: NAT",
+                    port=port,
+                    balancer_port=spec.port,
+                ),
+            )
     checks = [("spec.check", spec.check)]
     checks += [(f"spec.servers[{index}].check", server.check) for index, server in enumerate(spec.servers)]
     for path, health_check in checks:
         if health_check.tcp.send and not health_check.tcp.expect:
-            yield f"{path}.tcp.send", "nothing is expected in return: give expect too"
+            yield (
+                f"{path}.tcp.send",
+                msg("validation.send_needs_expect", "requires an expected response: set expect too"),
+            )
         if health_check.HasField("http") and not (health_check.http.path or "/").startswith("/"):
-            yield f"{path}.http.path", "must begin with '/'"
+            yield f"{path}.http.path", msg("validation.http_path_relative", "must begin with '/'")
         for index, status in enumerate(health_check.http.statuses):
             if not 100 <= status <= 599:
-                yield f"{path}.http.statuses[{index}]", f"{status} is no HTTP status: 100 to 599"
+                yield (
+                    f"{path}.http.statuses[{index}]",
+                    msg(
+                        "validation.invalid_http_status",
+                        "{status} is not an HTTP status code: use 100 to 599",
+                        status=status,
+                    ),
+                )
 
 
 def _check_in_state(ref: Ref, balancer: pb.LoadBalancer, state: PendingState) -> Iterator[Problem]:
@@ -47,7 +84,14 @@ def _check_in_state(ref: Ref, balancer: pb.LoadBalancer, state: PendingState) ->
         return
     yield from state.check_exclusive(ref, balancer)
     if group.spec.mode == pb.GroupSpec.Farm:
-        yield "kind", f"group {group.metadata.name!r} is a Farm, which shares its clients by itself"
+        yield (
+            "kind",
+            msg(
+                "validation.farm_load_balancer",
+                "group {group!r} is a Farm, which already distributes its clients",
+                group=group.metadata.name,
+            ),
+        )
         return
     group_nodes = {node.name for node in group.spec.nodes}
     node_by_address = {
@@ -60,14 +104,28 @@ def _check_in_state(ref: Ref, balancer: pb.LoadBalancer, state: PendingState) ->
         if server.address in node_by_address:
             yield (
                 f"spec.servers[{index}].address",
-                f"{server.address} is node {node_by_address[server.address]!r} of the group, "
-                "which drops what is not for it: name machines outside of the group",
+                msg(
+                    "validation.server_is_group_node",
+                    "{address} belongs to node {node!r} of the group, which drops packets that are not meant "
+                    "for it: use servers outside the group",
+                    address=server.address,
+                    node=node_by_address[server.address],
+                ),
             )
     members = state.resources(ref.group).values()
     addresses = [member.spec.address for member in members if isinstance(member, pb.VirtualIP)]
     if not any(_is_same_address(spec.address, address) for address in addresses):
-        address_list = ", ".join(addresses) or "none"
-        yield "spec.address", f"{spec.address} is no VirtualIP of group {group.metadata.name!r}: it has {address_list}"
+        address_list = ", ".join(addresses) or msg("validation.none", "none")
+        yield (
+            "spec.address",
+            msg(
+                "validation.balancer_address_unknown",
+                "{address} is not a VirtualIP of group {group!r} (available: {names})",
+                address=spec.address,
+                group=group.metadata.name,
+                names=address_list,
+            ),
+        )
 
 
 def _check_start_order(members: Mapping[Ref, Resource]) -> Iterator[tuple[Ref, str, str]]:
@@ -84,7 +142,15 @@ def _check_start_order(members: Mapping[Ref, Resource]) -> Iterator[tuple[Ref, s
         for balancer in balancers:
             name = balancer.metadata.name
             if _is_same_address(balancer.spec.address, member.spec.address) and name not in predecessors:
-                yield ref, "spec.after", f"the address comes after its LoadBalancer: write {name} here"
+                yield (
+                    ref,
+                    "spec.after",
+                    msg(
+                        "validation.address_before_balancer",
+                        "the address must start after its LoadBalancer: add {name} here",
+                        name=name,
+                    ),
+                )
 
 
 def _is_same_address(address: str, with_prefix: str) -> bool:

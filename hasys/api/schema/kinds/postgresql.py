@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.kinds.base import Column, Ref, ResourceKind
+from hasys.model.text import msg
 from hasys.v1 import objects_pb2 as pb
 
 if TYPE_CHECKING:
@@ -31,7 +32,7 @@ KIND = ResourceKind[pb.PostgreSQL](
     message=pb.PostgreSQL,
     level=4,
     check_in_state=_check_in_state,
-    farm_obstacle="a database has one primary",
+    farm_obstacle=msg("validation.farm_postgresql", "a database has only one primary"),
     claims=lambda database: {"cluster": database.spec.cluster},
     has_replicas=True,
     editable=("alone", "restart"),

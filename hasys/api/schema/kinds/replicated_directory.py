@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.kinds.base import Column, Ref, ResourceKind
+from hasys.model.text import msg
 from hasys.v1 import objects_pb2 as pb
 
 if TYPE_CHECKING:
@@ -47,7 +48,7 @@ KIND = ResourceKind[pb.ReplicatedDirectory](
     message=pb.ReplicatedDirectory,
     level=9,
     check_in_state=_check_in_state,
-    farm_obstacle="every node would write into it",
+    farm_obstacle=msg("validation.farm_directory", "every node would write to it"),
     mount_point=lambda directory: directory.spec.path,
     has_replicas=True,
     editable=("compareEvery", "joinLimit"),

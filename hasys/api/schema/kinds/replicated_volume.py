@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from hasys.api.schema.kinds.base import Column, ResourceKind
 from hasys.api.schema.protobuf_conversion import seconds_of
+from hasys.model.text import msg
 from hasys.v1 import objects_pb2 as pb
 
 KIND = ResourceKind[pb.ReplicatedVolume](
@@ -14,7 +15,7 @@ KIND = ResourceKind[pb.ReplicatedVolume](
     message=pb.ReplicatedVolume,
     level=2,
     check_in_state=lambda ref, volume, state: state.check_mount(ref, volume, "spec.mountPoint"),
-    farm_obstacle="every node would mount it",
+    farm_obstacle=msg("validation.farm_mount", "every node would mount it"),
     claims=lambda volume: {"device": volume.spec.device, "drbdResource": volume.spec.drbd_resource},
     mount_point=lambda volume: volume.spec.mount_point,
     editable=("promoteTimeout", "checkTimeout", "mountTimeout", "killAfter", "unmountTimeout"),

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from hasys.api.schema.kinds.base import Column, ResourceKind
 from hasys.api.schema.protobuf_conversion import seconds_of
+from hasys.model.text import msg
 from hasys.v1 import objects_pb2 as pb
 
 KIND = ResourceKind[pb.SharedDisk](
@@ -13,7 +14,7 @@ KIND = ResourceKind[pb.SharedDisk](
     aliases=("disk", "disks"),
     message=pb.SharedDisk,
     check_in_state=lambda ref, disk, state: state.check_mount(ref, disk, "spec.mountPoint"),
-    farm_obstacle="every node would mount it",
+    farm_obstacle=msg("validation.farm_mount", "every node would mount it"),
     claims=lambda disk: {"device": disk.spec.device},
     mount_point=lambda disk: disk.spec.mount_point,
     editable=("checkTimeout", "mountTimeout", "killAfter", "unmountTimeout"),

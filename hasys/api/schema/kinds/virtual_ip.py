@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 from hasys.api.schema.kinds.base import Column, Ref, ResourceKind
 from hasys.model import cluster_level
 from hasys.model.addresses import strip_prefix
+from hasys.model.text import msg
 from hasys.v1 import objects_pb2 as pb
 
 if TYPE_CHECKING:
@@ -31,31 +32,72 @@ def check_nodes(spec: pb.VirtualIPSpec, group: pb.Group) -> Iterator[Problem]:
         if node not in candidates:
             yield (
                 f"spec.nodes[{index}]",
-                f"group {group.metadata.name!r} cannot run on {node!r}: only on {candidate_list}",
+                msg(
+                    "validation.node_not_candidate",
+                    "group {group!r} cannot run on {node!r}, only on {names}",
+                    group=group.metadata.name,
+                    node=node,
+                    names=candidate_list,
+                ),
             )
     if spec.nodes and group.spec.mode == pb.GroupSpec.Farm:
-        yield "spec.nodes", "every node of a farm has its address: take it out"
+        yield (
+            "spec.nodes",
+            msg("validation.farm_address_nodes", "every node of a farm has the address: remove this field"),
+        )
 
 
 def _check_interfaces(spec: pb.VirtualIPSpec, group: pb.Group, state: PendingState) -> Iterator[Problem]:
     if not spec.interface.per_node:
         if not spec.interface.name:
-            yield "spec.interface", "is missing: name the interface that gets the address"
+            yield (
+                "spec.interface",
+                msg("validation.interface_missing", "is missing: specify the interface for the address"),
+            )
         return
     for name in sorted(spec.interface.per_node):
         if state.stored.node(name) is None:
-            yield f"spec.interface.{name}", f"node {name!r} does not exist: use {state.node_list()}"
+            yield (
+                f"spec.interface.{name}",
+                msg(
+                    "validation.unknown_node",
+                    "node {node!r} does not exist: use {names}",
+                    node=name,
+                    names=state.node_list(),
+                ),
+            )
     for name in spec.nodes or [node.name for node in group.spec.nodes]:
         if name not in spec.interface.per_node:
-            yield "spec.interface", f"names no interface for node {name!r}, where the group can run"
+            yield (
+                "spec.interface",
+                msg(
+                    "validation.node_interface_missing",
+                    "has no interface for node {node!r}, where the group can run",
+                    node=name,
+                ),
+            )
 
 
 def _check_address(ref: Ref, address: str, state: PendingState) -> Iterator[Problem]:
     for obj in state.stored.list("Node"):
         if any(_is_same_address(address, node_address) for node_address in obj.node.spec.addresses):
-            yield "spec.address", f"{address} is the address of node {obj.node.metadata.name!r}: use a free one"
+            yield (
+                "spec.address",
+                msg(
+                    "validation.node_address",
+                    "{address} is the address of node {node!r}: use a free address",
+                    address=address,
+                    node=obj.node.metadata.name,
+                ),
+            )
     for other in state.claim_address(ref, address):
-        message = f"{address} belongs to {other} of group {other.group!r} already: use a free one"
+        message = msg(
+            "validation.address_in_use",
+            "{address} is already used by {other} of group {group!r}: use a free address",
+            address=address,
+            other=other,
+            group=other.group,
+        )
         yield "spec.address", message + state.prune_hint(other, ref)
 
 
@@ -78,7 +120,11 @@ KIND = ResourceKind[pb.VirtualIP](
     plural="virtualips",
     aliases=("vip", "vips"),
     message=pb.VirtualIP,
-    feature_level=lambda vip: ("an address of some nodes", cluster_level.SITE_TAKEOVER) if vip.spec.nodes else None,
+    feature_level=lambda vip: (
+        (msg("feature.virtual_ip_nodes", "limiting a VirtualIP to some nodes"), cluster_level.SITE_TAKEOVER)
+        if vip.spec.nodes
+        else None
+    ),
     check_in_state=_check_in_state,
     claims=lambda vip: {"address": strip_prefix(vip.spec.address)},
     editable=("address", "interface", "announceInterval", "wayIn"),
