@@ -17,6 +17,7 @@ from hasys.api.client.impersonation import ON_BEHALF_KEY, UserIdentity, decode_u
 from hasys.api.schema import string_formats
 from hasys.api.schema.errors import NO_ROLE, Denied, Invalid, NotAMember
 from hasys.model import compat
+from hasys.model.text import msg
 from hasys.v1 import objects_pb2 as pb
 
 ADMIN, NODE, USER, MANAGER = "admin", "node", "person", "manager"
@@ -104,12 +105,27 @@ class Caller:
     def require_admin(self, action: str) -> None:
         """Raise :class:`Denied` unless the caller is unrestricted. ``action`` names the request in the message."""
         if not self.is_unrestricted:
-            raise Denied(f"{self.actor} may not {action}: use an admin certificate")
+            raise Denied(
+                msg(
+                    "authorization.admin_required",
+                    "{actor} is not allowed to {action}: use an admin certificate",
+                    actor=self.actor,
+                    action=action,
+                )
+            )
 
     def require_node(self, node: str, action: str) -> None:
         """Raise :class:`Denied` unless the caller is ``node`` itself or is unrestricted."""
         if not self.is_unrestricted and (self.role, self.name) != (NODE, node):
-            raise Denied(f"{self.actor} may not {action} for node {node!r}: use that node's certificate")
+            raise Denied(
+                msg(
+                    "authorization.other_node",
+                    "{actor} is not allowed to {action} for node {node!r}: use that node's certificate",
+                    actor=self.actor,
+                    action=action,
+                    node=node,
+                )
+            )
 
     def forwarding_metadata(self) -> list[tuple[str, str]]:
         """Return the metadata that identifies this caller to the leader when a follower forwards the request."""
@@ -155,29 +171,47 @@ class Authenticator:
         if on_behalf is None:
             return caller
         if caller.role not in (ADMIN, MANAGER):
-            raise Denied(f"{caller.actor} may not ask for others: that takes the certificate of a manager")
+            raise Denied(
+                msg(
+                    "authentication.impersonation_denied",
+                    "{actor} is not allowed to act on behalf of other users: a manager certificate is required",
+                    actor=caller.actor,
+                )
+            )
         return replace(caller, user=decode_user(on_behalf))
 
     def _from_certificate(self, subject: bytes | None, pem: bytes | None) -> Caller:
         if subject is None:
-            raise Denied("no client certificate: use the one that 'hasys init' wrote")
+            raise Denied(
+                msg("authentication.no_certificate", "no client certificate: use the one that 'hasys init' created")
+            )
         attributes = parse_subject(subject)
         if attributes.get("O") != self._organization:
-            raise Denied("the client certificate is of another cluster")
+            raise Denied(msg("authentication.other_cluster", "the client certificate belongs to another cluster"))
         role, name = attributes.get("OU", ""), attributes.get("CN", "")
         if role not in (ADMIN, NODE, USER, MANAGER) or not name:
             raise Denied(NO_ROLE)
         if role == NODE and name not in self._members:
-            raise NotAMember(f"node {name!r} {compat.NOT_A_MEMBER}")
+            raise NotAMember(
+                msg(
+                    "authentication.not_a_member", "node {name!r} {en_phrase}", name=name, en_phrase=compat.NOT_A_MEMBER
+                )
+            )
         return _make_caller(role, name, _fingerprint(pem) if role == MANAGER and pem else "")
 
     def _from_forwarded(self, store: Caller, forwarded: str, certificate: str) -> Caller:
         """Return the original caller of a request that ``store`` forwarded."""
         if store.role != NODE or not self._members[store.name]:
-            raise Denied(f"{store.name!r} may not pass on requests of others")
+            raise Denied(
+                msg("authentication.forwarding_denied", "{name!r} is not allowed to forward requests", name=store.name)
+            )
         role, _, name = forwarded.partition("/")
         if role not in (ADMIN, NODE, USER, MANAGER) or not name:
-            raise Denied("the passed-on caller cannot be read")
+            raise Denied(
+                msg(
+                    "authentication.invalid_forwarded_caller", "the caller identity of the forwarded request is invalid"
+                )
+            )
         name = unquote(name) if role == USER else name
         return replace(_make_caller(role, name, certificate if role == MANAGER else ""), forwarded=True)
 
@@ -186,7 +220,7 @@ def _make_caller(role: str, name: str, certificate: str) -> Caller:
     if role != USER:
         return Caller(role, name, certificate=certificate)
     if string_formats.check_user_name(name):
-        raise Denied("the client certificate names no person")
+        raise Denied(msg("authentication.invalid_user", "the client certificate has no valid user name"))
     return Caller(role, name, user=UserIdentity(name))
 
 
@@ -203,7 +237,14 @@ def get_request_id(metadata: Iterable[tuple[str, str | bytes]] | None) -> str:
     for key, value in metadata or ():
         if key == REQUEST_ID_KEY:
             if not isinstance(value, str) or not _REQUEST_ID.fullmatch(value):
-                raise Invalid((), f"metadata {REQUEST_ID_KEY}: give up to 40 digits and letters a to f")
+                raise Invalid(
+                    (),
+                    msg(
+                        "api.invalid_request_id",
+                        "metadata {key}: expected up to 40 hexadecimal digits (0-9, a-f)",
+                        key=REQUEST_ID_KEY,
+                    ),
+                )
             return value
     return ""
 

@@ -14,6 +14,7 @@ from grpc_health.v1 import health_pb2
 from hasys.api.client.caller_authentication import LEADER_HEALTH_SERVICE
 from hasys.api.client.tls import CHANNEL_OPTIONS, TlsIdentity
 from hasys.model.errors import HasysError, NoMajority, Unknown
+from hasys.model.text import msg
 from hasys.util import cancellation
 
 CONNECT_TIMEOUT = 1.0
@@ -149,7 +150,9 @@ async def await_response(call: Any) -> Any:
         future.add_done_callback(lambda done: done.cancelled() or done.exception())
         if cancellation.is_task_cancelling():
             raise
-        raise Unknown("the connection was closed before the answer") from None
+        raise Unknown(
+            msg("api_client.closed_before_response", "the connection was closed before a response arrived")
+        ) from None
 
 
 def _serialize(message: Message) -> bytes:

@@ -12,6 +12,7 @@ import yaml
 from hasys.config import Member, NodeConfig
 from hasys.config.node_yaml_parser import read_yaml
 from hasys.model.errors import ConfigRefused
+from hasys.model.text import msg
 from hasys.util.files import check_private, read_text
 
 TIMEOUT = 5.0
@@ -48,21 +49,40 @@ def load_context(path: Path | str) -> Context:
     try:
         raw = read_yaml(read_text(path))
     except OSError as e:
-        raise ConfigRefused(f"{path}: {e.strerror}: give the client.yaml that 'hasys init' wrote") from None
+        raise ConfigRefused(
+            msg(
+                "client_config.unreadable",
+                "{path}: {cause}: specify the client.yaml that 'hasys init' created",
+                path=path,
+                cause=e.strerror,
+            )
+        ) from None
     except yaml.YAMLError:
-        raise ConfigRefused(f"{path}: not YAML: give the client.yaml that 'hasys init' wrote") from None
+        raise ConfigRefused(
+            msg(
+                "client_config.invalid_yaml",
+                "{path}: invalid YAML: specify the client.yaml that 'hasys init' created",
+                path=path,
+            )
+        ) from None
     servers = raw.get("servers") if isinstance(raw, dict) else None
     tls = raw.get("tls", {}) if isinstance(raw, dict) else None
     if not isinstance(servers, list) or not servers or not all(isinstance(server, str) for server in servers):
-        raise ConfigRefused(f"{path}: servers: expected a list of IP:PORT")
+        raise ConfigRefused(
+            msg("client_config.invalid_servers", "{path}: servers: expected a list of IP:PORT", path=path)
+        )
     if not isinstance(tls, dict):
-        raise ConfigRefused(f"{path}: tls: expected a mapping with ca, certificate, key")
+        raise ConfigRefused(
+            msg("client_config.invalid_tls", "{path}: tls: expected a mapping with ca, certificate, key", path=path)
+        )
     base = path.resolve().parent
     files = {}
     for name, default in (("ca", "ca.crt"), ("certificate", "client.crt"), ("key", "client.key")):
         value = tls.get(name, default)
         if not isinstance(value, str) or not value:
-            raise ConfigRefused(f"{path}: tls.{name}: expected the name of a file")
+            raise ConfigRefused(
+                msg("client_config.invalid_file_name", "{path}: tls.{name}: expected a file name", path=path, name=name)
+            )
         files[name] = base / value
     with contextlib.suppress(OSError):  # a missing key is reported when it is read
         check_private(files["key"])

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 
 from hasys.api.schema import string_formats
 from hasys.api.schema.errors import Invalid
+from hasys.model.text import msg
 
 ON_BEHALF_KEY = "hasys-on-behalf"
 """The metadata key whose value looks like ``{"person": "kim", "groups": ["operators"]}``.
@@ -32,7 +33,13 @@ class UserIdentity:
         value = json.dumps({"person": self.name, "groups": self.groups}, separators=(",", ":"))
         if len(value) > MAX_VALUE_BYTES:
             raise Invalid(
-                (), f"{self.name[:40]}: {len(self.groups)} groups are too many: name those that have an Access"
+                (),
+                msg(
+                    "authentication.too_many_user_groups",
+                    "user {name} has too many groups ({count}): send only the groups that an Access names",
+                    name=self.name[:40],
+                    count=len(self.groups),
+                ),
             )
         return value
 
@@ -48,7 +55,15 @@ def validated_user(name: str, groups: Iterable[str] = ()) -> UserIdentity:
 
 def decode_user(value: str | bytes) -> UserIdentity:
     """Parse the metadata value of a manager's call. Raise ``Invalid`` if it is malformed."""
-    error = Invalid((), f'metadata {ON_BEHALF_KEY}: write {{"person": "NAME", "groups": ["GROUP"]}}')
+    error = Invalid(
+        (),
+        msg(
+            "authentication.invalid_user_metadata",
+            "metadata {key}: expected {example}",
+            key=ON_BEHALF_KEY,
+            example='{"person": "NAME", "groups": ["GROUP"]}',
+        ),
+    )
     try:
         data = json.loads(value)
     except (ValueError, RecursionError):

@@ -19,6 +19,7 @@ from hasys.api.join.token import parse_token
 from hasys.config.member_conversion import member_from
 from hasys.config.node_yaml_parser import read_yaml
 from hasys.model.errors import Refused, TimedOut, Unreached
+from hasys.model.text import msg
 from hasys.util.files import PUBLIC_MODE, read_text, replace_file, sync_directory, write_new
 
 if TYPE_CHECKING:
@@ -48,7 +49,7 @@ async def join_manager(token: str, folder: Path | Callable[[str], Path]) -> Path
         except BaseException:
             enrollment.discard()
             raise
-    assert enrollment.directory is not None, "the door knows a new number only from us"
+    assert enrollment.directory is not None, "the join server can only know a new attempt ID from this process"
     return enrollment.directory
 
 
@@ -72,7 +73,9 @@ def _write_servers(directory: Path, servers: Sequence[str]) -> None:
     settings = read_yaml(read_text(directory / "client.yaml"))
     text = yaml.safe_dump({**settings, "servers": list(servers)}, sort_keys=False, default_flow_style=None)
     replace_file(
-        directory / "client.yaml", f"# Client settings; any of the servers serves.\n{text}".encode(), PUBLIC_MODE
+        directory / "client.yaml",
+        f"# Client settings. Any of the servers accepts requests.\n{text}".encode(),
+        PUBLIC_MODE,
     )
 
 
@@ -85,17 +88,35 @@ class _Enrollment:
 
     def check(self, offer: JoinOffer) -> None:
         if not offer.manager:
-            raise Refused(f"this token is for the server {offer.member}: type 'hasys join TOKEN' there")
+            raise Refused(
+                msg(
+                    "enrollment.member_token",
+                    "this token is for member {member}: run 'hasys join TOKEN' on that machine",
+                    member=offer.member,
+                )
+            )
 
     def save(self, offer: JoinOffer, files: dict[str, str]) -> None:
         """Save the files atomically and durably."""
         if files.keys() != EXPECTED_FILES:
-            raise Refused("what came is no folder for a manager: is something between that reads along?")
+            raise Refused(
+                msg(
+                    "enrollment.unexpected_files",
+                    "the received files are not a manager's configuration: check whether a proxy intercepts "
+                    "the connection",
+                )
+            )
         if self.directory is not None:  # a retry delivered the same files
             return
         directory = self._destination if isinstance(self._destination, Path) else self._destination(offer.cluster)
         if directory.exists():
-            raise Refused(f"{directory} exists: nothing is overwritten, choose another folder")
+            raise Refused(
+                msg(
+                    "enrollment.directory_exists",
+                    "{directory} already exists and will not be overwritten: choose another directory",
+                    directory=directory,
+                )
+            )
         directory.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         staging = Path(tempfile.mkdtemp(prefix=".join-", dir=directory.parent))
         try:
@@ -109,7 +130,14 @@ class _Enrollment:
             staging.rename(directory)
             sync_directory(directory.parent)
         except OSError as e:
-            raise Refused(f"{directory}: {e.strerror}: nothing was kept, the token stays good") from None
+            raise Refused(
+                msg(
+                    "enrollment.save_failed",
+                    "{directory}: {cause}; nothing was saved, and the token is still valid",
+                    directory=directory,
+                    cause=e.strerror,
+                )
+            ) from None
         finally:
             shutil.rmtree(staging, ignore_errors=True)
         self.directory = directory

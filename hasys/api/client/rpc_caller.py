@@ -17,7 +17,9 @@ from hasys.api.client.context import Context
 from hasys.api.client.retry import UNREACHABLE_TIMEOUT, Backoff, FirstResponseDeadline
 from hasys.api.client.tls import MAX_MESSAGE_BYTES, TlsIdentity
 from hasys.api.schema.errors import Older, Relist, TooLarge, from_status
+from hasys.api.schema.prose_fields import clear_codes
 from hasys.model.errors import HasysError, NoMajority, NotFound, Refused, TimedOut, Unavailable, Unknown, Unreached
+from hasys.model.text import concat, msg
 from hasys.util import cancellation
 
 CONNECT_STAGGER_SECONDS = 0.15
@@ -156,13 +158,25 @@ class ServerPool:
                 error = from_status(e)
                 if e.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
                     server.penalize()  # it may be frozen while others work
-                    detail = f" ({last_error})" if last_error is not None else ""
-                    raise TimedOut(f"no answer within {timeout:g} s; the request may still be done{detail}") from None
+                    detail = concat(" (", str(last_error), ")") if last_error is not None else ""
+                    raise TimedOut(
+                        msg(
+                            "api_client.deadline_exceeded",
+                            "no response within {seconds:g} s; the request may still be applied",
+                            seconds=timeout,
+                        )
+                        + detail
+                    ) from None
                 if isinstance(error, NotFound) and maybe_applied and absent is not None:
                     return absent()
                 if e.code() not in _RETRYABLE_CODES and not self._can_try_newer_server(error, server, older_servers):
                     if maybe_applied and changes and isinstance(error, Refused):
-                        detail = f"an earlier attempt may have been done: its answer was lost; sent again: {error}"
+                        detail = msg(
+                            "api_client.retry_refused",
+                            "an earlier attempt may have been applied, but its response was lost; the "
+                            "retry failed: {error}",
+                            error=error,
+                        )
                         raise TimedOut(detail) from None
                     raise error from None
                 maybe_applied = maybe_applied or isinstance(error, Unknown)
@@ -187,8 +201,19 @@ class ServerPool:
             return fallback
         if maybe_applied:
             waited = min(timeout, loop.time() - started)
-            raise TimedOut(f"no answer within {waited:.1f} s; the request may have been done: {last_error}")
-        raise last_error if last_error is not None else TimedOut(f"no server answered within {timeout:g} s")
+            raise TimedOut(
+                msg(
+                    "api_client.outcome_unknown",
+                    "no response within {seconds:.1f} s; the request may have been applied: {error}",
+                    seconds=waited,
+                    error=last_error,
+                )
+            )
+        raise (
+            last_error
+            if last_error is not None
+            else TimedOut(msg("api_client.timed_out", "no server responded within {seconds:g} s", seconds=timeout))
+        )
 
     async def stream(self, path: str, request: Message, response: type[ResponseT]) -> AsyncGenerator[ResponseT, None]:
         """Yield the responses of one stream from one server. The stream is not resumed if the connection breaks."""
@@ -202,7 +227,9 @@ class ServerPool:
         except asyncio.CancelledError:
             if cancellation.is_task_cancelling():
                 raise
-            raise Unknown("the connection was closed before the end") from None
+            raise Unknown(
+                msg("api_client.stream_closed", "the connection was closed before the stream ended")
+            ) from None
         finally:
             call.cancel()
 
@@ -357,7 +384,11 @@ class ServerPool:
         finally:
             for task in connecting:
                 task.cancel()
-        raise Unreached(f"no server reached: tried {', '.join(self.context.servers)}")
+        raise Unreached(
+            msg(
+                "api_client.unreachable", "no server is reachable: tried {names}", names=", ".join(self.context.servers)
+            )
+        )
 
 
 def _start_idle_timer(server: ServerConnection, call: Any, timeout: float | None) -> asyncio.TimerHandle | None:
@@ -371,7 +402,19 @@ def _start_idle_timer(server: ServerConnection, call: Any, timeout: float | None
 
 
 def _check_size(request: Message) -> None:
-    """Raise ``TooLarge`` if no server would accept the request. gRPC's own message for this case is unhelpful."""
+    """Raise ``TooLarge`` if no server would accept the request. gRPC's own message for this case is unhelpful.
+
+    The codes of messages are optional, so they are first removed from a request that is too large.
+    """
+    if request.ByteSize() > MAX_MESSAGE_BYTES:
+        clear_codes(request)
     if (size := request.ByteSize()) > MAX_MESSAGE_BYTES:
-        limit = f"at most {MAX_MESSAGE_BYTES >> 20} MiB: split it"
-        raise TooLarge(f"the request is {size / 2**20:.1f} MiB large: {limit}")
+        limit = MAX_MESSAGE_BYTES >> 20
+        raise TooLarge(
+            msg(
+                "api_client.request_too_large",
+                "the request is too large ({size:.1f} MiB, at most {limit} MiB): split it",
+                size=size / 2**20,
+                limit=limit,
+            )
+        )

@@ -10,6 +10,7 @@ from pathlib import Path
 import grpc
 
 from hasys.model.errors import ConfigRefused
+from hasys.model.text import concat, msg
 from hasys.util.files import signature
 
 log = logging.getLogger(__name__)
@@ -54,7 +55,7 @@ class TlsIdentity:
             try:
                 pems = self._read()
             except ConfigRefused as e:
-                log.warning("the certificate stays the earlier one: %s", e)
+                log.warning("keeping the previous certificate: %s", e)
                 self._last_signature = current
                 return False
             if current != self._signature():  # replaced during the read; retry next time
@@ -96,7 +97,14 @@ class TlsIdentity:
             probe.load_verify_locations(ca_file)
         except (ssl.SSLError, OSError) as e:
             names = f"{certificate_file}, {key_file}, {ca_file}"
-            raise ConfigRefused(f"{names}: do not belong together or are damaged ({e.strerror or e})") from None
+            raise ConfigRefused(
+                msg(
+                    "api_tls.files_mismatch",
+                    "{names}: the files do not match or are corrupt ({cause})",
+                    names=names,
+                    cause=e.strerror or e,
+                )
+            ) from None
         return ca, certificate, key
 
 
@@ -105,9 +113,9 @@ def read_pem(field: str, path: Path) -> bytes:
     try:
         data = path.read_bytes()
     except OSError as e:
-        raise ConfigRefused(f"{field}: {path}: {e.strerror}") from None
+        raise ConfigRefused(concat(field, ": ", path, ": ", e.strerror)) from None
     if b"-----BEGIN " not in data:
-        raise ConfigRefused(f"{field}: {path} is no PEM file")
+        raise ConfigRefused(msg("api_tls.not_pem", "{field}: {path} is not a PEM file", field=field, path=path))
     return data
 
 

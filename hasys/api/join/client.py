@@ -22,6 +22,7 @@ from hasys.api.join.protocol import (
 from hasys.api.join.token import JoinToken
 from hasys.config import endpoint
 from hasys.model.errors import ConfigRefused, Refused, TimedOut, Unreached
+from hasys.model.text import msg, restore_codes
 
 CONNECT_TIMEOUT = 8.0
 """The connection timeout in seconds, which allows for three TCP attempts."""
@@ -68,11 +69,26 @@ async def fetch_files(token: JoinToken, handler: JoinHandler) -> None:
         async with asyncio.timeout(EXCHANGE_TIMEOUT):
             await _exchange(token, reader, writer, handler)
     except TimeoutError:
-        raise TimedOut(f"{server} stopped answering: type the same line again") from None
+        raise TimedOut(
+            msg("join_client.timed_out", "{server} stopped responding: run the same command again", server=server)
+        ) from None
     except ConnectionError:
-        raise Unreached(f"the connection to {server} broke: type the same line again") from None
+        raise Unreached(
+            msg(
+                "join_client.connection_lost",
+                "the connection to {server} was lost: run the same command again",
+                server=server,
+            )
+        ) from None
     except JoinProtocolError as e:
-        raise Refused(f"{server}: {e}: type the same line again; is something between that reads along?") from None
+        raise Refused(
+            msg(
+                "join_client.protocol_error",
+                "{server}: {error}; run the same command again, and check whether a proxy intercepts the connection",
+                server=server,
+                error=e,
+            )
+        ) from None
     finally:
         writer.transport.abort()
 
@@ -89,22 +105,50 @@ async def _connect(token: JoinToken, server: str) -> tuple[asyncio.StreamReader,
             return await asyncio.open_connection(token.address, token.port, ssl=tls, limit=MAX_RESPONSE_BYTES)
     except TimeoutError:
         raise Unreached(
-            f"{server} does not answer: is that machine on, is this one on its network,"
-            f" and does its firewall let TCP port {token.port} in?"
+            msg(
+                "join_client.no_response",
+                "{server} does not respond: check that the machine is running, that this machine is on its "
+                "network, and that its firewall allows TCP port {port}",
+                server=server,
+                port=token.port,
+            )
         ) from None
     except ConnectionRefusedError:
-        raise Unreached(f"nobody waits at {server}: the token's hour is over, or {_RESTARTED_HINT}") from None
+        raise Unreached(
+            msg(
+                "join_client.connection_refused",
+                "no join server is listening on {server}: the token expired after one hour, or {advice}",
+                server=server,
+                advice=_RESTARTED_HINT,
+            )
+        ) from None
     except ssl.SSLError:
-        raise Refused(f"what answers at {server} is not hasys: is the address right?") from None
+        raise Refused(
+            msg("join_client.not_hasys", "the server at {server} is not hasys: check the address", server=server)
+        ) from None
     except ConnectionError:
         raise Unreached(
-            f"{server} closed the connection: too many wrong tokens came from here, or {_RESTARTED_HINT}"
+            msg(
+                "join_client.connection_closed",
+                "{server} closed the connection: this machine sent too many invalid tokens, or {advice}",
+                server=server,
+                advice=_RESTARTED_HINT,
+            )
         ) from None
     except OSError as e:
-        raise Unreached(f"no way to {server}: {e.strerror or e}: check this machine's network") from None
+        raise Unreached(
+            msg(
+                "join_client.unreachable",
+                "cannot reach {server}: {cause}; check this machine's network",
+                server=server,
+                cause=e.strerror or e,
+            )
+        ) from None
 
 
-_RESTARTED_HINT = "that machine was restarted: 'hasys invite NAME' there prints a new token"
+_RESTARTED_HINT = msg(
+    "join_client.server_restarted", "that machine was restarted; run 'hasys invite NAME' there to get a new token"
+)
 
 
 async def _exchange(
@@ -118,12 +162,18 @@ async def _exchange(
     await send_message(writer, {"proof": proof, "newcomer": handler.attempt_id})
     response = await receive_message(reader)
     if response.get("refused") == "unknown":
-        raise Refused(f"{token.address} does not know this token: compare it with the line there, or make a new one"
-                      " there: 'hasys invite NAME'")  # fmt: skip
+        raise Refused(
+            msg(
+                "join_client.unknown_token",
+                "{address} does not recognize this token: compare it with the printed one, or run 'hasys "
+                "invite NAME' there to get a new token",
+                address=token.address,
+            )
+        )
     if not join_protocol.is_valid_proof(
         response.get("proof"), join_protocol.compute_proof(token.secret, SERVER_SIDE, fingerprint, nonces)
     ):
-        raise JoinProtocolError("it does not know the token's secret")
+        raise JoinProtocolError(msg("join_client.invalid_proof", "the server does not know the token's secret"))
     _raise_if_refused(token, response)
     if response.get("done"):
         return
@@ -138,17 +188,36 @@ async def _exchange(
     confirmation = await receive_message(reader)
     _raise_if_refused(token, confirmation)
     if not confirmation.get("done"):
-        raise JoinProtocolError("no answer of hasys")
+        raise JoinProtocolError(msg("join_client.invalid_response", "the response is not from hasys"))
 
 
 def _raise_if_refused(token: JoinToken, response: dict[str, Any]) -> None:
     """Raise the matching error if the server's response is a refusal."""
     if response.get("refused") == "trouble":
-        raise Refused(f"{token.address} cannot hand the folder out: {response.get('why')}")
+        raise Refused(
+            msg(
+                "join_client.server_error",
+                "{address} cannot provide the configuration files: {cause}",
+                address=token.address,
+                cause=restore_codes(str(response.get("why")), str(response.get("codes", ""))),
+            )
+        )
     if response.get("refused") == "old":
-        raise ConfigRefused("the token is too old, or a newer one was made: 'hasys invite NAME' there prints another")
+        raise ConfigRefused(
+            msg(
+                "join_client.token_expired",
+                "the token has expired or was replaced: run 'hasys invite NAME' on the inviting machine to get "
+                "a new one",
+            )
+        )
     if response.get("refused") == "used":
-        raise TokenUsed("the token was used already: each is for one machine; 'hasys invite NAME' there prints another")
+        raise TokenUsed(
+            msg(
+                "join_client.token_used",
+                "the token was already used, and each is valid for one machine: run 'hasys invite NAME' on the "
+                "inviting machine to get a new one",
+            )
+        )
 
 
 class TokenUsed(ConfigRefused):
@@ -162,14 +231,16 @@ def _parse_offer(response: dict[str, Any]) -> JoinOffer:
             tuple(map(int, response["ports"])), float(response["time"]), response.get("manager") is True,
         )  # fmt: skip
     except (KeyError, TypeError, ValueError):
-        raise JoinProtocolError("no answer of hasys") from None
+        raise JoinProtocolError(msg("join_client.invalid_response", "the response is not from hasys")) from None
 
 
 def _validated_files(files: object, member: str) -> dict[str, str]:
     """Return the files after checking that each is in the member's directory or in ``client``."""
     if not isinstance(files, dict) or not files:
-        raise JoinProtocolError("no folder came")
+        raise JoinProtocolError(msg("join_client.no_files", "no files were received"))
     for name, text in files.items():
         if not _FILE_NAME.fullmatch(name) or name.split("/")[0] not in (member, "client") or not isinstance(text, str):
-            raise JoinProtocolError("a folder came that is none of hasys")
+            raise JoinProtocolError(
+                msg("join_client.unexpected_files", "the received files are not a hasys configuration")
+            )
     return files

@@ -15,6 +15,8 @@ import json
 from collections.abc import Mapping
 from typing import Any
 
+from hasys.model.text import msg
+
 VERSION = 1
 NONCE_BYTES = 32
 CLIENT_SIDE, SERVER_SIDE = "newcomer", "door"
@@ -49,7 +51,7 @@ def parse_nonce(received: object) -> bytes:
     except ValueError:
         nonce = b""
     if len(nonce) != NONCE_BYTES:
-        raise JoinProtocolError("no nonce")
+        raise JoinProtocolError(msg("join_client.invalid_nonce", "the nonce is missing or invalid"))
     return nonce
 
 
@@ -69,7 +71,7 @@ async def receive_message(reader: asyncio.StreamReader) -> dict[str, Any]:
     except asyncio.IncompleteReadError:
         raise ConnectionResetError("the connection was closed") from None
     except (asyncio.LimitOverrunError, ValueError, RecursionError):
-        raise JoinProtocolError("no answer of hasys") from None
+        raise JoinProtocolError(msg("join_client.invalid_response", "the response is not from hasys")) from None
     if not isinstance(message, dict):
-        raise JoinProtocolError("no answer of hasys")
+        raise JoinProtocolError(msg("join_client.invalid_response", "the response is not from hasys"))
     return message

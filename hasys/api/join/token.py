@@ -13,6 +13,7 @@ import secrets
 from dataclasses import dataclass
 
 from hasys.model.errors import ConfigRefused
+from hasys.model.text import msg
 
 JOIN_PORT = 7410
 """The port of the join server, unless the token names another one."""
@@ -50,8 +51,11 @@ def parse_token(text: str) -> JoinToken:
         address = str(ipaddress.ip_address(host.lower()))
     except ValueError:
         raise ConfigRefused(
-            "the token does not begin with an IP address and a hyphen, as in 192.0.2.11-7F3KQ-M2PXA-9WTRD-HB4NC:"
-            " compare it with the line that was printed"
+            msg(
+                "join_token.no_address",
+                "the token does not begin with an IP address and a hyphen, as in "
+                "192.0.2.11-7F3KQ-M2PXA-9WTRD-HB4NC: compare it with the printed token",
+            )
         ) from None
     rest = rest.replace("-", "").upper()
     port, code = (
@@ -59,12 +63,20 @@ def parse_token(text: str) -> JoinToken:
         rest[-(_SECRET_CHARS + _CHECKSUM_CHARS) :].translate(_LOOK_ALIKES),
     )
     if missing := _SECRET_CHARS + _CHECKSUM_CHARS - len(code):
-        raise ConfigRefused(f"the token is too short: {missing} characters are missing after the address")
+        raise ConfigRefused(
+            msg(
+                "join_token.too_short",
+                "the token is too short: {count} characters are missing after the address",
+                count=missing,
+            )
+        )
     if port and not re.fullmatch(r"[1-9][0-9]{0,4}", port):
-        raise ConfigRefused("the token is too long: compare it with the line that was printed")
+        raise ConfigRefused(msg("join_token.too_long", "the token is too long: compare it with the printed token"))
     secret, checksum = code[:_SECRET_CHARS], code[_SECRET_CHARS:]
     if checksum != _checksum(address, int(port or JOIN_PORT), secret):
-        raise ConfigRefused("the token is typed wrong somewhere: compare it with the line that was printed")
+        raise ConfigRefused(
+            msg("join_token.mistyped", "the token contains a typing error: compare it with the printed token")
+        )
     return JoinToken(address, int(port or JOIN_PORT), secret)
 
 
