@@ -13,6 +13,7 @@ from hasys.api.schema.errors import Fault
 from hasys.api.schema.kinds import Ref, ref_of
 from hasys.model.addresses import strip_prefix
 from hasys.model.placement_records import NodeState
+from hasys.model.text import msg
 from hasys.store.metrics import StoreMetrics
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
@@ -71,12 +72,23 @@ def _choose_interface(ref: Ref, vip: pb.VirtualIP, nodes: Iterable[str], metrics
         if len(interfaces) == 1:
             chosen[node] = interfaces.pop()
         else:
-            candidates = " and ".join(sorted(interfaces))
+            candidates = ", ".join(sorted(interfaces))
             message = (
-                f"{node} has {candidates} in {network}: name the interface"
+                msg(
+                    "validation.interface_ambiguous",
+                    "{node} has several interfaces in {network} ({names}): specify the interface",
+                    node=node,
+                    network=network,
+                    names=candidates,
+                )
                 if candidates
-                else f"{node} has no interface that is known in {network}: use an address of its network,"
-                " or name the interface"
+                else msg(
+                    "validation.no_interface_in_network",
+                    "{node} has no known interface in {network}: use an address in its network, or specify the "
+                    "interface",
+                    node=node,
+                    network=network,
+                )
             )
             yield Fault(ref, "spec.interface", message)
     if len(set(chosen.values())) == 1:
@@ -106,8 +118,19 @@ def check_address_conflicts(
     for ref, field, address in new:
         if address in owners:
             node_name, interface = owners[address]
-            hint = "use a free one, or take it from that server first"
-            yield Fault(ref, field, f"{address} is on {interface} of {node_name}, and not by hasys: {hint}")
+            hint = msg("validation.free_address_hint", "use a free address, or remove it from that node first")
+            yield Fault(
+                ref,
+                field,
+                msg(
+                    "validation.address_configured_on_node",
+                    "{address} is configured on {interface} of {node} outside of hasys: {advice}",
+                    address=address,
+                    interface=interface,
+                    node=node_name,
+                    advice=hint,
+                ),
+            )
 
 
 def _new_addresses(objects: Iterable[pb.Object], machine: ClusterStateMachine) -> Iterator[tuple[Ref, str, str]]:

@@ -5,13 +5,18 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass
 
+from google.protobuf.message import Message
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from hasys.api.client.caller_authentication import NODE, Caller
 from hasys.api.schema.errors import TooLarge
 from hasys.api.schema.kinds import Ref, copy_object, executor_of, ref_of, resource_in
+from hasys.api.schema.prose_fields import clear_codes, replace_prose, set_prose
 from hasys.api.schema.protobuf_conversion import event_time, seconds
+from hasys.api.server.call_context import MAX_LOG_COMMAND_BYTES
 from hasys.model.log_format import one_line
+from hasys.model.text import msg
+from hasys.store.limits import MAX_EVENT_BYTES, MAX_OBJECT_BYTES
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import api_pb2, store_pb2
 from hasys.v1 import monitors_pb2 as mpb
@@ -54,7 +59,9 @@ def plan_report(
     """Return one line for each refused item, and the mutations for the other items. May raise ``TooLarge``."""
     items = request.statuses, request.events, request.monitors, request.copies, request.runs
     if any(len(entries) > MAX_REPORT_ITEMS for entries in items):
-        raise TooLarge(f"a report of more than {MAX_REPORT_ITEMS} items: split it")
+        raise TooLarge(
+            msg("api.report_too_large", "the report has more than {maximum} items: split it", maximum=MAX_REPORT_ITEMS)
+        )
     refused: list[str] = []
     mutations: list[store_pb2.Mutation] = []
     for item in request.statuses:
@@ -102,13 +109,26 @@ def plan_report(
     for event in request.events:
         mutation = store_pb2.Mutation(record=event)
         mutation.record.node = request.node
-        mutation.record.message = one_line(event.message)[:MAX_MESSAGE_CHARS]
-        mutation.record.cause = one_line(event.cause)[:MAX_MESSAGE_CHARS]
         if caller.role == NODE or not event.actor:
             mutation.record.actor = caller.actor
         _set_event_time(mutation.record, received, receipt)
+        _limit_prose(mutation.record, mutation.record, MAX_EVENT_BYTES // 2)
         mutations.append(mutation)
+    if sum(mutation.ByteSize() for mutation in mutations) > MAX_LOG_COMMAND_BYTES // 2:
+        for mutation in mutations:
+            clear_codes(mutation)
     return refused, mutations
+
+
+def _limit_prose(reported: Message, container: Message, max_bytes: int = MAX_OBJECT_BYTES // 2) -> None:
+    """Escape and truncate the messages in ``reported``, which is a part of ``container``, and rebuild their codes.
+
+    Codes must never cause the store to refuse a write, so they are omitted if the container exceeds ``max_bytes``.
+    That size is half of the store's limit, which leaves space for the fields that others add later.
+    """
+    replace_prose(reported, lambda text: one_line(text)[:MAX_MESSAGE_CHARS])
+    if container.ByteSize() > max_bytes:
+        clear_codes(reported)
 
 
 def _set_event_time(event: pb.Event, received: Timestamp, receipt: Receipt) -> None:
@@ -135,7 +155,7 @@ def _status_refusal(node: str, status: pb.ResourceStatus, old: pb.Object | None,
     if status.node != node:
         return f"reported by {node} for node {status.node!r}"
     if status.state not in RESOURCE_STATES:
-        return f"state {status.state[:40]!r} is none of {', '.join(RESOURCE_STATES)}"
+        return f"state {status.state[:40]!r} is not one of {', '.join(RESOURCE_STATES)}"
     group = machine.group(member.metadata.group)
     if group is None:
         return "its group does not exist"
@@ -153,7 +173,7 @@ def _status_refusal(node: str, status: pb.ResourceStatus, old: pb.Object | None,
     if status.epoch > epoch:
         return f"epoch {status.epoch} was never assigned (now {epoch})"
     if status.epoch < member.status.epoch:
-        return f"epoch {status.epoch} is older than {member.status.epoch}, which reported already"
+        return f"epoch {status.epoch} is older than {member.status.epoch}, which was already reported"
     return ""
 
 
@@ -162,12 +182,12 @@ def _result_refusal(node: str, result: mpb.MonitorResult, old: pb.Object | None,
     if old is None or not old.HasField("monitor"):
         return "does not exist"
     if result.state not in MONITOR_STATES:
-        return f"state {result.state[:40]!r} is none of {', '.join(MONITOR_STATES)}"
+        return f"state {result.state[:40]!r} is not one of {', '.join(MONITOR_STATES)}"
     if result.action not in MONITOR_ACTIONS:
-        return f"action {result.action[:40]!r} is none of {', '.join(MONITOR_ACTIONS[1:])}"
+        return f"action {result.action[:40]!r} is not one of {', '.join(MONITOR_ACTIONS[1:])}"
     group = machine.group(old.monitor.metadata.group)
     if group is None or node not in [entry.name for entry in group.spec.nodes]:
-        return f"node {node} is none of the nodes of its group"
+        return f"node {node} is not a node of its group"
     if result.epoch > group.status.assignment.epoch:
         return f"epoch {result.epoch} was never assigned (now {group.status.assignment.epoch})"
     return ""
@@ -180,7 +200,7 @@ def _result_mutations(
     new = copy_object(old)
     nodes = new.monitor.status.nodes
     nodes[node].CopyFrom(result)
-    nodes[node].message = one_line(result.message)[:MAX_MESSAGE_CHARS]
+    _limit_prose(nodes[node], new)
     for name in set(nodes) - _nodes_of(old.monitor.metadata.group, machine):
         del nodes[name]
     if new != old:  # on a conflict with another node, the report is planned again
@@ -194,8 +214,8 @@ def _replica_refusal(node: str, status: pb.CopyStatus, old: pb.Object | None, ma
         return "does not exist"
     states = DATABASE_STATES if isinstance(replicated, pb.PostgreSQL) else DIRECTORY_STATES
     if status.state not in states:
-        return f"state {status.state[:40]!r} is none of {', '.join(states)}"
-    return "" if node in _nodes_of(replicated.metadata.group, machine) else f"node {node} is none of its group"
+        return f"state {status.state[:40]!r} is not one of {', '.join(states)}"
+    return "" if node in _nodes_of(replicated.metadata.group, machine) else f"node {node} is not a node of its group"
 
 
 def _as_replicated(obj: pb.Object | None) -> ReplicatedResource | None:
@@ -217,7 +237,7 @@ def _add_replica_status(
     assert replicated is not None
     replicas = replicated.status.copies
     replicas[node].CopyFrom(status)
-    replicas[node].message = one_line(status.message)[:MAX_MESSAGE_CHARS]
+    _limit_prose(replicas[node], new)
     for name in set(replicas) - _nodes_of(ref.group, machine):
         del replicas[name]
     if pending is None and new != old:
@@ -247,14 +267,16 @@ def _run_result(node: str, run: api_pb2.RunReport, machine: ClusterStateMachine)
         return "does not exist", None
     spec, status = old.operation.spec, old.operation.status
     if executor_of(spec) != node:
-        return f"is nothing that {node} runs", None
+        return f"is not executed by {node}", None
     if status.state != "Running" or status.run.outcome:
-        return "does not run", None
+        return "is not running", None
     new = copy_object(old)
     result = new.operation.status.run
     result.CopyFrom(run.result)
-    result.outcome = one_line(run.result.outcome)[:MAX_MESSAGE_CHARS] or "ended"
     result.output = run.result.output[-MAX_OUTPUT_CHARS:]
+    if not result.outcome:
+        set_prose(result, outcome=msg("api.run_ended", "ended"))
+    _limit_prose(result, new)
     return "", new
 
 
@@ -262,15 +284,14 @@ def _drill_mutations(node: str, drill: pb.DrillReport, machine: ClusterStateMach
     """Yield the mutations that record the drill in each of its groups, skipping groups that have been deleted."""
     report = pb.DrillReport()
     report.CopyFrom(drill)
-    report.node, report.trouble = node, one_line(drill.trouble)[:MAX_MESSAGE_CHARS]
+    report.node = node
     del report.steps[MAX_DRILL_STEPS:]
-    for step in report.steps:
-        step.message = one_line(step.message)[:MAX_MESSAGE_CHARS]
     for group in dict.fromkeys(drill.groups):
         old = machine.get(Ref("Group", "", group))
         if old is not None and node in _nodes_of(group, machine):
             new = copy_object(old)
             new.group.status.drill.CopyFrom(report)
+            _limit_prose(new.group.status.drill, new)
             yield store_pb2.Mutation(put_status=new, expect_version=old.group.metadata.resource_version)
 
 
@@ -281,9 +302,8 @@ def _with_status(old: pb.Object, status: pb.ResourceStatus) -> pb.Object | None:
     assert member is not None
     assert before is not None
     member.status.CopyFrom(status)
+    member.status.output = status.output[-MAX_OUTPUT_CHARS:]
+    _limit_prose(member.status, new)
     for node, replica_status in before.status.copies.items():
         member.status.copies[node].CopyFrom(replica_status)
-    member.status.message = one_line(status.message)[:MAX_MESSAGE_CHARS]
-    member.status.move_blocker = one_line(status.move_blocker)[:MAX_MESSAGE_CHARS]
-    member.status.output = status.output[-MAX_OUTPUT_CHARS:]
     return None if new == old else new

@@ -29,6 +29,7 @@ from hasys.api.server.permissions import DRILL, FORCED, UNSTORED_MONITOR, Permis
 from hasys.api.server.response_filter import ResponseFilter
 from hasys.model import cluster_level
 from hasys.model.errors import HasysError, NotFound
+from hasys.model.text import msg
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
@@ -87,7 +88,9 @@ class Authorizer:
         response_filter, change_event = self._authorize(name, request, caller), self._accesses.change_event
         call.caller = replace(caller, authorized=True)
         if is_watch and 0 < getattr(request, "from") < self._accesses.changed_at:
-            raise Relist("rights have changed since that version: list again")
+            raise Relist(
+                msg("authorization.changed_since_version", "permissions have changed since that version: list again")
+            )
         responses = stream(request, call)
         next_response: asyncio.Future[Any] | None = None
         try:
@@ -102,7 +105,7 @@ class Authorizer:
                 previous, change_event = response_filter, self._accesses.change_event
                 response_filter = self._authorize(name, request, caller)
                 if is_incremental and response_filter.permissions != previous.permissions:
-                    raise Relist("your rights have changed: list again")
+                    raise Relist(msg("authorization.permissions_changed", "your permissions have changed: list again"))
                 if not next_response.done():
                     continue
                 response, next_response = next_response.result(), None
@@ -161,7 +164,13 @@ class Authorizer:
                 if (permissions.role_in(group) if held_role is None else held_role) < rule.role:
                     raise self._denial(rule, caller, group)
             if rule.scope is Scope.ANY and any(group and not permissions.can_view(group) for group in groups):
-                raise NotFound(f"Group {groups[0][:80]!r} does not exist, or is not yours to see")
+                raise NotFound(
+                    msg(
+                        "authorization.group_not_visible",
+                        "group {group!r} does not exist, or you are not allowed to view it",
+                        group=groups[0][:80],
+                    )
+                )
         if permissions.global_role < Role.ADMINISTRATOR:
             if isinstance(request, api.ApplyRequest):
                 self._check_edit(request, permissions)
@@ -173,11 +182,32 @@ class Authorizer:
 
     def _denial(self, rule: PermissionRule, caller: Caller, group: str) -> Denied:
         if not self._accesses.is_supported:
-            return Denied(cluster_level.unsupported_message("more than a look", KINDS["Access"].level))
-        scope = f"group {group}" if group and rule.scope is Scope.GROUP else "all groups"
+            return Denied(
+                cluster_level.unsupported_message(
+                    msg("feature.user_roles", "any access other than viewing"), KINDS["Access"].level
+                )
+            )
+        scope = (
+            msg("authorization.scope_group", "group {group}", group=group)
+            if group and rule.scope is Scope.GROUP
+            else msg("authorization.scope_all", "all groups")
+        )
         if rule.scope in (Scope.NODE, Scope.ONE):  # the names of those groups may be confidential
-            scope = f"{'each' if rule.scope is Scope.NODE else 'a'} group that can run there"
-        return Denied(f"{caller.actor} may not {rule.action}: it takes the role {rule.role} in {scope}")
+            scope = (
+                msg("authorization.scope_node_all", "every group that can run on the node")
+                if rule.scope is Scope.NODE
+                else msg("authorization.scope_node_any", "a group that can run on the node")
+            )
+        return Denied(
+            msg(
+                "authorization.role_required",
+                "{actor} is not allowed to {action}: the {role} role is required in {scope}",
+                actor=caller.actor,
+                action=rule.action,
+                role=rule.role,
+                scope=scope,
+            )
+        )
 
     def _subjects(self, name: str, request: Any) -> Iterator[tuple[str, tuple[str, ...]]]:
         """Yield the request's subjects in the permission table, each with the groups that it concerns."""

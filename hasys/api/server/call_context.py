@@ -15,6 +15,7 @@ from hasys.api.client.caller_authentication import Caller
 from hasys.api.schema.errors import Invalid, TooLarge
 from hasys.api.schema.protobuf_conversion import now
 from hasys.model.errors import Conflict, HasysError, NotFound, Refused
+from hasys.model.text import msg, restore_codes
 from hasys.store.interfaces import ConsensusEngine
 from hasys.v1 import api_pb2, store_pb2
 
@@ -88,7 +89,13 @@ class CommandWriter:
             id=command_id or f"{self._prefix}-{self._serial}", actor=call.caller.actor, time=now(), mutations=mutations
         ).SerializeToString()
         if len(command) > MAX_LOG_COMMAND_BYTES:
-            raise TooLarge(f"the change is larger than {MAX_LOG_COMMAND_BYTES >> 20} MiB: split it")
+            raise TooLarge(
+                msg(
+                    "api.change_too_large",
+                    "the change is larger than {maximum} MiB: split it",
+                    maximum=MAX_LOG_COMMAND_BYTES >> 20,
+                )
+            )
         timeout = MAX_WRITE_SECONDS if call.time_left is None else min(call.time_left, MAX_WRITE_SECONDS)
         applied = await self._engine.propose(command, timeout=timeout)
         call.committed = True
@@ -104,13 +111,14 @@ def check_outcome(encoded: bytes) -> int:
 
 
 def outcome_error(outcome: store_pb2.Outcome) -> HasysError:
+    message = restore_codes(outcome.message, outcome.codes)
     match outcome.code:
         case "Conflict" | "Exists":
-            return Conflict(outcome.message)
+            return Conflict(message)
         case "NotFound":
-            return NotFound(outcome.message)
+            return NotFound(message)
         case "Invalid":
-            return Invalid((), outcome.message)
+            return Invalid((), message)
         case "TooLarge":
-            return TooLarge(outcome.message)
-    return Refused(outcome.message)
+            return TooLarge(message)
+    return Refused(message)

@@ -10,6 +10,7 @@ from hasys.api.client.caller_authentication import MANAGER, Caller
 from hasys.api.schema.errors import Denied
 from hasys.api.schema.kinds import KINDS, Ref, metadata, ref_of
 from hasys.api.schema.user_roles import Permissions, Role, applies_to, compute_permissions
+from hasys.model.text import msg
 from hasys.store.state_machine import ClusterStateMachine, ObjectChange
 from hasys.v1 import objects_pb2 as pb
 
@@ -50,22 +51,41 @@ class AccessIndex:
         ]
         permissions = compute_permissions(accesses, (obj.group for obj in self._machine.list("Group")), ceiling)
         if permissions.highest_role < Role.VIEWER:
-            raise Denied(f"{caller.actor} has no access here: an administrator gives it with an object of kind Access")
+            raise Denied(
+                msg(
+                    "authorization.no_access",
+                    "{actor} has no access to this cluster: an administrator can grant it with an Access object",
+                    actor=caller.actor,
+                )
+            )
         return permissions
 
     def _manager_ceiling(self, caller: Caller) -> Role:
         """Return the highest role with which the manager may act."""
         if not self.is_supported:
             return Role.VIEWER
-        hint = "'hasys manager invite' on a node lets it in"
+        hint = msg("authorization.enroll_hint", "run 'hasys manager invite' on a node to enroll it")
         obj = self._machine.get(Ref("Manager", "", caller.name))
         if obj is None or obj.manager.spec.certificate != caller.certificate:
-            raise Denied(f"manager {caller.name!r} is not let in here, or not any more: {hint}")
+            raise Denied(
+                msg(
+                    "authorization.manager_not_enrolled",
+                    "manager {name!r} is not enrolled in this cluster, or was removed: {advice}",
+                    name=caller.name,
+                    advice=hint,
+                )
+            )
         manager = obj.manager
         last_seen = manager.status.seen.seconds or manager.metadata.created.seconds
         if time.time() - last_seen > MANAGER_EXPIRY_SECONDS:
             raise Denied(
-                f"manager {caller.name!r} was silent for {MANAGER_EXPIRY_SECONDS // 86_400} days: {hint} again"
+                msg(
+                    "authorization.manager_expired",
+                    "manager {name!r} has not connected for {days} days: {advice} again",
+                    name=caller.name,
+                    days=MANAGER_EXPIRY_SECONDS // 86400,
+                    advice=hint,
+                )
             )
         return min(Role(manager.spec.ceiling), Role.EDITOR)
 

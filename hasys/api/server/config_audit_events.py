@@ -8,10 +8,12 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 from hasys.api.schema.kinds import Ref, has_same_labels, ref_of, unwrap
+from hasys.api.schema.prose_fields import set_prose
 from hasys.api.schema.protobuf_conversion import event_time
 from hasys.api.schema.render import manifest_of
 from hasys.model import event_catalog
 from hasys.model.log_format import one_line
+from hasys.model.text import encode_codes, join_texts, msg
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2
@@ -92,12 +94,15 @@ def _change_event(ref: Ref, old: pb.Object | None, new: pb.Object | None, actor:
     else:
         cause = describe_diff(before, manifest_of(new))
         event = _new_event("ObjectChanged", actor, object=ref, cause=cause)
-        event.cause = cause
+        set_prose(event, cause=cause)
     regarding = event.regarding
     regarding.kind, regarding.group, regarding.name = ref
     event.before = _COMPACT_JSON.encode(before) if before else ""
+    codes, event.codes = event.codes, ""  # The codes must not displace the previous manifest.
     if event.ByteSize() > MAX_EVENT_BYTES:
         event.ClearField("before")
+    if event.ByteSize() <= MAX_EVENT_BYTES:  # With its codes, it then stays well below the limit of the store.
+        event.codes = codes
     return event
 
 
@@ -107,6 +112,7 @@ def _new_event(reason: str, actor: str, **values: object) -> pb.Event:
         type=event_catalog.get_reason(reason).severity.value,
         reason=reason,
         message=message,
+        codes=encode_codes(message),
         actor=actor,
         time=event_time(),
     )
@@ -117,12 +123,12 @@ def describe_diff(before: dict[str, Any], after: dict[str, Any]) -> str:
     parts = []
     for field, old, new in _diff(before, after, ""):
         parts.append(
-            f"{field} changed"
+            msg("api.field_changed", "{field} changed", field=field)
             if _ENVIRONMENT_PATH in field
             else f"{field}: {_format_value(old)} -> {_format_value(new)}"
         )
-    text = "; ".join(parts)
-    return text if len(text) <= MAX_DIFF_CHARS else f"{text[:MAX_DIFF_CHARS]}..."
+    text = join_texts("; ", parts)
+    return text if len(text) <= MAX_DIFF_CHARS else text[:MAX_DIFF_CHARS] + "..."
 
 
 def _diff(old: Any, new: Any, path: str) -> Iterator[tuple[str, Any, Any]]:

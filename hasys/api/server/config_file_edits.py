@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from hasys.api.schema.kinds import Ref, ref_of
 from hasys.model.errors import Conflict, NotFound, Refused
+from hasys.model.text import msg
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
@@ -26,12 +27,28 @@ def with_edited_content(request: api_pb2.SaveFileRequest, machine: ClusterStateM
     stored = machine.get(Ref("ConfigFile", request.group, request.name))
     group = machine.get(Ref("Group", "", request.group))
     if stored is None or group is None:
-        raise NotFound(f"ConfigFile {request.name[:80]!r} does not exist in group {request.group[:80]!r}")
+        raise NotFound(
+            msg(
+                "api.member_object_not_found",
+                "{kind} {name!r} does not exist in group {group!r}",
+                kind="ConfigFile",
+                name=request.name[:80],
+                group=request.group[:80],
+            )
+        )
     assignment = group.group.status.assignment
     if (assignment.node, assignment.epoch) != (request.node, request.epoch):
-        raise Refused(f"{request.group} is not on {request.node} at epoch {request.epoch}: its file does not count")
+        raise Refused(
+            msg(
+                "api.file_from_unassigned_node",
+                "{group} is not assigned to {node} at epoch {epoch}: the file from that node is ignored",
+                group=request.group,
+                node=request.node,
+                epoch=request.epoch,
+            )
+        )
     if stored.config_file.metadata.generation != request.generation:
-        raise Conflict("the text was changed in the store meanwhile")
+        raise Conflict(msg("api.file_changed", "the content was changed in the store in the meantime"))
     new = pb.Object()
     new.CopyFrom(stored)
     new.config_file.spec.content, new.config_file.spec.encoding = request.content, request.encoding

@@ -17,6 +17,7 @@ from hasys.api.schema.user_roles import Permissions
 from hasys.api.server.config_audit_events import flatten
 from hasys.model import compat
 from hasys.model.message_codes import Code
+from hasys.model.text import msg
 from hasys.v1 import objects_pb2 as pb
 
 EDITABLE_FIELDS: Mapping[str, tuple[str, ...]] = {
@@ -55,7 +56,11 @@ def editor_faults(
             yield Fault(
                 ref,
                 f"spec.{field}",
-                f"decides what the nodes run: {compat.ADMINISTRATOR_ONLY}",
+                msg(
+                    "authorization.field_administrator_only",
+                    "determines what the nodes run: {en_phrase}",
+                    en_phrase=compat.ADMINISTRATOR_ONLY,
+                ),
                 Code.ADMINISTRATOR_ONLY,
             )
     if ref.kind == "Group":
@@ -87,7 +92,11 @@ def _label_faults(
             yield Fault(
                 ref,
                 f"metadata.labels.{key}",
-                f"decides who has rights here: {compat.ADMINISTRATOR_ONLY}",
+                msg(
+                    "authorization.label_administrator_only",
+                    "determines who has access to the group: {en_phrase}",
+                    en_phrase=compat.ADMINISTRATOR_ONLY,
+                ),
                 Code.ADMINISTRATOR_ONLY,
             )
 
@@ -98,4 +107,12 @@ def _reference_faults(ref: Ref, references: Mapping[str, str], permissions: Perm
     """
     for field, group in references.items():
         if group and not permissions.can_view(group):
-            yield Fault(ref, f"spec.{field}", f"group {group!r} does not exist, or is not yours to see")
+            yield Fault(
+                ref,
+                f"spec.{field}",
+                msg(
+                    "authorization.group_not_visible",
+                    "group {group!r} does not exist, or you are not allowed to view it",
+                    group=group,
+                ),
+            )

@@ -7,6 +7,7 @@ from collections.abc import Callable, Sequence
 
 from hasys.api.schema.errors import Invalid
 from hasys.api.schema.event_filter import parse_cursor
+from hasys.model.text import msg
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
@@ -44,7 +45,14 @@ def count_missed(events: Sequence[pb.Object], event_filter: api.EventFilter) -> 
     oldest, newest = events[0].event, int(events[-1].event.metadata.name[1:])
     if not after.version and after.number > newest:
         raise Invalid(
-            (), f"{event_filter.after} was never written here, the newest event is e{newest}: ask without a cursor"
+            (),
+            msg(
+                "event_filter.cursor_ahead",
+                "event {name} was never recorded in this cluster, whose newest event is e{newest}: retry "
+                "without a cursor",
+                name=event_filter.after,
+                newest=newest,
+            ),
         )
     if not after.is_before(oldest):
         return 0

@@ -15,10 +15,11 @@ import grpc
 from hasys.api.client.caller_authentication import REQUEST_ID_KEY, Caller, get_request_id
 from hasys.api.client.rpc_caller import LEADER_KEY
 from hasys.api.client.tls import CHANNEL_OPTIONS, MAX_CALLS_PER_CONNECTION, TlsIdentity
-from hasys.api.schema.errors import FAULTS, NO_MAJORITY, NOTHING_CHANGED, REASON
+from hasys.api.schema.errors import CODES, FAULTS, NO_MAJORITY, NOTHING_CHANGED, REASON, to_status
 from hasys.config import Member, NodeConfig, endpoint
 from hasys.model import compat
 from hasys.model.errors import NoMajority, Unavailable
+from hasys.model.text import encode_codes, join_texts, msg
 from hasys.store.interfaces import ConsensusEngine, site_recovery_hint
 from hasys.util import cancellation
 
@@ -141,7 +142,8 @@ class Forwarder:
         except asyncio.CancelledError:
             if cancellation.is_task_cancelling():
                 raise
-            await context.abort(grpc.StatusCode.UNAVAILABLE, "the leader changed while it worked on this")
+            text = msg("api.leader_changed_during_request", "the leader changed while it was processing the request")
+            await context.abort(grpc.StatusCode.UNAVAILABLE, text, ((CODES, encode_codes(text)),))
             raise AssertionError("unreachable") from None
         context.set_trailing_metadata(((LEADER_KEY, ",".join(member.api_endpoints)),))
         return response
@@ -152,7 +154,7 @@ class Forwarder:
         member = await self._find_leader(caller, remaining)
         await context.send_initial_metadata(((LEADER_KEY, ",".join(member.api_endpoints)),))
         if member.name != self._leader:
-            raise Unavailable("the leader changed")
+            raise Unavailable(msg("api.leader_changed", "the leader changed"))
         channel = self._get_channel(member)
         call = channel.unary_stream(method, None, None)(
             request, timeout=remaining, metadata=caller.forwarding_metadata()
@@ -166,15 +168,23 @@ class Forwarder:
         except asyncio.CancelledError:
             if cancellation.is_task_cancelling():
                 raise
-            await context.abort(grpc.StatusCode.UNAVAILABLE, "the leader changed", ((NOTHING_CHANGED, "1"),))
+            await context.abort(*to_status(Unavailable(msg("api.leader_changed", "the leader changed"))))
 
     async def _find_leader(self, caller: Caller, remaining: float | None) -> Member:
         if caller.forwarded:
-            raise Unavailable(f"{self._config.name} does not lead any more")
+            raise Unavailable(msg("api.node_not_leader", "{node} is no longer the leader", node=self._config.name))
         self._follow_leader()
         if self.is_leaderless():
             connectivity = _describe_voters(self._engine, self._config.name)
-            raise NoMajority(f"{compat.NO_MAJORITY}{connectivity}{site_recovery_hint(self._engine, self._config)}")
+            raise NoMajority(
+                msg(
+                    "api.no_majority",
+                    "{en_phrase}{cause}{advice}",
+                    en_phrase=compat.NO_MAJORITY,
+                    cause=connectivity,
+                    advice=site_recovery_hint(self._engine, self._config),
+                )
+            )
         if self._leader in (None, self._config.name):
             await self._wait_for_leader(
                 ELECTION_WAIT_SECONDS if remaining is None else min(remaining / 2, ELECTION_WAIT_SECONDS)
@@ -184,7 +194,13 @@ class Forwarder:
             raise Unavailable(no_leader_message(self._engine, self._config.name))
         member = self._members.get(leader)
         if member is None:
-            raise Unavailable(f"{leader} leads, but is not known here yet: try again")
+            raise Unavailable(
+                msg(
+                    "api.leader_unknown",
+                    "{leader} is the leader, but this server does not know that member yet: try again",
+                    leader=leader,
+                )
+            )
         return member
 
     def _get_channel(self, leader: Member) -> grpc.aio.Channel:
@@ -219,8 +235,8 @@ class Forwarder:
 def no_leader_message(engine: ConsensusEngine, name: str = "") -> str:
     status = engine.status()
     if status.leader is not None:
-        return f"{status.leader} was just elected: try again"
-    return f"no leader: {_describe_voters(engine, name)}, a majority is needed"
+        return msg("api.leader_just_elected", "{leader} was just elected: try again", leader=status.leader)
+    return msg("api.no_leader", "no leader: {cause}; a majority is required", cause=_describe_voters(engine, name))
 
 
 def _describe_voters(engine: ConsensusEngine, name: str) -> str:
@@ -229,11 +245,22 @@ def _describe_voters(engine: ConsensusEngine, name: str) -> str:
     ``name`` is this member's name. If it is empty, this member is assumed to vote.
     """
     status = engine.status()
-    connected = [name or "this one", *(other for other in status.connected if other != name)]
+    connected = [name or msg("api.this_server", "this server"), *(other for other in status.connected if other != name)]
     connected = [member for member in connected if member in status.voters or not name]
     if not connected:
-        return f"{name} sees none of the {len(status.voters)} voters"
-    return f"{len(connected)} of {len(status.voters)} voters see each other ({', '.join(connected)})"
+        return msg(
+            "api.no_voter_reachable",
+            "{node} cannot reach any of the {count} voters",
+            node=name,
+            count=len(status.voters),
+        )
+    return msg(
+        "api.voters_connected",
+        "{count} of {total} voters are connected ({names})",
+        count=len(connected),
+        total=len(status.voters),
+        names=join_texts(", ", connected),
+    )
 
 
 def grpc_target(member: Member, *, last_first: bool = False) -> str:
@@ -245,7 +272,10 @@ def grpc_target(member: Member, *, last_first: bool = False) -> str:
     return f"{family}:{','.join(endpoint(address, member.api_port) for address in addresses)}"
 
 
+_RELAYED_TRAILERS = (FAULTS, NOTHING_CHANGED, NO_MAJORITY, REASON, CODES)
+
+
 async def _relay_error(context: Any, error: grpc.aio.AioRpcError) -> None:
     pairs: Any = error.trailing_metadata() or ()
-    trailing = tuple((key, value) for key, value in pairs if key in (FAULTS, NOTHING_CHANGED, NO_MAJORITY, REASON))
+    trailing = tuple((key, value) for key, value in pairs if key in _RELAYED_TRAILERS)
     await context.abort(error.code(), error.details() or "", trailing)

@@ -49,6 +49,7 @@ from hasys.api.server.stream_limits import StreamLimiter
 from hasys.config import Member, NodeConfig
 from hasys.model.errors import HasysError, Refused, Unavailable
 from hasys.model.network_faults import LostTraffic, PathFault
+from hasys.model.text import msg
 from hasys.store.interfaces import ConsensusEngine
 from hasys.store.metrics import StoreMetrics
 from hasys.store.node_watches import NodeWatches
@@ -137,7 +138,7 @@ class ApiServer:
         self._forwarder.set_members(members)
         self._nodes.set_members(members)
         if removed:  # a watch is authenticated only when it starts
-            self._end_watches("a member was removed: ask again")
+            self._end_watches(msg("api.member_removed", "a member was removed: try again"))
 
     def denial_reason(self, operation: pb.Operation) -> str:
         """Return why the operation's requester is no longer authorized for it, or "" if they still are."""
@@ -166,7 +167,7 @@ class ApiServer:
                 await asyncio.sleep(BIND_RETRY_SECONDS)
         finally:
             health_task.cancel()
-            self._end_watches("the server stops")
+            self._end_watches(msg("api.shutting_down", "the server is shutting down"))
             await asyncio.gather(*(server.stop(STOP_GRACE_SECONDS) for server in servers.values()))
             await self._forwarder.close()
 
@@ -182,7 +183,14 @@ class ApiServer:
         try:
             port = server.add_secure_port(f"{host}:{self._config.me.api_port}", credentials)
         except RuntimeError:
-            raise Refused(f"API: cannot listen on {address} port {self._config.me.api_port}") from None
+            raise Refused(
+                msg(
+                    "api.listen_failed",
+                    "API: cannot listen on {address} port {port}",
+                    address=address,
+                    port=self._config.me.api_port,
+                )
+            ) from None
         await server.start()
         self.bound[address] = port
         return server
@@ -197,7 +205,7 @@ class ApiServer:
     def _on_engine_change(self) -> None:
         is_leader = self.is_leader()
         if self._was_leader and not is_leader:
-            self._end_watches("this server leads no longer: ask another")
+            self._end_watches(msg("api.leadership_lost", "this server is no longer the leader: try another server"))
         self._was_leader = is_leader
         self._update_route()
         self._forwarder.on_leader_change()
@@ -242,7 +250,13 @@ class ApiServer:
     def _check_member(self) -> None:
         """Raise ``Unavailable`` if this member was removed, because its state is outdated and must not be relied on."""
         if not self._is_member():
-            raise Unavailable(f"{self._config.name} is no member of the cluster any more: ask another server")
+            raise Unavailable(
+                msg(
+                    "api.server_removed",
+                    "{node} is no longer a member of the cluster: try another server",
+                    node=self._config.name,
+                )
+            )
 
     # ------------------------------------------------------------ handlers
     def authenticate(self, context: Any) -> Caller:
@@ -332,7 +346,7 @@ class ApiServer:
                     assert self._local_status.stream is not None
                     async for response in self._local_status.stream(api_pb2.StatusRequest.FromString(request), call):
                         if not self._is_isolated():  # this response would show quorum but no running group
-                            raise Unavailable("there is a leader again: ask anew")
+                            raise Unavailable(msg("api.leader_elected", "a leader was elected: try again"))
                         yield response.SerializeToString()
                 self._check_member()
                 async for item in self._forwarder.stream(path, request, self._forwarded_caller(path, context), context):
@@ -365,7 +379,12 @@ def is_local_address(address: str, port: int) -> bool:
         except OSError as e:
             if e.errno == errno.EADDRINUSE:
                 raise Refused(
-                    f"API: {address} port {port} is in use: stop the other process, or change the port"
+                    msg(
+                        "api.port_in_use",
+                        "API: {address} port {port} is in use: stop the other process, or change the port",
+                        address=address,
+                        port=port,
+                    )
                 ) from None
             return False
     return True

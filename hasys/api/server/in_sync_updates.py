@@ -9,10 +9,12 @@ from __future__ import annotations
 from dataclasses import replace
 
 from hasys.api.schema.kinds import Ref
+from hasys.api.schema.prose_fields import set_prose
 from hasys.api.schema.protobuf_conversion import now
 from hasys.config import TAKEOVER_POLICIES
 from hasys.model.errors import NotFound, Refused
 from hasys.model.in_sync_set import Add, Begin, Change, Drop, GiveBack, Report, Settle, apply_change
+from hasys.model.text import msg
 from hasys.store.record_conversion import group_record, in_sync_set_of, write_record
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import api_pb2, store_pb2
@@ -29,21 +31,28 @@ def plan_set_change(
     """
     stored = machine.get(Ref("Group", "", request.group))
     if stored is None:
-        raise NotFound(f"group {request.group[:80]!r} does not exist")
+        raise NotFound(msg("api.group_not_found", "group {group!r} does not exist", group=request.group[:80]))
     record = group_record(stored.group.status)
     assignment, change = record.assignment, _change_of(request)
     response = api_pb2.ChangeCopySetResponse(copies=stored.group.status.directories)
     if isinstance(change, Begin) and (assignment.node, assignment.epoch) != (request.node, request.epoch):
-        requester = f"{request.node} at epoch {request.epoch}"
-        response.refused = (
-            f"{request.group} is not on {requester}: {assignment.node or 'nobody'} has epoch {assignment.epoch}"
+        holder = assignment.node or msg("api.no_node", "no node")
+        refusal = msg(
+            "api.not_assigned",
+            "{group} is not assigned to {node} at epoch {epoch}: {holder} has epoch {current_epoch}",
+            group=request.group,
+            node=request.node,
+            epoch=request.epoch,
+            holder=holder,
+            current_epoch=assignment.epoch,
         )
+        set_prose(response, refused=refusal)
         return None, response
     try:
         assigned = assignment.node if policy in TAKEOVER_POLICIES else None
         updated = apply_change(record.directories, change, request.node, request.epoch, request.generation, assigned)
     except Refused as e:
-        response.refused = str(e)
+        set_prose(response, refused=str(e))
         return None, response
     new = pb.Object()
     new.CopyFrom(stored)
@@ -66,4 +75,4 @@ def _change_of(request: api_pb2.ChangeCopySetRequest) -> Change:
             return Report(in_sync_set_of(request.report.copies), request.report.since)
         case "give_back":
             return GiveBack(in_sync_set_of(request.give_back.copies))
-    raise Refused("the request names no change that this version knows")
+    raise Refused(msg("api.unknown_change", "the request contains no change that this version supports"))

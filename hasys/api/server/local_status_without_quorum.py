@@ -19,6 +19,7 @@ from hasys.config import NodeConfig
 from hasys.guard import json_fields, protocol
 from hasys.model.farm_names import farm_of, is_instance
 from hasys.model.placement_records import Phase
+from hasys.model.text import encode_codes, msg
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.util import group_state_files
 from hasys.v1 import api_pb2 as api
@@ -60,8 +61,12 @@ class LocalGroups:
         status.cluster.member = self._config.name
         # A store that has restarted without a majority knows only the groups in its last snapshot.
         for name in sorted(held.keys() - {group.name for group in status.groups}) if not only else ():
-            reason = f"{self._config.name} sees no majority; nodes keep what they hold; last recorded: nothing"
-            status.groups.add(name=name, phase=Phase.BLOCKED.value, reason=reason)
+            reason = msg(
+                "api.no_majority_nothing_recorded",
+                "{node} cannot reach a majority; nodes keep the groups they hold; last recorded: nothing",
+                node=self._config.name,
+            )
+            status.groups.add(name=name, phase=Phase.BLOCKED.value, reason=reason, codes=encode_codes(reason))
         for group in status.groups:
             if (held_group := held.get(group.name)) is not None:
                 group.held_by, group.forced = self._config.name, held_group.forced

@@ -16,6 +16,7 @@ from hasys.config.member_conversion import member_from, spec_of
 from hasys.model import cluster_level
 from hasys.model.cluster_view import ClusterView
 from hasys.model.errors import NotFound, Refused, Unavailable
+from hasys.model.text import encode_codes, msg
 from hasys.store.interfaces import ReconfigurableEngine
 from hasys.store.member_list_resolution import MemberDirectory
 from hasys.store.sites import switchover
@@ -52,12 +53,14 @@ class MaintenanceService:
 
     async def add_member(self, request: api_pb2.AddMemberRequest, call: CallContext) -> api_pb2.ChangeMemberResponse:
         """Add a member or change its addresses. Raise ``Invalid`` or ``Refused`` if that is not possible."""
-        call.caller.require_admin("change the members")
+        call.caller.require_admin(msg("permission.change_members", "change the membership"))
         member = self._validated_member(request)
         if self._directory.get(member.name) is None:
             self._check_no_two_node_policy()
         if member.site and self._machine.level < cluster_level.SITES:
-            raise Refused(cluster_level.unsupported_message("another site", cluster_level.SITES))
+            raise Refused(
+                cluster_level.unsupported_message(msg("feature.remote_site", "a remote site"), cluster_level.SITES)
+            )
         if member.has_store:
             await self._engine.add_member(member, timeout=MEMBER_CHANGE_TIMEOUT)
             call.committed = True
@@ -76,12 +79,16 @@ class MaintenanceService:
         self, request: api_pb2.RemoveMemberRequest, call: CallContext
     ) -> api_pb2.ChangeMemberResponse:
         """Remove a member. If it is the leader, it transfers leadership first and the caller must retry."""
-        call.caller.require_admin("change the members")
+        call.caller.require_admin(msg("permission.change_members", "change the membership"))
         member = self._directory.get(request.name)
         if member is None:
             if not self._engine.is_membership_committed():  # this may be a retry of the pending removal
-                raise Unavailable("a change of the members is not committed yet: ask again")
-            raise NotFound(f"{request.name[:80]!r} is no member of this cluster")
+                raise Unavailable(
+                    msg("api.membership_change_pending", "a membership change is not committed yet: try again")
+                )
+            raise NotFound(
+                msg("api.member_not_found", "{node!r} is not a member of this cluster", node=request.name[:80])
+            )
         self._check_no_two_node_policy()
         self._check_not_in_use(member.name)
         if not member.has_store:
@@ -98,40 +105,93 @@ class MaintenanceService:
         name = self._config.name
         self._engine.check_removal(name)  # before leadership moves
         await self._engine.transfer_leadership()
-        raise Unavailable(f"{name} led and hands over: ask the new leader")
+        raise Unavailable(
+            msg(
+                "api.transferring_leadership", "{node} is transferring leadership: retry with the new leader", node=name
+            )
+        )
 
     def _check_not_in_use(self, name: str) -> None:
         for obj in self._machine.list("Group"):
             group = obj.group.metadata.name
             assignment = obj.group.status.assignment
             if name == assignment.node:
-                raise Refused(f"group {group!r} runs on {name}: 'hasys drain {name}' first")
+                raise Refused(
+                    msg(
+                        "api.member_runs_group",
+                        "group {group!r} runs on {node}: run 'hasys drain {node}' first",
+                        group=group,
+                        node=name,
+                    )
+                )
             if name in (assignment.previous_node, *(holder.node for holder in assignment.earlier)):
                 raise Refused(
-                    f"group {group!r} left {name}, which may still have something of it: wait until it has let go, or,"
-                    f" if it is off for sure, 'hasys fence-confirm {name}'"
+                    msg(
+                        "api.member_not_released",
+                        "group {group!r} has left {node}, which may still hold some of its resources: wait "
+                        "until they are released or, if the node is certainly powered off, run 'hasys "
+                        "fence-confirm {node}'",
+                        group=group,
+                        node=name,
+                    )
                 )
             if any(node.name == name for node in obj.group.spec.nodes):
-                raise Refused(f"group {group!r} can run on {name}: take it out of its spec.nodes first")
+                raise Refused(
+                    msg(
+                        "api.member_in_group_spec",
+                        "group {group!r} can run on {node}: remove the node from the group's spec.nodes first",
+                        group=group,
+                        node=name,
+                    )
+                )
 
     def _validated_member(self, request: api_pb2.AddMemberRequest) -> Member:
         name, spec = request.name, request.spec
         if not DNS_LABEL.match(name):
-            raise Invalid((), f"{name[:80]!r} is no DNS label: use a-z, 0-9 and '-', at most 63 characters")
+            raise Invalid(
+                (),
+                msg(
+                    "api.invalid_member_name",
+                    "{name!r} is not a valid DNS label: use a-z, 0-9 and '-', at most 63 characters",
+                    name=name[:80],
+                ),
+            )
         spec.api_port, spec.raft_port = spec.api_port or API_PORT, spec.raft_port or RAFT_PORT
         spec.lease_port = spec.lease_port or LEASE_PORT
         if not 1 <= len(spec.addresses) <= 8 or len(set(spec.addresses)) != len(spec.addresses):
-            raise Invalid((), f"{name}: give 1 to 8 different addresses, one per network")
+            raise Invalid(
+                (),
+                msg(
+                    "api.member_address_count", "{node}: specify 1 to 8 distinct addresses, one per network", node=name
+                ),
+            )
         for address in spec.addresses:
             try:
                 ipaddress.ip_address(address)
             except ValueError:
-                raise Invalid((), f"{name}: {address[:60]!r} is no IP address") from None
+                raise Invalid(
+                    (),
+                    msg(
+                        "api.invalid_member_address",
+                        "{node}: {address!r} is not a valid IP address",
+                        node=name,
+                        address=address[:60],
+                    ),
+                ) from None
         if max(spec.api_port, spec.raft_port, spec.lease_port) > 65535:
-            raise Invalid((), f"{name}: a port is larger than 65535")
+            raise Invalid((), msg("api.invalid_member_port", "{node}: a port is greater than 65535", node=name))
         if spec.role not in pb.NodeSpec.Role.values():
             roles = ", ".join(pb.NodeSpec.Role.keys())
-            raise Invalid((), f"{name}: role {spec.role} is unknown: use one of {roles}")
+            raise Invalid(
+                (),
+                msg(
+                    "api.unknown_member_role",
+                    "{node}: role {value} is unknown: use one of {names}",
+                    node=name,
+                    value=spec.role,
+                    names=roles,
+                ),
+            )
         existing = self._directory.get(name)
         spec.copies = existing.copies if existing is not None else bool(spec.site) and spec.role == pb.NodeSpec.Observer
         member = member_from(name, spec)
@@ -144,15 +204,36 @@ class MaintenanceService:
         if existing is not None:
             existing.check_update(member)
         if existing is None and len(others) >= MAX_MEMBERS:
-            raise Refused(f"{len(others)} members: at most {MAX_MEMBERS}")
+            raise Refused(
+                msg(
+                    "api.too_many_members",
+                    "the cluster already has {count} members: at most {maximum} are allowed",
+                    count=len(others),
+                    maximum=MAX_MEMBERS,
+                )
+            )
         if existing is None and member.is_voter and sum(m.is_voter for m in others) >= MAX_VOTERS:
-            raise Refused(f"{MAX_VOTERS} voters are the most: add {member.name} as an Observer")
+            raise Refused(
+                msg(
+                    "api.too_many_voters",
+                    "at most {maximum} voters are allowed: add {node} as an Observer",
+                    maximum=MAX_VOTERS,
+                    node=member.name,
+                )
+            )
         for other in others:
             for address in set(member.addresses) & set(other.addresses):
                 if {member.api_port, member.raft_port, member.lease_port} & {
                     other.api_port, other.raft_port, other.lease_port
                 }:  # fmt: skip
-                    raise Refused(f"{other.name} uses {address} with one of these ports already")
+                    raise Refused(
+                        msg(
+                            "api.member_port_conflict",
+                            "{node} already uses one of these ports on {address}",
+                            node=other.name,
+                            address=address,
+                        )
+                    )
 
     def _check_no_two_node_policy(self) -> None:
         """Refuse membership changes under a two-node policy, because all guards and stores must always follow the same
@@ -160,22 +241,40 @@ class MaintenanceService:
         """
         if self._config.policy:
             raise Refused(
-                f"policy {self._config.policy} is for two nodes, these two: for others stop both, make a new cluster"
-                " with 'hasys init' and apply the manifests there"
+                msg(
+                    "api.two_node_membership_fixed",
+                    "policy {policy} is tied to the current two nodes: to change the members, stop both, "
+                    "create a new cluster with 'hasys init' and apply the manifests there",
+                    policy=self._config.policy,
+                )
             )
 
     def _change_response(self) -> api_pb2.ChangeMemberResponse:
-        return api_pb2.ChangeMemberResponse(members=self._member_views(), warnings=self._quorum_warnings())
+        warnings = self._quorum_warnings()
+        return api_pb2.ChangeMemberResponse(
+            members=self._member_views(), warnings=warnings, codes=encode_codes(*warnings)
+        )
 
     def _quorum_warnings(self) -> list[str]:
         learners = self._engine.learners()
         voters = [m.name for m in self._directory.members if m.is_voter and m.name not in learners]
         future_voters = len(voters) + len(learners)
         if future_voters == 2:
-            return ["two voters: the loss of either stops every change and failover; add a third, a witness will do"]
+            return [
+                msg(
+                    "api.two_voters",
+                    "with two voters, the loss of either blocks all changes and failovers; add a third voter "
+                    "or a witness",
+                )
+            ]
         if future_voters % 2 == 0:
             return [
-                f"{future_voters} voters survive no more losses than {future_voters - 1}: add one more, or remove one"
+                msg(
+                    "api.even_voters",
+                    "{count} voters tolerate no more failures than {fewer}: add or remove one",
+                    count=future_voters,
+                    fewer=future_voters - 1,
+                )
             ]
         return []
 
@@ -200,46 +299,73 @@ class MaintenanceService:
     # ------------------------------------------------------------ sites
     async def confirm_site(self, request: api_pb2.ConfirmSiteRequest, call: CallContext) -> api_pb2.ConfirmSiteResponse:
         """Allow groups that could also run at another site to start. Raise ``Refused`` if another site is serving."""
-        call.caller.require_admin("say that no other site serves")
+        call.caller.require_admin(msg("permission.confirm_site", "confirm that no other site is serving"))
         return api_pb2.ConfirmSiteResponse(silent=self._engine.confirm_no_takeover())
 
     async def yield_site(self, request: api_pb2.YieldSiteRequest, call: CallContext) -> api_pb2.YieldSiteResponse:
         """Make this site yield to another one. Raise ``Refused`` if no other site is serving."""
-        call.caller.require_admin("end a site")
+        call.caller.require_admin(msg("permission.yield_site", "yield to another site"))
         if self._machine.level < cluster_level.SITE_TAKEOVER:
-            raise Refused(cluster_level.unsupported_message("the end of a site", cluster_level.SITE_TAKEOVER))
+            raise Refused(
+                cluster_level.unsupported_message(
+                    msg("feature.site_yield", "yielding to another site"), cluster_level.SITE_TAKEOVER
+                )
+            )
         return api_pb2.YieldSiteResponse(to=self._engine.yield_to_site())
 
     async def move_site(self, request: api_pb2.MoveSiteRequest, call: CallContext) -> api_pb2.MoveSiteResponse:
         """Switch over to the site of the given member. Raise ``Refused`` if the member cannot lead there."""
-        call.caller.require_admin("move everything to another site")
+        call.caller.require_admin(msg("permission.move_site", "switch over to another site"))
         if self._machine.level < cluster_level.SITE_SWITCHOVER:
-            raise Refused(cluster_level.unsupported_message("a move to another site", cluster_level.SITE_SWITCHOVER))
+            raise Refused(
+                cluster_level.unsupported_message(
+                    msg("feature.site_switchover", "a site switchover"), cluster_level.SITE_SWITCHOVER
+                )
+            )
         if self._machine.successor == request.to and not request.check:
             return api_pb2.MoveSiteResponse()  # a retry after a lost response
         member, view = self._directory.get(request.to), self._view()
         if member is None:
-            raise NotFound(f"{request.to[:80]!r} is no member of this cluster")
+            raise NotFound(
+                msg("api.member_not_found", "{node!r} is not a member of this cluster", node=request.to[:80])
+            )
         engine_status = self._engine.status()
         if member.site == self._machine.primary_site and not (
             self._machine.generations_behind or engine_status.generations_behind
         ):
-            raise Refused(f"{member.name} stands at the site that leads already")
+            raise Refused(msg("api.already_primary_site", "{node} is already at the primary site", node=member.name))
         if not member.has_store or not member.runs_groups:
-            raise Refused(f"{member.name} cannot lead its site: name a node there that copies the log")
+            raise Refused(
+                msg(
+                    "api.invalid_successor",
+                    "{node} cannot lead its site: specify a node there that replicates the log",
+                    node=member.name,
+                )
+            )
         if view is None:
-            raise Unavailable("this server does not lead any more: ask again")
+            raise Unavailable(msg("api.not_leader", "this server is no longer the leader: try again"))
         assume_prepared = request.check and request.plan
         obstacles = list(
             switchover.list_blockers(member.site, view, groups_run=request.check, prepared=assume_prepared)
         )
         if member.name not in (self._config.name, *engine_status.connected):
-            obstacles.insert(0, f"the store of {member.name} is not reached")
+            obstacles.insert(
+                0, msg("api.successor_unreachable", "the store of {node} is unreachable", node=member.name)
+            )
         if engine_status.competitor:  # after the switchover, this site would serve nothing and yield to it
-            obstacles.insert(0, f"{engine_status.competitor} has taken over and serves too: hasys site yield")
+            obstacles.insert(
+                0,
+                msg(
+                    "api.competing_site",
+                    "{node} has taken over and is also serving: run 'hasys site yield'",
+                    node=engine_status.competitor,
+                ),
+            )
         if request.check:
             response = api_pb2.MoveSiteResponse(
-                waits=obstacles, destinations=switchover.destinations_at(member.site, view)
+                waits=obstacles,
+                codes=encode_codes(*obstacles),
+                destinations=switchover.destinations_at(member.site, view),
             )
             if request.prepare and (mutations := switchover.prepare_destinations(self._machine, member.site, view)):
                 await self._writer.write(call, mutations)
@@ -249,14 +375,14 @@ class MaintenanceService:
                 self._machine, member.name, call.caller.actor, engine_status.generations_behind
             )
             await self._writer.write(call, final_entry)
-        return api_pb2.MoveSiteResponse(waits=obstacles)
+        return api_pb2.MoveSiteResponse(waits=obstacles, codes=encode_codes(*obstacles))
 
     # ------------------------------------------------------------ backup
     async def backup(self, request: api_pb2.BackupRequest, call: CallContext) -> AsyncIterator[api_pb2.BackupResponse]:
         """Stream a consistent snapshot of the state. Backups run one at a time, because each holds a copy in memory."""
-        call.caller.require_admin("read a backup")
+        call.caller.require_admin(msg("permission.backup", "create a backup"))
         if self._active_backups:
-            raise Refused("another backup is being read: one at a time")
+            raise Refused(msg("api.backup_in_progress", "another backup is in progress: only one can run at a time"))
         self._active_backups += 1
         try:
             await self._engine.confirm_leadership(timeout=CONFIRM_TIMEOUT)

@@ -25,6 +25,7 @@ from hasys.api.server.forwarding import Forwarder, grpc_target
 from hasys.api.server.stream_limits import StreamLimiter
 from hasys.config import Member, NodeConfig
 from hasys.model.errors import HasysError, NotFound, Refused, Unavailable, Unknown
+from hasys.model.text import msg
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
@@ -57,11 +58,15 @@ class NodesService:
 
     async def inventory(self, request: api.InventoryRequest, call: CallContext) -> api.InventoryResponse:
         """Return the machine's current inventory. Raise ``Refused`` if it cannot be collected in time."""
-        call.caller.require_admin("look into machines")
+        call.caller.require_admin(msg("permission.inventory", "read node inventories"))
         invalid = [path for path in request.paths if not path.startswith("/") or "\0" in path]
         if invalid or len(request.paths) > MAX_PATHS:
             raise Invalid(
-                (), f"paths: at most {MAX_PATHS}, each from / on" + (f", not {invalid[0][:80]!r}" if invalid else "")
+                (),
+                msg(
+                    "api.invalid_inventory_paths", "paths: expected at most {maximum} absolute paths", maximum=MAX_PATHS
+                )
+                + (msg("api.invalid_inventory_path", ", got {path!r}", path=invalid[0][:80]) if invalid else ""),
             )
         async with (
             self._helper_slots,
@@ -72,14 +77,21 @@ class NodesService:
                     output, _ = await child.communicate()
                 return api.InventoryResponse.FromString(output if child.returncode == 0 else b"\xff")
             except (TimeoutError, DecodeError):
-                raise Refused(f"{self._config.name} could not say within {INVENTORY_TIMEOUT:g} s what it has") from None
+                raise Refused(
+                    msg(
+                        "api.inventory_timed_out",
+                        "{node} could not collect its inventory within {seconds:g} s",
+                        node=self._config.name,
+                        seconds=INVENTORY_TIMEOUT,
+                    )
+                ) from None
 
     async def try_monitor(self, request: api.TryMonitorRequest, call: CallContext) -> api.TryMonitorResponse:
         """Run a monitor's check once on this machine.
 
         Raise ``Invalid`` for a spec that could not be stored, ``NotFound`` for an unknown monitor, or ``Refused``.
         """
-        call.caller.require_admin("try monitors")
+        call.caller.require_admin(msg("permission.try_monitor", "test monitors"))
         objects = api.ListResponse(objects=self._monitor_inputs(request)).SerializeToString()
         async with (
             self._helper_slots,
@@ -91,7 +103,12 @@ class NodesService:
                 return api.TryMonitorResponse.FromString(output if child.returncode == 0 else b"\xff")
             except (TimeoutError, DecodeError):
                 raise Refused(
-                    f"{self._config.name} could not say within {TRY_MONITOR_TIMEOUT:g} s what it sees"
+                    msg(
+                        "api.monitor_test_timed_out",
+                        "{node} could not complete the check within {seconds:g} s",
+                        node=self._config.name,
+                        seconds=TRY_MONITOR_TIMEOUT,
+                    )
                 ) from None
 
     def _monitor_inputs(self, request: api.TryMonitorRequest) -> list[pb.Object]:
@@ -102,21 +119,41 @@ class NodesService:
             if faults := check_objects([monitor], self._machine):
                 raise Invalid(faults)
         elif stored is None:
-            raise NotFound(f"Monitor {request.name[:80]!r} does not exist in group {request.group[:80]!r}")
+            raise NotFound(
+                msg(
+                    "api.member_object_not_found",
+                    "{kind} {name!r} does not exist in group {group!r}",
+                    kind="Monitor",
+                    name=request.name[:80],
+                    group=request.group[:80],
+                )
+            )
         else:
             monitor = stored
         group = self._machine.group(request.group)
         if group is None or all(entry.name != self._config.name for entry in group.spec.nodes):
-            raise Refused(f"group {request.group} never runs on {self._config.name}: name one of its nodes")
+            raise Refused(
+                msg(
+                    "api.monitor_test_wrong_node",
+                    "group {group} cannot run on {node}: specify one of its nodes",
+                    group=request.group,
+                    node=self._config.name,
+                )
+            )
         if monitor.monitor.spec.HasField("copy"):
-            raise Refused("the copies of a database are judged all the time: 'hasys status' says how they are")
+            raise Refused(
+                msg(
+                    "api.replica_monitor_not_testable",
+                    "database replicas are checked continuously: see 'hasys status' for their state",
+                )
+            )
         watched_group = self._machine.group(monitor.monitor.spec.group.name)
         groups = [pb.Object(group=entry) for entry in (group, watched_group) if entry is not None]
         return [monitor, *groups, *self._machine.members_of(request.group).values()]
 
     async def logs(self, request: api.LogsRequest, call: CallContext) -> AsyncIterator[api.LogsResponse]:
         """Stream the log in whole lines, starting with the most recent ones, as fast as the client reads them."""
-        call.caller.require_admin("read logs")
+        call.caller.require_admin(msg("permission.read_logs", "read node logs"))
         lines = str(min(request.lines or DEFAULT_LOG_LINES, MAX_LOG_LINES))
         follow = ["--follow"] if request.follow else []
         with self._streams.track(call.caller):
@@ -232,7 +269,7 @@ class NodesRouter:
         if node in ("", self._config.name):
             return True
         if node not in self._members:
-            raise NotFound(f"Node {node[:80]!r} does not exist")
+            raise NotFound(msg("api.node_not_found", "node {node!r} does not exist", node=node[:80]))
         return False
 
     @contextlib.asynccontextmanager
@@ -256,7 +293,7 @@ def _parse_request(method: RpcMethod, raw: bytes) -> Any:
     try:
         return method.request.FromString(raw)
     except DecodeError:
-        raise Invalid((), "the request cannot be read") from None
+        raise Invalid((), msg("api.malformed_request", "the request is malformed")) from None
 
 
 def _forwarding_error(node: str, error: grpc.aio.AioRpcError) -> HasysError:
@@ -266,8 +303,21 @@ def _forwarding_error(node: str, error: grpc.aio.AioRpcError) -> HasysError:
     server would not help.
     """
     if error.code() is grpc.StatusCode.UNIMPLEMENTED:
-        return Refused(f"{node} runs a version that cannot say this: finish the upgrade first")
+        return Refused(
+            msg(
+                "api.node_unimplemented",
+                "the version on {node} does not support this request: finish the upgrade first",
+                node=node,
+            )
+        )
     converted = from_status(error)
     if isinstance(converted, Unavailable | Unknown):
-        return Refused(f"{node} does not answer: {error.details() or 'the connection broke'}")
+        return Refused(
+            msg(
+                "api.node_not_responding",
+                "{node} does not respond: {cause}",
+                node=node,
+                cause=str(converted) if error.details() else msg("api.connection_lost", "the connection was lost"),
+            )
+        )
     return converted

@@ -12,6 +12,7 @@ from hasys.api.schema.protobuf_conversion import format_time, now
 from hasys.api.server.call_context import CallContext, CommandWriter
 from hasys.model import cluster_level
 from hasys.model.errors import Conflict, NotFound
+from hasys.model.text import msg
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import api_pb2, store_pb2
 from hasys.v1 import objects_pb2 as pb
@@ -48,13 +49,25 @@ class OperationsService:
         if existing is not None:
             return existing.operation
         if spec.type == pb.OperationSpec.Run:
-            call.caller.require_admin("run commands")
+            call.caller.require_admin(msg("permission.run_commands", "run commands"))
         if spec.type == pb.OperationSpec.RestartProcess:
-            call.caller.require_admin("restart processes")
+            call.caller.require_admin(msg("permission.restart_processes", "restart processes"))
         if not call.caller.is_unrestricted and spec.node != call.caller.name:
-            raise Denied(f"{call.caller.actor} may ask for operations about its own node alone")
+            raise Denied(
+                msg(
+                    "authorization.own_node_only",
+                    "{actor} can request operations only for its own node",
+                    actor=call.caller.actor,
+                )
+            )
         if not call.caller.is_unrestricted and (spec.type in _NEEDS_HUMAN_JUDGMENT or spec.force):
-            raise Denied(f"{call.caller.actor} cannot vouch for that: it takes an administrator")
+            raise Denied(
+                msg(
+                    "authorization.operation_administrator_only",
+                    "{actor} is not allowed to confirm or force this operation: an administrator is required",
+                    actor=call.caller.actor,
+                )
+            )
         ref = Ref("Operation", "", name)
         validate_operation(ref, spec, self._machine)
         resolve_times(ref, spec)
@@ -91,12 +104,31 @@ class OperationsService:
         """Raise ``Invalid`` unless the operation to cancel belongs to the group for which the caller was authorized."""
         target = self._machine.get(Ref("Operation", "", spec.cancels))
         if target is None or target.operation.spec.group != spec.group:
-            raise Invalid([Fault(ref, "spec.cancels", f"{spec.group} has no operation {spec.cancels!r}")])
+            raise Invalid(
+                [
+                    Fault(
+                        ref,
+                        "spec.cancels",
+                        msg(
+                            "validation.unknown_operation",
+                            "group {group} has no operation {name!r}",
+                            group=spec.group,
+                            name=spec.cancels,
+                        ),
+                    )
+                ]
+            )
 
     def _find(self, name: str) -> pb.Operation:
         obj = self._machine.get(Ref("Operation", "", name))
         if obj is None:
-            raise NotFound(f"Operation {name[:80]!r} does not exist, or ended too long ago")
+            raise NotFound(
+                msg(
+                    "api.operation_not_found",
+                    "operation {name!r} does not exist, or finished too long ago",
+                    name=name[:80],
+                )
+            )
         return obj.operation
 
 
@@ -112,7 +144,10 @@ def validate_operation(ref: Ref, spec: pb.OperationSpec, machine: ClusterStateMa
                 if spec.type == pb.OperationSpec.Stop
                 else cluster_level.SCHEDULED_OPERATIONS
             )
-            kind, required_level = f"{kind} for a time", max(required_level, schedule_level)
+            kind, required_level = (
+                msg("feature.scheduled_operation", "a scheduled {type}", type=kind),
+                max(required_level, schedule_level),
+            )
         faults = (
             [Fault(ref, "spec.type", cluster_level.unsupported_message(kind, required_level))]
             if required_level > machine.level
@@ -136,9 +171,21 @@ def resolve_times(ref: Ref, spec: pb.OperationSpec) -> None:
             continue
         time.nanos = 0
         if time.seconds <= now_seconds - PAST_TOLERANCE_SECONDS:
-            raise Invalid([Fault(ref, f"spec.{field}", f"is over: here it is {format_time(now())}")])
+            raise Invalid(
+                [
+                    Fault(
+                        ref,
+                        f"spec.{field}",
+                        msg(
+                            "validation.time_in_past",
+                            "is in the past: the server's time is {now}",
+                            now=format_time(now()),
+                        ),
+                    )
+                ]
+            )
         if time.seconds > now_seconds + MAX_FUTURE_SECONDS:
-            raise Invalid([Fault(ref, f"spec.{field}", "is more than a year from now")])
+            raise Invalid([Fault(ref, f"spec.{field}", msg("validation.time_too_far", "is more than a year from now"))])
 
 
 def operation_name(kind: pb.OperationSpec.Type.ValueType, request_id: str) -> str:

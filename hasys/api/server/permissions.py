@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from enum import Enum
 
 from hasys.api.schema.user_roles import Role
+from hasys.model.text import msg
 
 
 class Scope(Enum):
@@ -41,12 +42,12 @@ class PermissionRule:
     scope: Scope
     node: NodeAccess
     action: str
-    """The verb phrase for a refusal, as in "kim may not ..."."""
+    """The verb phrase for a refusal, as in "kim is not allowed to ..."."""
 
 
-_READ = PermissionRule(Role.VIEWER, Scope.ANY, NodeAccess.YES, "look at this")
-_EDIT = PermissionRule(Role.EDITOR, Scope.GROUP, NodeAccess.NO, "apply objects")
-_DELETE = PermissionRule(Role.EDITOR, Scope.GROUP, NodeAccess.NO, "delete objects")
+_READ = PermissionRule(Role.VIEWER, Scope.ANY, NodeAccess.YES, msg("permission.view", "view this"))
+_EDIT = PermissionRule(Role.EDITOR, Scope.GROUP, NodeAccess.NO, msg("permission.apply", "apply objects"))
+_DELETE = PermissionRule(Role.EDITOR, Scope.GROUP, NodeAccess.NO, msg("permission.delete", "delete objects"))
 
 
 def _operation_rule(
@@ -63,7 +64,7 @@ FORCED = "with force"
 """The subject for an operation of any type that may lose data."""
 DRILL = "Run of a drill"
 """The subject for a command that drills groups and can do nothing else."""
-DEFAULT_RULE = _admin_rule("ask for this")
+DEFAULT_RULE = _admin_rule(msg("permission.default", "make this request"))
 """The rule for calls that the table does not list."""
 UNSTORED_MONITOR = "not stored yet"
 """The subject for a monitor that is tried before it is stored."""
@@ -75,48 +76,69 @@ PERMISSION_TABLE: dict[tuple[str, str], PermissionRule] = {
     ("Resources/List", ""): _READ,
     ("Resources/Watch", ""): _READ,
     ("Resources/Apply", ""): _EDIT,
-    **{("Resources/Apply", kind): _admin_rule(f"apply objects of kind {kind}") for kind in _CLUSTER_KINDS},
+    **{
+        ("Resources/Apply", kind): _admin_rule(msg("permission.apply_kind", "apply objects of kind {kind}", kind=kind))
+        for kind in _CLUSTER_KINDS
+    },
     ("Resources/Delete", ""): _DELETE,
-    **{("Resources/Delete", kind): _admin_rule(f"delete objects of kind {kind}") for kind in _CLUSTER_KINDS},
-    ("Resources/Report", ""): _admin_rule("report", NodeAccess.ITSELF),
-    ("Resources/ChangeCopies", ""): _admin_rule("change copies", NodeAccess.ITSELF),
-    ("Resources/ChangeCopySet", ""): _admin_rule("change copies", NodeAccess.ITSELF),
-    ("Resources/SaveFile", ""): _admin_rule("save files of nodes", NodeAccess.ITSELF),
-    ("Operations/Create", "Switchover"): _operation_rule("move groups"),
-    ("Operations/Create", "Pause"): _operation_rule("pause groups"),
-    ("Operations/Create", "Resume"): _operation_rule("resume groups"),
-    ("Operations/Create", "Cancel"): _operation_rule("cancel operations"),
-    ("Operations/Create", "Retry"): _operation_rule("retry groups"),
-    ("Operations/Create", "Stop"): _operation_rule("stop groups"),
-    ("Operations/Create", "Start"): _operation_rule("start groups"),
-    ("Operations/Create", "Restart"): _operation_rule("restart groups"),
-    ("Operations/Create", DRILL): _operation_rule("drill groups", node=NodeAccess.NO),
-    ("Operations/Create", "Drain"): _operation_rule("drain nodes", Scope.NODE),
-    ("Operations/Create", "Undrain"): _operation_rule("undrain nodes", Scope.NODE),
-    ("Operations/Create", "Failover"): _admin_rule("force a failover", NodeAccess.ITSELF),
-    ("Operations/Create", FORCED): _admin_rule("force anything"),
-    ("Operations/Create", "Resolve"): _admin_rule("say whose data count"),
-    ("Operations/Create", "FenceConfirm"): _admin_rule("say that a node is off"),
-    ("Operations/Create", "Run"): _admin_rule("run commands"),
-    ("Operations/Create", "RestartProcess"): _admin_rule("restart processes"),
+    **{
+        ("Resources/Delete", kind): _admin_rule(
+            msg("permission.delete_kind", "delete objects of kind {kind}", kind=kind)
+        )
+        for kind in _CLUSTER_KINDS
+    },
+    ("Resources/Report", ""): _admin_rule(msg("permission.report", "report status"), NodeAccess.ITSELF),
+    ("Resources/ChangeCopies", ""): _admin_rule(
+        msg("permission.change_replicas", "change replica records"), NodeAccess.ITSELF
+    ),
+    ("Resources/ChangeCopySet", ""): _admin_rule(
+        msg("permission.change_replicas", "change replica records"), NodeAccess.ITSELF
+    ),
+    ("Resources/SaveFile", ""): _admin_rule(msg("permission.save_files", "save files"), NodeAccess.ITSELF),
+    ("Operations/Create", "Switchover"): _operation_rule(msg("permission.switchover", "move groups")),
+    ("Operations/Create", "Pause"): _operation_rule(msg("permission.pause", "pause groups")),
+    ("Operations/Create", "Resume"): _operation_rule(msg("permission.resume", "resume groups")),
+    ("Operations/Create", "Cancel"): _operation_rule(msg("permission.cancel", "cancel operations")),
+    ("Operations/Create", "Retry"): _operation_rule(msg("permission.retry", "retry groups")),
+    ("Operations/Create", "Stop"): _operation_rule(msg("permission.stop", "stop groups")),
+    ("Operations/Create", "Start"): _operation_rule(msg("permission.start", "start groups")),
+    ("Operations/Create", "Restart"): _operation_rule(msg("permission.restart", "restart groups")),
+    ("Operations/Create", DRILL): _operation_rule(msg("permission.drill", "run drills"), node=NodeAccess.NO),
+    ("Operations/Create", "Drain"): _operation_rule(msg("permission.drain", "drain nodes"), Scope.NODE),
+    ("Operations/Create", "Undrain"): _operation_rule(msg("permission.undrain", "undrain nodes"), Scope.NODE),
+    ("Operations/Create", "Failover"): _admin_rule(msg("permission.failover", "force a failover"), NodeAccess.ITSELF),
+    ("Operations/Create", FORCED): _admin_rule(msg("permission.force", "force operations")),
+    ("Operations/Create", "Resolve"): _admin_rule(msg("permission.resolve", "choose which replica's data to keep")),
+    ("Operations/Create", "FenceConfirm"): _admin_rule(
+        msg("permission.fence_confirm", "confirm that a node is powered off")
+    ),
+    ("Operations/Create", "Run"): _admin_rule(msg("permission.run_commands", "run commands")),
+    ("Operations/Create", "RestartProcess"): _admin_rule(msg("permission.restart_processes", "restart processes")),
     ("Operations/Get", ""): _READ,
     ("Operations/List", ""): _READ,
     ("Status/Get", ""): _READ,
     ("Status/Watch", ""): _READ,
     ("WhatIf/Ask", ""): _READ,
-    ("Nodes/Inventory", ""): PermissionRule(Role.EDITOR, Scope.ONE, NodeAccess.NO, "look into machines"),
-    ("Nodes/TryMonitor", ""): _operation_rule("try monitors", node=NodeAccess.NO),
-    ("Nodes/TryMonitor", UNSTORED_MONITOR): PermissionRule(
-        Role.EDITOR, Scope.GROUP, NodeAccess.NO, "try monitors that are not stored"
+    ("Nodes/Inventory", ""): PermissionRule(
+        Role.EDITOR, Scope.ONE, NodeAccess.NO, msg("permission.inventory", "read node inventories")
     ),
-    ("Nodes/Logs", ""): _admin_rule("read the logs of machines"),
+    ("Nodes/TryMonitor", ""): _operation_rule(msg("permission.try_monitor", "test monitors"), node=NodeAccess.NO),
+    ("Nodes/TryMonitor", UNSTORED_MONITOR): PermissionRule(
+        Role.EDITOR,
+        Scope.GROUP,
+        NodeAccess.NO,
+        msg("permission.try_unstored_monitor", "test monitors that are not stored"),
+    ),
+    ("Nodes/Logs", ""): _admin_rule(msg("permission.read_logs", "read node logs")),
     ("Maintenance/ListMembers", ""): _READ,
-    ("Maintenance/AddMember", ""): _admin_rule("change the members"),
-    ("Maintenance/RemoveMember", ""): _admin_rule("change the members"),
-    ("Maintenance/Backup", ""): _admin_rule("read a backup"),
-    ("Maintenance/ConfirmSite", ""): _admin_rule("say that no other site serves"),
-    ("Maintenance/YieldSite", ""): _admin_rule("end a site"),
-    ("Maintenance/MoveSite", ""): _admin_rule("move everything to another site"),
+    ("Maintenance/AddMember", ""): _admin_rule(msg("permission.change_members", "change the membership")),
+    ("Maintenance/RemoveMember", ""): _admin_rule(msg("permission.change_members", "change the membership")),
+    ("Maintenance/Backup", ""): _admin_rule(msg("permission.backup", "create a backup")),
+    ("Maintenance/ConfirmSite", ""): _admin_rule(
+        msg("permission.confirm_site", "confirm that no other site is serving")
+    ),
+    ("Maintenance/YieldSite", ""): _admin_rule(msg("permission.yield_site", "yield to another site")),
+    ("Maintenance/MoveSite", ""): _admin_rule(msg("permission.move_site", "switch over to another site")),
 }
 """The rule for each pair of ``Service/Method`` and subject.
 

@@ -13,6 +13,7 @@ from hasys.api.schema.kinds import KINDS, Ref
 from hasys.api.schema.protobuf_conversion import now
 from hasys.model.database_replica_record import Begin, Change, Lead, Pair, ReplicaRecord, apply_change
 from hasys.model.errors import NotFound, Refused
+from hasys.model.text import msg
 from hasys.store.record_conversion import group_record, write_record
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import api_pb2, store_pb2
@@ -27,17 +28,40 @@ def plan_record_change(
     database = machine.get(Ref("PostgreSQL", request.group, request.name))
     volume = machine.get(Ref("ReplicatedVolume", request.group, request.name))
     if stored is None or (database is None and (volume is None or machine.level < KINDS["PostgreSQL"].level)):
-        raise NotFound(f"PostgreSQL {request.name[:80]!r} does not exist in group {request.group[:80]!r}")
+        raise NotFound(
+            msg(
+                "api.member_object_not_found",
+                "{kind} {name!r} does not exist in group {group!r}",
+                kind="PostgreSQL",
+                name=request.name[:80],
+                group=request.group[:80],
+            )
+        )
     record = group_record(stored.group.status)
     assignment, first = record.assignment, database.postgresql.spec.first_copy if database is not None else ""
     if (assignment.node, assignment.epoch) != (request.node, request.epoch):
-        requester = f"{request.node} at epoch {request.epoch}"
+        holder = assignment.node or msg("api.no_node", "no node")
         raise Refused(
-            f"{request.group} is not on {requester}: {assignment.node or 'nobody'} has epoch {assignment.epoch}"
+            msg(
+                "api.not_assigned",
+                "{group} is not assigned to {node} at epoch {epoch}: {holder} has epoch {current_epoch}",
+                group=request.group,
+                node=request.node,
+                epoch=request.epoch,
+                holder=holder,
+                current_epoch=assignment.epoch,
+            )
         )
     replica_record, change = record.copies.get(request.name, ReplicaRecord()), _change_of(request)
     if not replica_record.primary and first not in ("", request.node):
-        raise Refused(f"the first copy is that on {first}, not on {request.node} (spec.firstCopy)")
+        raise Refused(
+            msg(
+                "api.wrong_first_replica",
+                "the first replica is the one on {first}, not on {node} (spec.firstCopy)",
+                first=first,
+                node=request.node,
+            )
+        )
     if volume is not None and replica_record.system not in ("", volume.replicated_volume.metadata.uid):
         # the record is of an earlier volume with that name
         replica_record = replace(replica_record, system="", primary="", partner="")
@@ -57,4 +81,4 @@ def _change_of(request: api_pb2.ChangeCopiesRequest) -> Change:
             return Lead(request.lead.number, request.lead.system, request.lead.floor)
         case "pair":
             return Pair(request.pair.partner, request.pair.floor)
-    raise Refused("the request names no change that this version knows")
+    raise Refused(msg("api.unknown_change", "the request contains no change that this version supports"))

@@ -28,6 +28,7 @@ from hasys.api.server.report_delay import DelayEstimator
 from hasys.api.server.stream_limits import MAX_AGENT_STREAMS, MAX_STREAMS_PER_AGENT, StreamLimiter
 from hasys.model import cluster_level, compat
 from hasys.model.errors import Conflict, HasysError, NotFound
+from hasys.model.text import msg
 from hasys.store.metrics import MAX_REPORTS_PER_SECOND, StoreMetrics
 from hasys.store.node_watches import NodeWatches
 from hasys.store.state_machine import ClusterStateMachine
@@ -105,11 +106,16 @@ class ResourcesService:
         start = getattr(request, "from")  # "from" is a Python keyword
         filtered = any(field.name != "after" for field, _ in request.events.ListFields())  # "after" only resumes
         if request.node and (request.group or request.labels or filtered):
-            raise Invalid((), "a watch for a node's agent takes kinds, and no other filter")
+            raise Invalid((), msg("api.agent_watch_filter", "a watch for a node's agent can filter only by kind"))
         if request.node and self._node_watches.is_needed:
-            call.caller.require_node(request.node, "watch")
+            call.caller.require_node(request.node, msg("permission.watch", "watch objects"))
             if start:
-                raise Relist("in a cluster as large as this one a node hears only what concerns it: list again")
+                raise Relist(
+                    msg(
+                        "api.agent_watch_not_resumable",
+                        "in a cluster of this size, a node receives only the changes that concern it: list again",
+                    )
+                )
             with self._agent_streams.track(call.caller):
                 async with aclosing(self._node_watches.watch(request.node, request.kinds)) as responses:
                     async for response in responses:
@@ -129,8 +135,17 @@ class ResourcesService:
             raise _unknown_kind(ref.kind)
         obj = self._machine.get(ref)
         if obj is None:
-            where = f" in group {ref.group!r}" if ref.group else ""
-            raise NotFound(f"{ref.kind} {ref.name!r} does not exist{where}")
+            if ref.group:
+                raise NotFound(
+                    msg(
+                        "api.member_object_not_found",
+                        "{kind} {name!r} does not exist in group {group!r}",
+                        kind=ref.kind,
+                        name=ref.name,
+                        group=ref.group,
+                    )
+                )
+            raise NotFound(msg("api.object_not_found", "{kind} {name!r} does not exist", kind=ref.kind, name=ref.name))
         return obj
 
     # ------------------------------------------------------------ apply and delete
@@ -139,9 +154,16 @@ class ResourcesService:
 
         Raise ``Invalid`` with all faults, or ``Conflict`` if an object names a resource version that has changed.
         """
-        call.caller.require_admin("apply objects")
+        call.caller.require_admin(msg("permission.apply", "apply objects"))
         if len(request.objects) > MAX_APPLY_OBJECTS:
-            raise TooLarge(f"{len(request.objects)} objects at once: at most {MAX_APPLY_OBJECTS}")
+            raise TooLarge(
+                msg(
+                    "api.too_many_objects",
+                    "the request has {count} objects: at most {maximum} are allowed",
+                    count=len(request.objects),
+                    maximum=MAX_APPLY_OBJECTS,
+                )
+            )
         if (version := self._previous_outcome(call)) is not None:
             return self._replay_apply(request, version)
         for obj in request.objects:
@@ -198,7 +220,16 @@ class ResourcesService:
         waiting = {} if faults or request.dry_run else find_blockers(request.objects, self._machine, pruned)
         if waiting and not request.in_steps:
             faults = [
-                Fault(ref, "", f"{other} of group {other.group!r} must be gone first: apply this again then")
+                Fault(
+                    ref,
+                    "",
+                    msg(
+                        "validation.waits_for_deletion",
+                        "{other} of group {group!r} must be deleted first: apply this again when it is gone",
+                        other=other,
+                        group=other.group,
+                    ),
+                )
                 for ref, other in waiting.items()
             ]
         if faults:
@@ -240,18 +271,28 @@ class ResourcesService:
         if old is None:
             if expected_version:
                 raise Conflict(
-                    f"{ref}: was deleted since version {expected_version}: take resourceVersion out to create it"
+                    msg(
+                        "api.deleted_since_version",
+                        "{ref}: was deleted after version {version}: remove resourceVersion to create it",
+                        ref=ref,
+                        version=expected_version,
+                    )
                 )
             return "created", store_pb2.Mutation(put_spec=obj)
         before = unwrap(old)
         if expected_version and expected_version != before.metadata.resource_version:
             raise Conflict(
-                f"{ref}: changed since version {expected_version} (now {before.metadata.resource_version}): "
-                "read it again,"
-                " or take resourceVersion out"
+                msg(
+                    "api.changed_since_version",
+                    "{ref}: has changed since version {version} (now {current}): read it again, or remove "
+                    "resourceVersion",
+                    ref=ref,
+                    version=expected_version,
+                    current=before.metadata.resource_version,
+                )
             )
         if before.metadata.HasField("deleting"):
-            raise Conflict(f"{ref}: is being deleted: wait until it is gone")
+            raise Conflict(msg("api.object_deleting", "{ref}: is being deleted: wait until it is gone", ref=ref))
         action = "unchanged" if has_same_spec(old, obj) else "configured"
         return action, store_pb2.Mutation(put_spec=obj, expect_version=expected_version)
 
@@ -268,13 +309,18 @@ class ResourcesService:
 
     async def delete(self, request: api_pb2.DeleteRequest, call: CallContext) -> api_pb2.DeleteResponse:
         """Request a deletion. The object is removed once no node can still hold it."""
-        call.caller.require_admin("delete objects")
+        call.caller.require_admin(msg("permission.delete", "delete objects"))
         if (version := self._previous_outcome(call)) is not None:
             return api_pb2.DeleteResponse(resource_version=version)
         ref = Ref.of_key(request.key)
         old = self._find(ref)
         if not KINDS[ref.kind].user_writable or ref.kind == "Cluster":
-            raise Invalid((), f"{ref}: {KINDS[ref.kind].plural} cannot be deleted")
+            raise Invalid(
+                (),
+                msg(
+                    "api.kind_not_deletable", "{ref}: {kinds} cannot be deleted", ref=ref, kinds=KINDS[ref.kind].plural
+                ),
+            )
         if unwrap(old).metadata.HasField("deleting"):
             return api_pb2.DeleteResponse(resource_version=self._machine.revision)
         faults = check_deletion(ref, self._machine)
@@ -287,7 +333,7 @@ class ResourcesService:
     # ------------------------------------------------------------ report
     async def report(self, request: api_pb2.ReportRequest, call: CallContext) -> api_pb2.ReportResponse:
         """Record a node's observations. Stale items are refused individually, and the rest are stored."""
-        call.caller.require_node(request.node, "report")
+        call.caller.require_node(request.node, msg("permission.report", "report status"))
         if request.HasField("figures") and self._machine.node(request.node) is not None:
             self._metrics.put(request.node, request.figures)
         receipt = self._receipt(request, call)
@@ -305,7 +351,7 @@ class ResourcesService:
 
     async def change_copies(self, request: api_pb2.ChangeCopiesRequest, call: CallContext) -> pb.Copies:
         """Change the replica record of a database, unless the group has been reassigned in the meantime."""
-        call.caller.require_node(request.node, "change copies")
+        call.caller.require_node(request.node, msg("permission.change_replicas", "change replica records"))
         if self._previous_outcome(call) is not None and (group := self._machine.group(request.group)) is not None:
             return group.status.copies[request.name]
 
@@ -320,7 +366,7 @@ class ResourcesService:
         self, request: api_pb2.ChangeCopySetRequest, call: CallContext
     ) -> api_pb2.ChangeCopySetResponse:
         """Change the in-sync set of a group's directories, unless it has changed in the meantime."""
-        call.caller.require_node(request.node, "change copies")
+        call.caller.require_node(request.node, msg("permission.change_replicas", "change replica records"))
         if self._previous_outcome(call) is not None and (group := self._machine.group(request.group)) is not None:
             return api_pb2.ChangeCopySetResponse(copies=group.status.directories)
 
@@ -334,7 +380,7 @@ class ResourcesService:
 
     async def save_file(self, request: api_pb2.SaveFileRequest, call: CallContext) -> api_pb2.SaveFileResponse:
         """Store the content of a ConfigFile that was edited on the node that runs its group."""
-        call.caller.require_node(request.node, "save files")
+        call.caller.require_node(request.node, msg("permission.save_files", "save files"))
         if (version := self._previous_outcome(call)) is not None:
             return api_pb2.SaveFileResponse(resource_version=version)
 
@@ -376,17 +422,25 @@ def _required_level(obj: pb.Object) -> tuple[str, int]:
         return feature
     match kind:
         case "Monitor" if obj.monitor.spec.HasField("copy") or obj.monitor.spec.action == mpb.MonitorSpec.Prefer:
-            return "this monitor", cluster_level.PREFERENCES
+            return msg("feature.monitor", "this monitor"), cluster_level.PREFERENCES
         case "Group" if obj.group.spec.HasField("drill"):
-            return "a schedule of drills", cluster_level.DRILLS
+            return msg("feature.drill_schedule", "a drill schedule"), cluster_level.DRILLS
         case "Group" if obj.group.spec.mode == pb.GroupSpec.Farm:
-            return "mode Farm", cluster_level.FARMS
+            return msg("feature.farm", "mode Farm"), cluster_level.FARMS
         case "Group" if any(node.HasField("takeover") for node in obj.group.spec.nodes):
-            return "takeover of a group's node", cluster_level.SITES
+            return msg("feature.node_takeover", "the takeover setting of a group's node"), cluster_level.SITES
         case "Group" if obj.group.spec.needs:
-            return "a group that needs others", cluster_level.FARMS
-    return f"kind {kind}", KINDS[kind].level
+            return msg("feature.group_needs", "a dependency between groups"), cluster_level.FARMS
+    return msg("feature.kind", "kind {kind}", kind=kind), KINDS[kind].level
 
 
 def _unknown_kind(kind: str) -> UnknownKind:
-    return UnknownKind(kind[:40], f"{compat.format_unknown_kind(kind[:40])}: use one of {', '.join(KINDS)}")
+    return UnknownKind(
+        kind[:40],
+        msg(
+            "api.unknown_kind",
+            "{cause}: use one of {names}",
+            cause=compat.format_unknown_kind(kind[:40]),
+            names=", ".join(KINDS),
+        ),
+    )

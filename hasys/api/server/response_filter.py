@@ -17,8 +17,10 @@ from google.protobuf.message import Message
 from hasys.api.client.caller_authentication import Caller
 from hasys.api.schema.errors import Denied, Invalid
 from hasys.api.schema.kinds import Ref, copy_object, group_of, ref_of
+from hasys.api.schema.prose_fields import get_prose, set_prose
 from hasys.api.schema.user_roles import Permissions, Role, applies_to
 from hasys.model.errors import HasysError, NotFound
+from hasys.model.text import msg
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
@@ -45,7 +47,13 @@ class ResponseFilter:
         """
         filter_function = _FILTERS.get(type(response))
         if filter_function is None:
-            raise Denied(f"{self.caller.actor} may not read this: it takes an administrator")
+            raise Denied(
+                msg(
+                    "authorization.response_administrator_only",
+                    "{actor} is not allowed to read this: an administrator is required",
+                    actor=self.caller.actor,
+                )
+            )
         return filter_function(self, response)
 
     def can_view(self, obj: pb.Object) -> bool:
@@ -73,7 +81,7 @@ class ResponseFilter:
         if not self._sees_all and obj.HasField("node"):
             obj = copy_object(obj)
             obj.node.status.ClearField("reboot")
-            obj.node.status.message = self.redact(obj.node.status.message)
+            self.redact_fields(obj.node.status, "message")
         return obj
 
     @property
@@ -82,10 +90,19 @@ class ResponseFilter:
 
     # ------------------------------------------------------------ text
     def redact(self, text: str) -> str:
-        """Return the text with the names of hidden groups and of their members replaced."""
+        """Return the text with the names of hidden groups and of their members replaced.
+
+        A changed text loses its codes, because their checksum and lengths would reveal the names.
+        """
         if self._sees_all or not text:
             return text
-        return _NAME.sub(lambda match: HIDDEN if match[0] in self._hidden_names else match[0], text)
+        redacted = _NAME.sub(lambda match: HIDDEN if match[0] in self._hidden_names else match[0], text)
+        return text if redacted == text else redacted
+
+    def redact_fields(self, message: Message, *fields: str) -> None:
+        """Redact prose fields in place, and remove the codes of the texts that were replaced."""
+        if not self._sees_all:
+            set_prose(message, **{field: self.redact(get_prose(message, field)) for field in fields})
 
     @cached_property
     def _hidden_names(self) -> frozenset[str]:
@@ -112,7 +129,7 @@ class ResponseFilter:
 def _filter_object(response_filter: ResponseFilter, obj: pb.Object) -> pb.Object:
     if not response_filter.can_view(obj):
         ref = ref_of(obj)
-        raise NotFound(f"{ref.kind} {ref.name!r} does not exist")
+        raise NotFound(msg("api.object_not_found", "{kind} {name!r} does not exist", kind=ref.kind, name=ref.name))
     return response_filter.redact_object(obj)
 
 
@@ -135,7 +152,13 @@ def _filter_watch(response_filter: ResponseFilter, response: api.WatchResponse) 
 
 def _filter_operation(response_filter: ResponseFilter, operation: pb.Operation) -> pb.Operation:
     if not response_filter.can_view(pb.Object(operation=operation)):
-        raise NotFound(f"Operation {operation.metadata.name!r} does not exist, or ended too long ago")
+        raise NotFound(
+            msg(
+                "api.operation_not_found",
+                "operation {name!r} does not exist, or finished too long ago",
+                name=operation.metadata.name,
+            )
+        )
     return operation
 
 
@@ -160,9 +183,9 @@ def _filter_status(response_filter: ResponseFilter, response: api.StatusResponse
             filtered.groups[-1].role = str(response_filter.permissions.role_in(group.name))
     filtered.nodes.extend(response.nodes)
     for node in filtered.nodes:
-        node.message = response_filter.redact(node.message)
-        if node.guard.message:
-            node.guard.message = response_filter.redact(node.guard.message)
+        response_filter.redact_fields(node, "message")
+        if node.HasField("guard"):
+            response_filter.redact_fields(node.guard, "message")
         if node.HasField("figures"):
             _filter_metrics(response_filter, node.figures)
     for name, metrics in response.figures.items():
@@ -180,7 +203,9 @@ def _filter_metrics(response_filter: ResponseFilter, metrics: mpb.NodeFigures) -
 
 def _filter_what_if(response_filter: ResponseFilter, response: api.WhatIfResponse) -> api.WhatIfResponse:
     groups = [group for group in response.groups if response_filter.permissions.can_view(group.name)]
-    return api.WhatIfResponse(refused=response.refused, message=response_filter.redact(response.message), groups=groups)
+    filtered = api.WhatIfResponse(refused=response.refused, groups=groups)
+    set_prose(filtered, message=response_filter.redact(get_prose(response, "message")))
+    return filtered
 
 
 def _filter_apply(response_filter: ResponseFilter, response: api.ApplyResponse) -> api.ApplyResponse:
@@ -200,10 +225,7 @@ def _filter_inventory(response_filter: ResponseFilter, response: api.InventoryRe
 
 
 def _filter_try_monitor(response_filter: ResponseFilter, response: api.TryMonitorResponse) -> api.TryMonitorResponse:
-    response.trouble, response.detail = (
-        response_filter.redact(response.trouble),
-        response_filter.redact(response.detail),
-    )
+    response_filter.redact_fields(response, "trouble", "detail")
     return response
 
 

@@ -12,6 +12,7 @@ from hasys.api.server.status_deltas import StatusDiffer, StatusSnapshot, request
 from hasys.api.server.stream_limits import StreamLimiter
 from hasys.model.errors import NotFound, Unavailable
 from hasys.model.farm_names import is_instance
+from hasys.model.text import msg
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import api_pb2
 
@@ -128,7 +129,7 @@ class StatusService:
 
     def _check_group_exists(self, request: api_pb2.StatusRequest) -> None:
         if request.group and self._machine.group(request.group) is None:
-            raise NotFound(f"Group {request.group[:80]!r} does not exist")
+            raise NotFound(msg("api.group_not_found", "group {group!r} does not exist", group=request.group[:80]))
 
     async def _sample(self) -> StatusSample:
         """Return the last sample if it is recent and nothing has changed, or else a new one.

@@ -8,6 +8,7 @@ from contextlib import contextmanager
 
 from hasys.api.client.caller_authentication import Caller
 from hasys.api.schema.errors import TooLarge
+from hasys.model.text import msg
 
 MAX_STREAMS = 1_500
 """The limit for object and status watches together. It is below the server's call limit, so that writes always fit."""
@@ -30,9 +31,18 @@ class StreamLimiter:
         """Count one stream for the duration of the context. Raise ``TooLarge`` if a limit has been reached."""
         key = caller.role, caller.name
         if self._open.total() >= self._total:
-            raise TooLarge(f"{self._total} watches are open: close some")
+            raise TooLarge(
+                msg("api.too_many_watches", "too many open watches ({count}): close some", count=self._total)
+            )
         if self._open[key] >= self._per_caller:
-            raise TooLarge(f"{caller.actor} has {self._per_caller} watches open: close some")
+            raise TooLarge(
+                msg(
+                    "api.too_many_caller_watches",
+                    "{actor} has too many open watches ({count}): close some",
+                    actor=caller.actor,
+                    count=self._per_caller,
+                )
+            )
         self._open[key] += 1
         try:
             yield

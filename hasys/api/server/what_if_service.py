@@ -9,12 +9,14 @@ from typing import TypeVar
 
 from hasys.api.schema.errors import Invalid
 from hasys.api.schema.kinds import Ref
+from hasys.api.schema.prose_fields import set_prose
 from hasys.api.schema.protobuf_conversion import duration, seconds
 from hasys.api.server.call_context import CallContext
 from hasys.api.server.operations_service import validate_operation
 from hasys.model.cluster_view import ClusterView, Group
 from hasys.model.errors import NotFound, Unavailable
 from hasys.model.placement_records import OperationState
+from hasys.model.text import msg
 from hasys.placement import node_selection, pre_switchover_sync, what_if
 from hasys.store.leader.status import StatusBuilder
 from hasys.store.leader.view_conversion import operation_of
@@ -43,10 +45,10 @@ class WhatIfService:
             return await self._predict_operation(request.operation, call.caller.actor, await self._settled_view())
         node = request.lost or request.unplugged.node or request.site_of
         if not node:
-            raise Invalid((), "name an operation, or a node that is lost")
+            raise Invalid((), msg("api.what_if_empty", "specify an operation or a lost node"))
         view = await self._settled_view()
         if node not in view.nodes:
-            raise NotFound(f"Node {node[:80]!r} does not exist")
+            raise NotFound(msg("api.node_not_found", "node {node!r} does not exist", node=node[:80]))
         response = api.WhatIfResponse()
         if request.site_of:
             outcomes = await self._simulate(what_if.predict_site_loss, node, view)
@@ -65,15 +67,25 @@ class WhatIfService:
         report, stored = self._status.metrics.get(node), self._machine.node(node)
         addresses = dict(report.addresses) if report is not None else {}
         if interface not in addresses.values():
-            interfaces = ", ".join(sorted({*addresses.values()} - {"lo"})) or "it has told none yet"
-            raise NotFound(f"{node} has no interface {interface[:40]!r}: {interfaces}")
+            interfaces = ", ".join(sorted({*addresses.values()} - {"lo"})) or msg(
+                "api.no_interfaces_reported", "it has not reported any interfaces yet"
+            )
+            raise NotFound(
+                msg(
+                    "api.interface_not_found",
+                    "{node} has no interface {interface!r}: {names}",
+                    node=node,
+                    interface=interface[:40],
+                    names=interfaces,
+                )
+            )
         return stored is not None and all(addresses.get(address) == interface for address in stored.spec.addresses)
 
     async def _settled_view(self) -> ClusterView:
         while True:
             view = self._status.view(self._clock())
             if view is None:
-                raise Unavailable("this server does not lead any more: ask again")
+                raise Unavailable(msg("api.not_leader", "this server is no longer the leader: try again"))
             if (wait := what_if.reliable_at(view) - view.now) <= 0:
                 return view
             await asyncio.sleep(wait)
@@ -95,7 +107,8 @@ class WhatIfService:
         validate_operation(Ref("Operation", "", operation.metadata.name), spec, self._machine)
         requested = operation_of(operation, view.now)
         record, outcomes = await self._simulate(what_if.predict_operation, requested, view)
-        response = api.WhatIfResponse(refused=record.state is OperationState.FAILED, message=record.message)
+        response = api.WhatIfResponse(refused=record.state is OperationState.FAILED)
+        set_prose(response, message=record.message)
         if response.refused:
             response.needs = await self._simulate(what_if.find_required_flag, requested, view)
         await self._fill_groups(response, view, outcomes)
@@ -110,22 +123,18 @@ class WhatIfService:
             group = view.groups[name]
             if group.owner and not outcome.is_graceful:
                 continue  # the farm's other nodes keep serving
-            entry = response.groups.add(
-                name=name,
-                node=outcome.current_node,
-                target=outcome.node,
-                reason=outcome.reason,
-                alone=outcome.redundancy_problem,
-            )
+            entry = response.groups.add(name=name, node=outcome.current_node, target=outcome.node)
+            obstacles, gates = {}, {}
             for node in group.ranked_nodes:
                 target = pre_switchover_sync.assume_prepared(group, node, view) if node == outcome.node else group
                 obstacle = node_selection.find_obstacle(node, target, view) or node_selection.find_preflight_problem(
                     node, group, view
                 )
                 if node != outcome.current_node and obstacle:
-                    entry.obstacles[node] = obstacle
+                    obstacles[node] = obstacle
                 if precondition := node_selection.find_unmet_precondition(node, group):
-                    entry.gates[node] = precondition
+                    gates[node] = precondition
+            set_prose(entry, reason=outcome.reason, alone=outcome.redundancy_problem, obstacles=obstacles, gates=gates)
             if outcome.node in ("", outcome.current_node):
                 continue
             if (name, outcome.is_graceful) in durations:
