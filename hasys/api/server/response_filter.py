@@ -199,6 +199,9 @@ def _filter_metrics(response_filter: ResponseFilter, metrics: mpb.NodeFigures) -
     if len(visible) != len(metrics.monitors):
         metrics.ClearField("monitors")
         metrics.monitors.extend(visible)
+    if metrics.unable:
+        errors = get_prose(metrics, "unable")
+        set_prose(metrics, unable={name: errors[name] for name in errors if response_filter.permissions.can_view(name)})
 
 
 def _filter_what_if(response_filter: ResponseFilter, response: api.WhatIfResponse) -> api.WhatIfResponse:

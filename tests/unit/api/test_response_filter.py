@@ -12,6 +12,7 @@ from hasys.api.schema.user_roles import Permissions, Role
 from hasys.api.server.response_filter import ResponseFilter
 from hasys.model.text import encode_codes, messages_in, msg
 from hasys.v1 import api_pb2 as api
+from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 from tests.support.store.builders import CommandLog, group
 
@@ -57,3 +58,12 @@ def test_error_keeps_its_codes_unless_it_is_redacted(web_viewer: ResponseFilter,
     trailers = dict(to_status(web_viewer.redact_error(error))[2])
     [fault] = decode_faults(trailers[FAULTS])
     assert (CODES in trailers, any(messages_in(fault.message))) == (has_codes, has_codes)
+
+
+def test_metrics_omit_preflight_errors_of_hidden_groups(web_viewer: ResponseFilter) -> None:
+    def status_with(*names: str) -> api.StatusResponse:
+        errors = {name: waiting_for(name) for name in names}
+        metrics = mpb.NodeFigures(unable=errors, codes=encode_codes(*errors.values()))
+        return api.StatusResponse(cluster={}, nodes=[api.NodeView(figures=metrics)], figures={"n2": metrics})
+
+    assert web_viewer.apply(status_with("web", "payroll")) == status_with("web")
