@@ -190,7 +190,7 @@ class Authenticator:
             raise Denied(msg("authentication.other_cluster", "the client certificate belongs to another cluster"))
         role, name = attributes.get("OU", ""), attributes.get("CN", "")
         if role not in (ADMIN, NODE, USER, MANAGER) or not name:
-            raise Denied(NO_ROLE)
+            raise Denied(msg("authentication.no_role", "{en_phrase}", en_phrase=NO_ROLE))
         if role == NODE and name not in self._members:
             raise NotAMember(
                 msg(

@@ -137,7 +137,7 @@ def to_status(error: HasysError) -> tuple[grpc.StatusCode, str, Trailing]:
     return code, text, tuple(trailing)
 
 
-NO_ROLE = msg("authentication.no_role", "the client certificate names no role of hasys")
+NO_ROLE = "the client certificate names no role of hasys"
 
 
 class Older(Denied):
