@@ -7,6 +7,7 @@ from pathlib import Path
 from hasys.api.join.token import JoinToken
 from hasys.config import Member, endpoint
 from hasys.model.errors import HasysError, Refused
+from hasys.model.text import msg
 from hasys.node import systemd
 from hasys.node.doctor.host_checks import is_port_in_use
 from hasys.node.init_validation import ClusterPlan
@@ -30,7 +31,11 @@ def require_local_member(plan: ClusterPlan) -> None:
     """
     if not any(filter_local_addresses(m.addresses) for m in plan.members):
         raise Refused(
-            "this machine has none of these addresses: type it on a member, or write the folders to --out DIR"
+            msg(
+                "init.no_local_address",
+                "this machine has none of these addresses; run the command on a member, or write the "
+                "directories to --out DIR",
+            )
         )
 
 
@@ -39,9 +44,21 @@ def check_ports_free(local_member: Member, join_port: int) -> None:
     address = local_member.addresses[0]
     for port in (local_member.api_port, local_member.raft_port):
         if is_port_in_use(address, port):
-            raise Refused(f"{endpoint(address, port)} is in use: stop what uses it (ss -ltnp), or give ADDR:PORT")
+            raise Refused(
+                msg(
+                    "init.port_in_use",
+                    "{address} is in use; stop the program that uses it (ss -ltnp), or specify ADDR:PORT",
+                    address=endpoint(address, port),
+                )
+            )
     if is_port_in_use(address, join_port):
-        raise Refused(f"{endpoint(address, join_port)} is in use: choose another --door-port")
+        raise Refused(
+            msg(
+                "init.join_port_in_use",
+                "{address} is in use; choose another --door-port",
+                address=endpoint(address, join_port),
+            )
+        )
 
 
 def start_and_invite(
@@ -58,8 +75,23 @@ def start_and_invite(
         if systemd.is_running():
             install_service(out / local_member.name, start=True, on_progress=on_progress, on_warning=on_warning)
         else:
-            on_progress(f"this machine is {local_member.name}; start it: {start_command(local_member, out)}")
+            on_progress(
+                msg(
+                    "init.start_manually",
+                    "this machine is {node}; start it with: {command}",
+                    node=local_member.name,
+                    command=start_command(local_member, out),
+                )
+            )
         return invite_members(out, others, join_port) if others else []
     except HasysError as e:
         remaining_steps = f"hasys install --config {out / local_member.name} --start; hasys invite {' '.join(others)}"
-        raise Refused(f"{e}. The cluster is written to {out}; go on with: {remaining_steps}") from None
+        raise Refused(
+            msg(
+                "init.incomplete",
+                "{error}. The cluster was written to {path}; continue with: {command}",
+                error=e,
+                path=out,
+                command=remaining_steps,
+            )
+        ) from None

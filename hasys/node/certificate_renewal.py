@@ -119,8 +119,8 @@ def renew_and_report(
     renewed = report is not None and period.not_after > report.ends
     days = math.floor((period.not_after - now) / SECONDS_PER_DAY)
     if not renewed:
-        problem = f"ends in {days} days" if days >= 0 else "has ended, and the other members refuse it"
-        advice = f"hasys cert renew {config.path.parent} --ca DIR, where the authority's key is"
+        problem = f"expires in {days} days" if days >= 0 else "has expired, and the other members reject it"
+        advice = f"run 'hasys cert renew {config.path.parent} --ca DIR' on the machine that has the CA key"
         print(
             f"the certificate of {config.name} {problem} ({expires_at:%Y-%m-%d}): {advice}", file=sys.stderr, flush=True
         )

@@ -8,6 +8,7 @@ from pathlib import Path
 from hasys.config import CONFIG_VARIABLE, NodeConfig
 from hasys.config.node_yaml_parser import load
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 from hasys.node import paths as node_paths
 from hasys.node.machine_identity import load_local_members
 
@@ -20,12 +21,28 @@ def load_local_config(path: Path | None = None) -> NodeConfig:
     if explicit := path or os.environ.get(CONFIG_VARIABLE):
         return load(Path(explicit))
     if node_paths.CLUSTERS_DIR.is_dir() and not os.access(node_paths.CLUSTERS_DIR, os.R_OK):
-        raise Refused(f"only root can read {node_paths.CLUSTERS_DIR}; run this command with sudo")
+        raise Refused(
+            msg(
+                "local_member.root_required",
+                "only root can read {path}; run this command with sudo",
+                path=node_paths.CLUSTERS_DIR,
+            )
+        )
     members = load_local_members(node_paths.CLUSTERS_DIR.glob("*/*/node.yaml"))
     if not members:
         raise Refused(
-            f"no member in {node_paths.CLUSTERS_DIR} has an address of this machine: name its node.yaml with --config"
+            msg(
+                "local_member.not_found",
+                "no member in {path} has an address of this machine; specify a node.yaml with --config",
+                path=node_paths.CLUSTERS_DIR,
+            )
         )
     if len(members) > 1:
-        raise Refused(f"this machine is {len(members)} members; name the node.yaml of one with --config")
+        raise Refused(
+            msg(
+                "local_member.ambiguous",
+                "this machine hosts {count} members; specify the node.yaml of one with --config",
+                count=len(members),
+            )
+        )
     return members[0]

@@ -15,6 +15,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID
 from hasys.config import EtcdConfig
 from hasys.config.node_yaml_parser import HOST_PORT
 from hasys.model.errors import ConfigRefused, Refused
+from hasys.model.text import msg
 from hasys.node.pki import read_certificate
 from hasys.util.files import PUBLIC_MODE, write_new
 
@@ -50,16 +51,35 @@ def access_from_options(
     """Validate the etcd options of ``hasys init`` without contacting etcd. Raises :class:`ConfigRefused`."""
     endpoints = tuple(part.strip().removeprefix("https://").rstrip("/") for text in servers for part in text.split(","))
     if not endpoints:
-        raise ConfigRefused("--store etcd needs --etcd HOST:PORT, once for each of its servers")
+        raise ConfigRefused(
+            msg("etcd_options.servers_required", "--store etcd requires --etcd HOST:PORT, once for each etcd server")
+        )
     for server in endpoints:
         if server.startswith("http://"):
-            raise ConfigRefused(f"--etcd: {server}: hasys speaks to etcd by TLS alone: give it certificates first")
+            raise ConfigRefused(
+                msg(
+                    "etcd_options.tls_required",
+                    "--etcd: {server}: hasys connects to etcd only over TLS; configure certificates for etcd first",
+                    server=server,
+                )
+            )
         if not HOST_PORT.fullmatch(server):
-            raise ConfigRefused(f"--etcd: {server!r}: write HOST:PORT, as in 10.0.0.1:2379")
+            raise ConfigRefused(
+                msg(
+                    "etcd_options.invalid_server",
+                    "--etcd: {server!r}: expected HOST:PORT, such as 10.0.0.1:2379",
+                    server=server,
+                )
+            )
     if len(set(endpoints)) != len(endpoints):
-        raise ConfigRefused("--etcd: the same server twice")
+        raise ConfigRefused(msg("etcd_options.duplicate_server", "--etcd: a server is listed twice"))
     if ca is None or certificate is None or key is None:
-        raise ConfigRefused("--store etcd needs --etcd-ca, --etcd-cert and --etcd-key: what 'etcdctl' is given, too")
+        raise ConfigRefused(
+            msg(
+                "etcd_options.tls_files_required",
+                "--store etcd requires --etcd-ca, --etcd-cert and --etcd-key (the same files that 'etcdctl' uses)",
+            )
+        )
     _check_tls_files(ca, certificate, key)
     return EtcdAccess(
         endpoints, dict(zip(FILE_NAMES, (_read_pem(file) for file in (ca, certificate, key)), strict=True))
@@ -81,15 +101,36 @@ def _check_tls_files(ca: Path, certificate: Path, key: Path) -> None:
     except OSError as e:
         raise ConfigRefused(f"{key}: {e.strerror}") from None
     except (ValueError, TypeError):
-        raise ConfigRefused(f"{key}: not a private key in PEM form without a password") from None
+        raise ConfigRefused(
+            msg("etcd_options.invalid_key", "{path}: not an unencrypted private key in PEM format", path=key)
+        ) from None
     if private_key.public_key() != client_certificate.public_key():
-        raise ConfigRefused(f"{key} is not the key of {certificate}")
+        raise ConfigRefused(
+            msg(
+                "etcd_options.key_mismatch",
+                "{key} is not the private key of {certificate}",
+                key=key,
+                certificate=certificate,
+            )
+        )
     if client_certificate.not_valid_after_utc.timestamp() < time.time():
         raise ConfigRefused(
-            f"{certificate} ended on {client_certificate.not_valid_after_utc:%Y-%m-%d}: issue a new one first"
+            msg(
+                "etcd_options.certificate_expired",
+                "{certificate} expired on {date:%Y-%m-%d}; issue a new certificate first",
+                certificate=certificate,
+                date=client_certificate.not_valid_after_utc,
+            )
         )
     if not _allows_client_auth(client_certificate):
-        raise ConfigRefused(f"{certificate} is not for clients: etcd refuses it; issue one with the use clientAuth")
+        raise ConfigRefused(
+            msg(
+                "etcd_options.not_client_certificate",
+                "{certificate} is not a client certificate, so etcd rejects it; issue one with the key usage "
+                "clientAuth",
+                certificate=certificate,
+            )
+        )
 
 
 def _allows_client_auth(certificate: x509.Certificate) -> bool:
@@ -106,16 +147,33 @@ def _read_pem(file: Path) -> str:
     except OSError as e:
         raise ConfigRefused(f"{file}: {e.strerror}") from None
     except ValueError:
-        raise ConfigRefused(f"{file}: not in PEM form") from None
+        raise ConfigRefused(msg("etcd_options.not_pem", "{path}: not in PEM format", path=file)) from None
 
 
 def check_etcd_compatibility(profile: str | None, policy: str, sites: Sequence[str]) -> None:
     """Raise :class:`Refused` for options that a cluster with its state in etcd does not support."""
     if profile not in (None, ETCD_PROFILE):
         raise Refused(
-            f"--profile {profile}: an election of etcd outlasts its leases; with --store etcd it is {ETCD_PROFILE}"
+            msg(
+                "etcd_options.profile_unsupported",
+                "--profile {profile}: an etcd election takes longer than the leases of this profile; --store "
+                "etcd requires {etcd_profile}",
+                profile=profile,
+                etcd_profile=ETCD_PROFILE,
+            )
         )
     if policy:
-        raise Refused(f"--policy {policy}: with --store etcd the majority of etcd decides: leave it out")
+        raise Refused(
+            msg(
+                "etcd_options.policy_unsupported",
+                "--policy {policy}: with --store etcd, the quorum of etcd decides; omit this option",
+                policy=policy,
+            )
+        )
     if sites:
-        raise Refused("--site: a cluster that keeps its state in etcd is of one site")
+        raise Refused(
+            msg(
+                "etcd_options.sites_unsupported",
+                "--site: a cluster that stores its state in etcd supports only one site",
+            )
+        )

@@ -20,6 +20,7 @@ from hasys.config import (
     endpoint,
 )
 from hasys.model.errors import ConfigRefused
+from hasys.model.text import msg
 from hasys.model.timing import PROFILES
 from hasys.node.etcd_settings import EtcdAccess
 
@@ -62,7 +63,14 @@ def plan_cluster(
     """
     check_label("--cluster", cluster)
     if profile not in PROFILES:
-        raise ConfigRefused(f"--profile: {profile!r} is unknown: use one of {', '.join(PROFILES)}")
+        raise ConfigRefused(
+            msg(
+                "init.unknown_profile",
+                "--profile: unknown profile {profile!r}; use one of {names}",
+                profile=profile,
+                names=", ".join(PROFILES),
+            )
+        )
     check_members(members)
     if etcd is not None:  # Only the majority of etcd counts.
         return ClusterPlan(cluster, str(uuid.uuid4()), tuple(members), profile, etcd=etcd)
@@ -85,7 +93,14 @@ def parse_member(text: str, role: str, site: str = "") -> Member:
     option = "--node" if role == "Voter" else f"--{role.lower()}"
     name, equals, rest = text.partition("=")
     if not equals or not rest:
-        raise ConfigRefused(f"{option}: {text!r}: write NAME=ADDR[:PORT][,ADDR2], as in n1=10.0.0.1,192.168.7.1")
+        raise ConfigRefused(
+            msg(
+                "init.invalid_member",
+                "{option}: {text!r}: expected NAME=ADDR[:PORT][,ADDR2], such as n1=10.0.0.1,192.168.7.1",
+                option=option,
+                text=text,
+            )
+        )
     check_label(option, name)
     addresses, ports = [], set()
     for part in rest.split(","):
@@ -94,12 +109,34 @@ def parse_member(text: str, role: str, site: str = "") -> Member:
         if port is not None:
             ports.add(port)
     if len(set(addresses)) != len(addresses):
-        raise ConfigRefused(f"{option} {name}: the same address twice: give one per network")
+        raise ConfigRefused(
+            msg(
+                "init.duplicate_address",
+                "{option} {name}: an address is listed twice; specify one per network",
+                option=option,
+                name=name,
+            )
+        )
     if len(addresses) > 8:
-        raise ConfigRefused(f"{option} {name}: {len(addresses)} addresses: at most 8, one per network")
+        raise ConfigRefused(
+            msg(
+                "init.too_many_addresses",
+                "{option} {name}: too many addresses ({count}); specify at most 8, one per network",
+                option=option,
+                name=name,
+                count=len(addresses),
+            )
+        )
     if len(ports) > 1:
         raise ConfigRefused(
-            f"{option} {name}: two ports, {min(ports)} and {max(ports)}: a node has one, on every network"
+            msg(
+                "init.conflicting_ports",
+                "{option} {name}: conflicting ports {first} and {second}; a node uses the same port on every network",
+                option=option,
+                name=name,
+                first=min(ports),
+                second=max(ports),
+            )
         )
     api_port = ports.pop() if ports else API_PORT
     member_ports = api_port, api_port + RAFT_PORT - API_PORT, api_port + LEASE_PORT - API_PORT
@@ -112,7 +149,13 @@ def assign_sites(members: Sequence[Member], sites: Sequence[str]) -> list[Member
     for text in sites:
         name, equals, site = text.partition("=")
         if not equals or name not in {member.name for member in members}:
-            raise ConfigRefused(f"--site: {text!r}: write NAME=SITE, with the NAME of a member, as in dr1=busan")
+            raise ConfigRefused(
+                msg(
+                    "init.invalid_site",
+                    "--site: {text!r}: expected NAME=SITE, where NAME is a member, such as dr1=busan",
+                    text=text,
+                )
+            )
         site_by_name[name] = check_label(f"--site {name}", site)
     return [
         replace(m, site=site_by_name[m.name], copies=m.role == "Observer") if m.name in site_by_name else m
@@ -132,7 +175,9 @@ def _parse_address(option: str, text: str) -> tuple[str, int | None]:
     if text.startswith("["):
         host, bracket, tail = text[1:].partition("]")
         if not bracket or (tail and not tail.startswith(":")):
-            raise ConfigRefused(f"{option}: {text!r}: write [IPV6]:PORT")
+            raise ConfigRefused(
+                msg("init.invalid_ipv6_endpoint", "{option}: {text!r}: expected [IPV6]:PORT", option=option, text=text)
+            )
         port = _parse_port(option, tail[1:]) if tail else None
     elif text.count(":") == 1:
         host, _, tail = text.partition(":")
@@ -141,24 +186,46 @@ def _parse_address(option: str, text: str) -> tuple[str, int | None]:
         address = ipaddress.ip_address(host)
     except ValueError:
         raise ConfigRefused(
-            f"{option}: {host!r} is no IP address: names are not used, they need a working DNS"
+            msg(
+                "init.not_ip_address",
+                "{option}: {host!r} is not an IP address; host names are not supported because they depend on DNS",
+                option=option,
+                host=host,
+            )
         ) from None
     if address.is_unspecified or address.is_multicast:
-        raise ConfigRefused(f"{option}: {host} is no address of a machine")
+        raise ConfigRefused(
+            msg("init.not_unicast_address", "{option}: {host} is not a unicast address", option=option, host=host)
+        )
     return str(address), port
 
 
 def _parse_port(option: str, text: str) -> int:
     highest = 65535 - (LEASE_PORT - API_PORT)
     if not text.isascii() or not text.isdecimal() or not 1 <= int(text) <= highest:
-        raise ConfigRefused(f"{option}: {text!r} is no port: use 1 to {highest} (the next two are used as well)")
+        raise ConfigRefused(
+            msg(
+                "init.invalid_port",
+                "{option}: {text!r} is not a valid port; use 1 to {highest} (the next two ports are also used)",
+                option=option,
+                text=text,
+                highest=highest,
+            )
+        )
     return int(text)
 
 
 def check_label(option: str, name: str) -> str:
     """Return ``name`` if it is a DNS label. Otherwise raise :class:`ConfigRefused`, naming ``option`` as its source."""
     if not DNS_LABEL.match(name):
-        raise ConfigRefused(f"{option}: {name!r} is no DNS label: use a-z, 0-9 and '-', at most 63 characters")
+        raise ConfigRefused(
+            msg(
+                "init.invalid_name",
+                "{option}: {name!r} is not a valid DNS label; use a-z, 0-9 and '-', at most 63 characters",
+                option=option,
+                name=name,
+            )
+        )
     return name
 
 
@@ -166,7 +233,13 @@ def check_members(members: Sequence[Member]) -> None:
     """Check the number of members, and that their names and ports are unique. Raises :class:`ConfigRefused`."""
     if len(members) > SMALL_CLUSTER_MEMBERS:
         raise ConfigRefused(
-            f"{len(members)} members: at most {SMALL_CLUSTER_MEMBERS} at first; 'hasys member add' takes more"
+            msg(
+                "init.too_many_members",
+                "too many members ({count}): a new cluster can have at most {limit}; add more later with "
+                "'hasys member add'",
+                count=len(members),
+                limit=SMALL_CLUSTER_MEMBERS,
+            )
         )
     _check_names(members)
     _check_endpoints(members)
@@ -176,9 +249,17 @@ def _check_names(members: Sequence[Member]) -> None:
     seen: set[str] = set()
     for member in members:
         if member.name in RESERVED_NAMES:
-            raise ConfigRefused(f"{member.name!r} cannot be a node's name: it is the folder of something else")
+            raise ConfigRefused(
+                msg(
+                    "init.reserved_name",
+                    "{name!r} cannot be a node name because it is reserved for another directory",
+                    name=member.name,
+                )
+            )
         if member.name in seen:
-            raise ConfigRefused(f"two members are named {member.name!r}: names are unique")
+            raise ConfigRefused(
+                msg("init.duplicate_name", "two members are named {name!r}; names must be unique", name=member.name)
+            )
         seen.add(member.name)
 
 
@@ -190,8 +271,14 @@ def _check_endpoints(members: Sequence[Member]) -> None:
                 other = seen.setdefault((address, port), member.name)
                 if other != member.name:
                     raise ConfigRefused(
-                        f"{other} and {member.name} both use {endpoint(address, port)}: "
-                        f"give each its own address, or its own port (ADDR:PORT, three ports from PORT on)"
+                        msg(
+                            "init.duplicate_endpoint",
+                            "{other} and {member} both use {address}; give each its own address or its own "
+                            "port (ADDR:PORT uses three consecutive ports)",
+                            other=other,
+                            member=member.name,
+                            address=endpoint(address, port),
+                        )
                     )
 
 
@@ -199,11 +286,29 @@ def _resolve_policy(members: Sequence[Member], policy: str) -> str:
     """Validate the two-node policy and return it. The default is ``safe`` for two voters, and "" otherwise."""
     has_two_voters = sum(m.is_voter for m in members) == 2
     if policy and policy not in POLICIES:
-        raise ConfigRefused(f"--policy: {policy!r} is unknown: use one of {', '.join(POLICIES)}")
+        raise ConfigRefused(
+            msg(
+                "init.unknown_policy",
+                "--policy: unknown policy {policy!r}; use one of {names}",
+                policy=policy,
+                names=", ".join(POLICIES),
+            )
+        )
     if policy and not has_two_voters:
-        raise ConfigRefused(f"--policy {policy}: it is for two nodes without a third voter: leave it out")
+        raise ConfigRefused(
+            msg(
+                "init.policy_needs_two_voters",
+                "--policy {policy} applies only to two nodes without a third voter; omit this option",
+                policy=policy,
+            )
+        )
     if has_two_voters and len(members) != 2:
-        raise ConfigRefused("two voters and an observer: add --witness NAME=ADDR, two nodes alone take no observer")
+        raise ConfigRefused(
+            msg(
+                "init.observer_needs_witness",
+                "a cluster with only two voters cannot have an observer; add --witness NAME=ADDR",
+            )
+        )
     return (policy or "safe") if has_two_voters else ""
 
 
@@ -213,11 +318,28 @@ def check_arbiter(policy: str, arbiter: str) -> str:
     Raises :class:`ConfigRefused`.
     """
     if policy == ARBITER and not arbiter:
-        raise ConfigRefused("--policy arbiter needs a disk that both nodes write to: add --arbiter /dev/disk/by-id/...")
+        raise ConfigRefused(
+            msg(
+                "init.arbiter_required",
+                "--policy arbiter requires a disk that both nodes can write to; add --arbiter /dev/disk/by-id/...",
+            )
+        )
     if arbiter and policy != ARBITER:
-        raise ConfigRefused(f"--arbiter {arbiter}: it is the disk of --policy arbiter: add that, or leave it out")
+        raise ConfigRefused(
+            msg(
+                "init.arbiter_without_policy",
+                "--arbiter {path} requires --policy arbiter; add that option, or omit --arbiter",
+                path=arbiter,
+            )
+        )
     if arbiter and not arbiter.startswith("/"):
-        raise ConfigRefused(f"--arbiter {arbiter}: write the whole path, as in /dev/disk/by-id/...")
+        raise ConfigRefused(
+            msg(
+                "init.arbiter_not_absolute",
+                "--arbiter {path}: expected an absolute path, such as /dev/disk/by-id/...",
+                path=arbiter,
+            )
+        )
     return arbiter
 
 
@@ -227,19 +349,37 @@ def _check_voters(members: Sequence[Member]) -> None:
     remote_votes = Counter(m.site for m in members if m.is_voter and m.site)
     if majority_sites := [site for site, count in remote_votes.items() if 2 * count > len(voters)]:
         raise ConfigRefused(
-            f"most votes would stand at site {majority_sites[0]}: name the sites of the others, "
-            "or make its members observers"
+            msg(
+                "init.majority_at_remote_site",
+                "site {site} would have a majority of the votes; specify the sites of the other members, or "
+                "make its members observers",
+                site=majority_sites[0],
+            )
         )
     if not any(m.runs_groups for m in members):
-        raise ConfigRefused("no node: give at least one --node NAME=ADDR")
+        raise ConfigRefused(msg("init.no_node", "the cluster has no node; specify at least one --node NAME=ADDR"))
     if not voters:
-        raise ConfigRefused("no voter: an observer does not vote, give at least one --node NAME=ADDR")
+        raise ConfigRefused(
+            msg(
+                "init.no_voter",
+                "the cluster has no voter (observers do not vote); specify at least one --node NAME=ADDR",
+            )
+        )
     if len(voters) == 2 and any(m.role == "Witness" for m in members):
         raise ConfigRefused(
-            "one node and a witness: losing either stops the node; add --node, or leave the witness out"
+            msg(
+                "init.single_node_with_witness",
+                "with one node and a witness, the loss of either stops the node; add another --node, or omit "
+                "the witness",
+            )
         )
     if len(voters) % 2 == 0 and len(voters) != 2:
         raise ConfigRefused(
-            f"{len(voters)} voters survive no more losses than {len(voters) - 1}: "
-            "add --witness NAME=ADDR, or make one of them an --observer"
+            msg(
+                "init.even_voters",
+                "{count} voters tolerate no more failures than {fewer}; add --witness NAME=ADDR, or make one "
+                "of them an --observer",
+                count=len(voters),
+                fewer=len(voters) - 1,
+            )
         )

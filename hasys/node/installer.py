@@ -13,6 +13,7 @@ from pathlib import Path
 from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 from hasys.node import runtime_cleanup, systemd, unit_files
 from hasys.node.doctor.firewall import check_firewall
 from hasys.node.doctor.host_checks import find_blocking_problems
@@ -60,9 +61,21 @@ def install_service(
     config = load(path)
     units = render_units(config, render_command_files_unit(config, command_files) if command_files else "")
     if start and not systemd.is_running():
-        raise Refused("systemd does not run on this machine: start the node in the foreground, 'hasys node run'")
+        raise Refused(
+            msg(
+                "install.no_systemd",
+                "systemd is not running on this machine; start the node in the foreground with 'hasys node run'",
+            )
+        )
     if not os.access(unit_dir, os.W_OK):
-        raise Refused(f"{unit_dir}: cannot be written: run 'hasys install --config {path} --start' as root")
+        raise Refused(
+            msg(
+                "install.root_required_to_install",
+                "cannot write to {directory}; run 'hasys install --config {path} --start' as root",
+                directory=unit_dir,
+                path=path,
+            )
+        )
     if command_files:
         command_files.directory.mkdir(mode=0o750, parents=True, exist_ok=True)
     unit_files.write_units(units, unit_dir, config.path.parent, on_warning)
@@ -71,13 +84,35 @@ def install_service(
     if start:
         firewall_finding = check_firewall(config.me)
         if firewall_finding is not None and firewall_finding.fix:
-            on_warning(f"look: {firewall_finding.detail}: {firewall_finding.fix}")
+            on_warning(
+                msg(
+                    "install.firewall_warning",
+                    "warning: {message}: {advice}",
+                    message=firewall_finding.detail,
+                    advice=firewall_finding.fix,
+                )
+            )
         for line in find_blocking_problems() if config.me.runs_groups else ():
-            on_warning(f"look: no group can run here: {line}")
+            on_warning(
+                msg("install.cannot_run_groups", "warning: no group can run on this machine: {reason}", reason=line)
+            )
         systemd.enable_and_start(node_unit_name(config))
-        on_progress(f"{node_unit_name(config)} runs; its log: journalctl -u 'hasys-{config.instance}*'")
+        on_progress(
+            msg(
+                "install.node_started",
+                "{unit} is running; view its log with: journalctl -u 'hasys-{instance}*'",
+                unit=node_unit_name(config),
+                instance=config.instance,
+            )
+        )
     else:
-        on_progress(f"now: systemctl daemon-reload && systemctl enable --now {node_unit_name(config)}")
+        on_progress(
+            msg(
+                "install.next_step",
+                "next, run: systemctl daemon-reload && systemctl enable --now {unit}",
+                unit=node_unit_name(config),
+            )
+        )
 
 
 def remove_service(config: NodeConfig, on_progress: ProgressCallback, unit_dir: Path | None = None) -> None:
@@ -89,10 +124,16 @@ def remove_service(config: NodeConfig, on_progress: ProgressCallback, unit_dir: 
     role_units = [unit for unit in _role_unit_names(config) if (unit_dir / unit).exists()]
     installed = [unit for unit in (node_unit_name(config), *role_units) if (unit_dir / unit).exists()]
     if not installed:
-        on_progress(f"no units of {config.name} in {unit_dir}")
+        on_progress(
+            msg(
+                "install.no_node_units", "no units of {node} found in {directory}", node=config.name, directory=unit_dir
+            )
+        )
         return
     if not os.access(unit_dir, os.W_OK):
-        raise Refused(f"{unit_dir}: cannot be written: type the same as root")
+        raise Refused(
+            msg("install.root_required", "cannot write to {directory}; run this command as root", directory=unit_dir)
+        )
     if systemd.is_running():
         common_stop_timeout = config.common_stop.timeout if config.common_stop else 0.0
         systemd.stop_and_disable(
@@ -105,7 +146,7 @@ def remove_service(config: NodeConfig, on_progress: ProgressCallback, unit_dir: 
     if systemd.is_running():
         systemd.reload()
         runtime_cleanup.clean_up(config)
-    on_progress(f"{node_unit_name(config)} is stopped and removed")
+    on_progress(msg("install.node_removed", "stopped and removed {unit}", unit=node_unit_name(config)))
 
 
 def remove_drop_ins(config: NodeConfig) -> None:
@@ -235,10 +276,22 @@ def _watchdog_seconds(config: NodeConfig, role: str) -> float:
 def render_command_files_unit(config: NodeConfig, command_files: CommandFiles) -> str:
     """Return the content of the unit that watches a directory for command files. Raises ``Refused``."""
     if not config.me.runs_groups:
-        raise Refused(f"--command-files: {config.name} is a witness, there is nothing to move on it")
+        raise Refused(
+            msg(
+                "install.command_files_on_witness",
+                "--command-files: {node} is a witness and runs no groups",
+                node=config.name,
+            )
+        )
     directory, settings_path = command_files.directory, command_files.settings.resolve()
     if not settings_path.is_file():
-        raise Refused(f"--command-files: {settings_path}: no client settings there: name them with --context FILE")
+        raise Refused(
+            msg(
+                "install.command_files_no_settings",
+                "--command-files: no client settings found at {path}; specify them with --context FILE",
+                path=settings_path,
+            )
+        )
     command = [sys.executable, "-P", "-m", "hasys", "--context", str(settings_path), "command-files"]
     return f"""\
 [Unit]

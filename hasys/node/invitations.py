@@ -16,6 +16,7 @@ from pathlib import Path
 from hasys.api.join.token import JOIN_PORT
 from hasys.linux.procfs import boot_id
 from hasys.model.errors import ConfigRefused
+from hasys.model.text import msg
 from hasys.util.files import replace_file
 
 MANAGER_SUFFIX = ".manager"
@@ -87,7 +88,14 @@ def read(cluster_dir: Path) -> InvitationList:
     except FileNotFoundError:
         return InvitationList()
     except (OSError, ValueError, KeyError, TypeError) as e:
-        raise ConfigRefused(f"{file}: cannot be read ({e}): remove it, then invite again") from None
+        raise ConfigRefused(
+            msg(
+                "join_server.invitations_unreadable",
+                "cannot read {path} ({error}); remove it, then run 'hasys invite' again",
+                path=file,
+                error=e,
+            )
+        ) from None
 
 
 def write(cluster_dir: Path, invitations: InvitationList) -> None:

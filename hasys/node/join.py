@@ -20,6 +20,7 @@ from hasys.api.join.token import JoinToken
 from hasys.config import NodeConfig, endpoint
 from hasys.config.node_yaml_parser import load
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 from hasys.node import paths as node_paths
 from hasys.node.doctor.host_checks import is_port_in_use
 from hasys.node.init_validation import api_endpoints
@@ -51,7 +52,13 @@ class JoinAttempt:
         """
         base = self._cluster_dir.parent if self._cluster_dir else node_paths.CLUSTERS_DIR
         base.mkdir(mode=0o755, parents=True, exist_ok=True)
-        with exclusive_lock(base, "another 'hasys join' is under way on this machine: wait for it, or end it"):
+        with exclusive_lock(
+            base,
+            msg(
+                "join.already_running",
+                "another 'hasys join' is in progress on this machine; wait for it to finish, or stop it",
+            ),
+        ):
             candidates = self._cluster_dir.glob("*") if self._cluster_dir else base.glob("*/*")
             for directory in candidates:
                 marker = JoinMarker.read(directory)
@@ -66,7 +73,7 @@ class JoinAttempt:
             except TokenUsed:
                 self._discard_files()
                 raise
-            assert self._member_dir is not None, "the door knows our number by what is written there"
+            assert self._member_dir is not None, "the join server knows the client ID only after the files were saved"
             JoinMarker(self._token_id, self._client_id, confirmed=True).write(self._member_dir)
             (self._member_dir.parent / "client" / MARKER_FILE).unlink(missing_ok=True)
             return load(self._member_dir)
@@ -74,35 +81,64 @@ class JoinAttempt:
     def _check_machine(self, introduction: JoinOffer) -> None:
         """Raise :class:`Refused` unless this is the right machine and it is ready to become the member."""
         if introduction.manager:
-            raise Refused("this token lets a web manager in: paste it there, or type 'hasys manager join TOKEN'")
+            raise Refused(
+                msg(
+                    "join.manager_token",
+                    "this token is for a web manager; paste it there, or run 'hasys manager join TOKEN'",
+                )
+            )
         if not filter_local_addresses(introduction.addresses):
             raise Refused(
-                f"this machine has no address of {introduction.member} ({', '.join(introduction.addresses)}): "
-                "type the line on"
-                f" {introduction.member}, or give this machine its address first"
+                msg(
+                    "join.wrong_machine",
+                    "this machine has none of the addresses of {member} ({addresses}); run the command on "
+                    "{member}, or configure the address on this machine first",
+                    member=introduction.member,
+                    addresses=", ".join(introduction.addresses),
+                )
             )
         skew = time.time() - introduction.time
         if abs(skew) > MAX_CLOCK_SKEW_SECONDS:
             raise Refused(
-                f"the clocks differ by {_format_skew(skew)}: here it is {_format_utc(time.time())}, "
-                f"at {self._token.address}"
-                f" {_format_utc(introduction.time)}: set the wrong one (timedatectl), certificates depend on it"
+                msg(
+                    "join.clock_skew",
+                    "the clocks differ by {skew}: {local_time} on this machine, {remote_time} at {address}; "
+                    "correct the wrong one (timedatectl), because certificate validity depends on it",
+                    skew=_format_skew(skew),
+                    local_time=_format_utc(time.time()),
+                    remote_time=_format_utc(introduction.time),
+                    address=self._token.address,
+                )
             )
         if abs(skew) > WARN_CLOCK_SKEW_SECONDS:
-            self._on_warning(f"look: the clocks differ by {_format_skew(skew)}: run an NTP client on both machines")
+            self._on_warning(
+                msg(
+                    "join.clock_skew_warning",
+                    "warning: the clocks differ by {skew}; run an NTP client on both machines",
+                    skew=_format_skew(skew),
+                )
+            )
         cluster_dir = self._cluster_dir_for(introduction)
         for directory in (cluster_dir / introduction.member, cluster_dir / "client"):
             if directory.exists() and not _is_replaceable(directory):
                 raise Refused(
-                    f"{directory} exists: this machine was set up before; 'hasys leave' takes it out of its cluster,"
-                    " or remove the folder if nothing needs it"
+                    msg(
+                        "join.already_configured",
+                        "{path} already exists, so this machine was set up before; run 'hasys leave' to remove "
+                        "it from its cluster, or delete the directory if it is no longer needed",
+                        path=directory,
+                    )
                 )
         ports_in_use = [
             endpoint(a, port) for a in introduction.addresses for port in introduction.ports if is_port_in_use(a, port)
         ]
         if ports_in_use:
             raise Refused(
-                f"{', '.join(ports_in_use)} in use by another program: stop it (ss -ltnp), then type the line again"
+                msg(
+                    "join.ports_in_use",
+                    "{names} in use by another program; stop that program (ss -ltnp), then run the command again",
+                    names=", ".join(ports_in_use),
+                )
             )
 
     def _cluster_dir_for(self, introduction: JoinOffer) -> Path:
@@ -124,7 +160,12 @@ class JoinAttempt:
             sync_directory(cluster_dir.parent)
         except OSError as e:
             raise Refused(
-                f"{e.filename or cluster_dir}: {e.strerror}: nothing was kept, the token stays good"
+                msg(
+                    "join.save_failed",
+                    "{path}: {output}; nothing was saved, and the token is still valid",
+                    path=e.filename or cluster_dir,
+                    output=e.strerror,
+                )
             ) from None
         finally:
             shutil.rmtree(staging_dir, ignore_errors=True)
@@ -163,7 +204,7 @@ def _render_read_only_settings(config: NodeConfig) -> str:
         "servers": api_endpoints(config.members),
         "tls": {"ca": f"{member_dir}/ca.crt", "certificate": f"{member_dir}/node.crt", "key": f"{member_dir}/node.key"},
     }
-    return f"# To look at the cluster with the certificate of {config.name}.\n" + yaml.safe_dump(
+    return f"# Read-only access to the cluster with the certificate of {config.name}.\n" + yaml.safe_dump(
         settings, sort_keys=False
     )
 
@@ -203,10 +244,13 @@ def _is_replaceable(directory: Path) -> bool:
 
 def _format_skew(seconds: float) -> str:
     seconds = abs(seconds)
-    for size, unit in ((86_400, "days"), (3600, "hours"), (60, "minutes")):
-        if seconds >= 2 * size:
-            return f"{seconds / size:.0f} {unit}"
-    return f"{seconds:.0f} seconds"
+    if seconds >= 2 * 86_400:
+        return msg("join.skew_days", "{count:.0f} days", count=seconds / 86_400)
+    if seconds >= 2 * 3600:
+        return msg("join.skew_hours", "{count:.0f} hours", count=seconds / 3600)
+    if seconds >= 2 * 60:
+        return msg("join.skew_minutes", "{count:.0f} minutes", count=seconds / 60)
+    return msg("join.skew_seconds", "{seconds:.0f} seconds", seconds=seconds)
 
 
 def _format_utc(unix_time: float) -> str:

@@ -34,6 +34,7 @@ from hasys.api.join.protocol import (
 from hasys.config.node_yaml_parser import load, read_yaml
 from hasys.linux import syscalls
 from hasys.model.errors import HasysError
+from hasys.model.text import encode_codes
 from hasys.node import invitations
 from hasys.node.invitations import MANAGER_SUFFIX, Invitation, InvitationList
 from hasys.util.files import lock_directory, read_text
@@ -122,7 +123,7 @@ class JoinServer:
             async with asyncio.timeout(CONNECTION_TIMEOUT_SECONDS):
                 await self._run_protocol(reader, writer, address)
         except (OSError, JoinProtocolError, HasysError) as e:  # This includes TimeoutError.
-            _log(f"{address}: {str(e) or 'took too long'}")
+            _log(f"{address}: {str(e) or 'timed out'}")
         finally:
             writer.close()
             with suppress(OSError):
@@ -138,7 +139,7 @@ class JoinServer:
         invitation = self._find_invitation(request.get("proof"), nonces)
         if invitation is None:
             self._failures[address] += 1
-            _log(f"{address}: a wrong token")
+            _log(f"{address}: invalid token")
             await send_message(writer, {"refused": "unknown"})
             return
         self._last_activity = time.monotonic()
@@ -157,7 +158,8 @@ class JoinServer:
         except (ConnectionError, TimeoutError):
             raise
         except (HasysError, OSError) as e:  # A problem with the disk or the files of this machine.
-            await send_message(writer, {**response, "refused": "trouble", "why": str(e)[:500]})
+            reason = str(e)[:500]
+            await send_message(writer, {**response, "refused": "trouble", "why": reason, "codes": encode_codes(reason)})
             raise
 
     def _find_invitation(self, client_proof: object, nonces: tuple[bytes, bytes]) -> Invitation | None:
@@ -201,7 +203,7 @@ class JoinServer:
             invitations.write(self._cluster_dir, current.with_used(invitation.secret, client_id))
             remove_member_dir(self._cluster_dir, invitation.member)
         self._last_activity = time.monotonic()
-        _log(f"{invitation.member} has its folder; its keys are removed here")
+        _log(f"{invitation.member} received its directory; its keys were removed from this machine")
         await send_message(writer, {"done": True})
 
 
@@ -298,7 +300,7 @@ def main(argv: list[str]) -> None:
     try:
         asyncio.run(serve(Path(cluster_dir), int(lock_fd), listeners))
     except (HasysError, OSError) as e:  # Typically, the cluster directory was removed.
-        _log(f"the door closes: {e}")
+        _log(f"the join server is shutting down: {e}")
 
 
 if __name__ == "__main__":

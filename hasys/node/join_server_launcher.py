@@ -18,6 +18,7 @@ from hasys.config import NodeConfig, endpoint
 from hasys.config.node_yaml_parser import load
 from hasys.linux import syscalls
 from hasys.model.errors import ConfigRefused, Refused
+from hasys.model.text import concat, msg
 from hasys.node import invitations
 from hasys.node.init_validation import api_endpoints
 from hasys.node.machine_identity import filter_local_addresses, load_local_members
@@ -39,7 +40,13 @@ def invite_members(cluster_dir: Path, names: Sequence[str], port: int | None = N
         lock_fd = invitations.acquire_server_lock(cluster_dir)
         if lock_fd is None:
             if port not in (None, invitation_list.port):
-                raise Refused(f"the door is open already, at port {invitation_list.port}: leave --door-port out")
+                raise Refused(
+                    msg(
+                        "join_server.already_listening",
+                        "the join server is already listening on port {port}; omit --door-port",
+                        port=invitation_list.port,
+                    )
+                )
         else:
             stack.callback(os.close, lock_fd)
             invitation_list = replace(invitation_list, port=port or invitation_list.port)
@@ -63,7 +70,12 @@ def load_local_member(cluster_dir: Path) -> NodeConfig:
     for config in load_local_members(cluster_dir.glob("*/node.yaml")):
         return config
     raise Refused(
-        f"this machine is no member of the cluster in {cluster_dir}: copy the folders, or do this on a member"
+        msg(
+            "join_server.not_a_member",
+            "this machine is not a member of the cluster in {path}; copy the member directories manually, or "
+            "run this command on a member",
+            path=cluster_dir,
+        )
     )
 
 
@@ -76,7 +88,14 @@ def _prepare_member_dir(cluster_dir: Path, name: str) -> None:
     if name.endswith(invitations.MANAGER_SUFFIX):
         return
     if not (cluster_dir / name / "node.yaml").is_file():
-        raise Refused(f"{cluster_dir / name}: no folder for {name!r} lies here: give the name of a member")
+        raise Refused(
+            msg(
+                "join_server.member_directory_missing",
+                "{path}: no member directory for {name!r}; specify the name of a member",
+                path=cluster_dir / name,
+                name=name,
+            )
+        )
     config = load(cluster_dir / name)
     client_dir, ca_dir = cluster_dir / name / "client", cluster_dir / "ca"
     if client_dir.exists() or not (config.me.has_store and config.me.runs_groups) or not (ca_dir / "ca.key").exists():
@@ -100,8 +119,12 @@ def _open_listeners(config: NodeConfig, port: int) -> list[socket.socket]:
             for listener in listeners:
                 listener.close()
             in_use = e.errno == errno.EADDRINUSE
-            advice = "choose another: 'hasys invite NAME --door-port PORT'" if in_use else "is it this machine's?"
-            raise ConfigRefused(f"{endpoint(address, port)}: {e.strerror}: {advice}") from None
+            advice = (
+                msg("join_server.choose_port", "choose another port with 'hasys invite NAME --door-port PORT'")
+                if in_use
+                else msg("join_server.check_address", "check that this machine has that address")
+            )
+            raise ConfigRefused(concat(endpoint(address, port), ": ", e.strerror, ": ", advice)) from None
     return listeners
 
 

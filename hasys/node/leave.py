@@ -8,6 +8,7 @@ from contextlib import suppress
 
 from hasys.config import NodeConfig
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 from hasys.node.installer import remove_drop_ins, remove_service
 from hasys.util.quarantine import Quarantine
 from hasys.util.role_lock import RoleLock
@@ -19,8 +20,13 @@ def check_quarantine_empty(config: NodeConfig) -> None:
     """Raise :class:`Refused` if the member has quarantined data. Call this before :func:`leave_cluster`."""
     if entries := Quarantine(config.quarantine_index).entries():
         raise Refused(
-            f"{config.name} still has quarantined data ({', '.join(entry.id for entry in entries)}); export what you"
-            " need with 'hasys quarantine export', and remove it with 'hasys quarantine delete'"
+            msg(
+                "leave.quarantine_not_empty",
+                "{node} still has quarantined data ({names}); export what you need with 'hasys quarantine "
+                "export', and remove it with 'hasys quarantine delete'",
+                node=config.name,
+                names=", ".join(entry.id for entry in entries),
+            )
         )
 
 
@@ -30,7 +36,12 @@ def leave_cluster(config: NodeConfig, on_progress: ProgressCallback) -> None:
     remove_service(config, on_progress)
     if RoleLock(config.run_dir, "store").is_held() or RoleLock(config.run_dir, "agent").is_held():
         raise Refused(
-            f"{config.name} is no member any more, but still runs here: stop it, then type 'hasys leave' again"
+            msg(
+                "leave.still_running",
+                "{node} is no longer a member but is still running on this machine; stop it, then run 'hasys "
+                "leave' again",
+                node=config.name,
+            )
         )
     remove_drop_ins(config)
     _remove_member_files(config, on_progress)
@@ -44,13 +55,22 @@ async def _remove_from_cluster(config: NodeConfig, on_progress: ProgressCallback
     client_context = load_context(settings)
     if client_context.certificate.resolve() == config.certificate.resolve():
         raise Refused(
-            f"{name} has no administrator's certificate: type 'hasys member remove {name}' on a server, then"
-            f" 'hasys install --remove --config {config.path}' here"
+            msg(
+                "leave.no_admin_certificate",
+                "{node} has no administrator certificate; run 'hasys member remove {node}' on a server, then "
+                "'hasys install --remove --config {path}' on this machine",
+                node=name,
+                path=config.path,
+            )
         )
     async with Client(client_context) as client:
         was_member = await evacuate_and_remove(client, name, on_progress)
     if was_member:
-        on_progress(f"{name} is no member of {config.cluster} any more")
+        on_progress(
+            msg(
+                "leave.membership_ended", "{node} is no longer a member of {cluster}", node=name, cluster=config.cluster
+            )
+        )
 
 
 def _remove_member_files(config: NodeConfig, on_progress: ProgressCallback) -> None:
@@ -63,10 +83,22 @@ def _remove_member_files(config: NodeConfig, on_progress: ProgressCallback) -> N
     shutil.rmtree(member_dir)
     if (cluster_dir / "ca").exists():
         on_progress(
-            f"{member_dir} is removed; {cluster_dir} keeps the authority: take it to another member, new ones need it"
+            msg(
+                "leave.removed_except_ca",
+                "removed {member_dir}; {cluster_dir} still contains the CA, which is needed to add members, so "
+                "move it to another member",
+                member_dir=member_dir,
+                cluster_dir=cluster_dir,
+            )
         )
         return
     shutil.rmtree(cluster_dir / "client", ignore_errors=True)
     with suppress(OSError):
         cluster_dir.rmdir()
-    on_progress(f"{member_dir} is removed, and nothing of the cluster is left here")
+    on_progress(
+        msg(
+            "leave.removed",
+            "removed {member_dir}; no files of the cluster remain on this machine",
+            member_dir=member_dir,
+        )
+    )

@@ -22,6 +22,7 @@ from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
 from hasys.linux.netlink import RouteNetlink
 from hasys.linux.procfs import boot_id
+from hasys.model.text import msg
 from hasys.util.files import replace_file
 
 POLL_SECONDS = 0.5
@@ -90,9 +91,13 @@ def wait_for_own_address(
 
 def describe_wrong_machine(config: NodeConfig) -> str:
     """Return a message that explains why the node does not start on this machine and what the user can do."""
-    return (
-        f"{config.name} does not start: this machine has none of its addresses ({', '.join(config.me.addresses)}). "
-        f"If {config.path.parent} is a copy of another machine's folder, remove it here: two machines must not be "
-        f"{config.name}. If this is {config.name}, it starts as soon as one of them is on an interface; behind NAT, "
-        "name the address that the machine itself has"
+    return msg(
+        "local_member.wrong_machine",
+        "{node} cannot start: this machine has none of its addresses ({addresses}). If {path} was copied "
+        "from another machine, remove it here, because two machines must not both be {node}. If this "
+        "machine is {node}, it starts as soon as one of the addresses is on an interface; behind NAT, "
+        "configure the machine's local address",
+        node=config.name,
+        addresses=", ".join(config.me.addresses),
+        path=config.path.parent,
     )

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 from hasys.node import systemd, unit_files
 from hasys.node.installer import UNIT_DIR
 from hasys.workflows.progress import ProgressCallback
@@ -69,22 +70,41 @@ WantedBy=multi-user.target
     def start(self, text: str, on_progress: ProgressCallback, on_warning: ProgressCallback) -> None:
         """Write the unit, enable it and start it."""
         if not os.access(UNIT_DIR, os.W_OK):
-            raise Refused(f"{UNIT_DIR}: cannot be written: type the same as root")
+            raise Refused(
+                msg(
+                    "install.root_required", "cannot write to {directory}; run this command as root", directory=UNIT_DIR
+                )
+            )
         unit_files.write_units({self.unit: text}, UNIT_DIR, Path("/etc/hasys"), on_warning)
         systemd.enable_and_start(self.unit)
-        on_progress(f"{self.unit} runs; its log: journalctl -u {self.unit}")
+        on_progress(
+            msg("install.service_started", "{unit} is running; view its log with: journalctl -u {unit}", unit=self.unit)
+        )
 
     def remove(self, on_progress: ProgressCallback) -> None:
         """Stop the service and remove its unit."""
         file = UNIT_DIR / self.unit
         if not file.exists():
-            on_progress(f"no {self.unit} in {UNIT_DIR}")
+            on_progress(
+                msg("install.service_not_found", "{unit} not found in {directory}", unit=self.unit, directory=UNIT_DIR)
+            )
             return
         if not os.access(UNIT_DIR, os.W_OK):
-            raise Refused(f"{UNIT_DIR}: cannot be written: type the same as root")
+            raise Refused(
+                msg(
+                    "install.root_required", "cannot write to {directory}; run this command as root", directory=UNIT_DIR
+                )
+            )
         if systemd.is_running():
             systemd.stop_and_disable(self.unit, [self.unit], systemd.TIMEOUT_SECONDS)
         file.unlink()
         if systemd.is_running():
             systemd.reload()
-        on_progress(f"{self.unit} is stopped and removed; its data stay in /var/lib/{self.name}")
+        on_progress(
+            msg(
+                "install.service_removed",
+                "stopped and removed {unit}; its data remains in /var/lib/{name}",
+                unit=self.unit,
+                name=self.name,
+            )
+        )

@@ -13,6 +13,7 @@ import yaml
 from hasys.config import SMALL_CLUSTER_MEMBERS, Member
 from hasys.lease.wire import derive_key
 from hasys.model.errors import ConfigRefused
+from hasys.model.text import msg
 from hasys.model.timing import PROFILES, format_seconds, timing_settings
 from hasys.node.init_validation import ClusterPlan, api_endpoints
 from hasys.node.pki import CertificateAuthority, IssuedCertificate
@@ -21,15 +22,15 @@ from hasys.util.files import PUBLIC_MODE, write_new
 _SECRET_BYTES = 32
 
 _CA_README = """\
-This folder is the certificate authority of the cluster {cluster!r}.
+This directory is the certificate authority (CA) of the cluster {cluster!r}.
 
-Whoever has ca.key can issue certificates that the cluster trusts. No node needs it: keep this folder off the servers,
-in a safe place. It is needed to renew certificates (they last two years), to issue new ones and to add members
-(lease.secret is what stores share):
+Anyone who has ca.key can issue certificates that the cluster trusts. No node needs it, so keep this directory in a safe
+place, off the servers. It is needed to renew certificates (they are valid for two years), to issue new ones and to add
+members (lease.secret is the secret that the stores share):
 
-    hasys cert renew NODE_FOLDER --ca THIS_FOLDER
-    hasys cert issue NAME --ca THIS_FOLDER --out FOLDER
-    hasys member add NAME --address ADDR --ca THIS_FOLDER --out FOLDER
+    hasys cert renew NODE_DIR --ca THIS_DIR
+    hasys cert issue NAME --ca THIS_DIR --out DIR
+    hasys member add NAME --address ADDR --ca THIS_DIR --out DIR
 """
 
 
@@ -42,7 +43,11 @@ def check_not_written(plan: ClusterPlan, out: Path) -> None:
     for name in _directory_names(plan):
         if (out / name).exists():
             raise ConfigRefused(
-                f"{out / name} exists: nothing is overwritten, its keys may be in use; choose another --out"
+                msg(
+                    "init.directory_exists",
+                    "{path} already exists and is not overwritten because its keys may be in use; choose another --out",
+                    path=out / name,
+                )
             )
 
 
@@ -94,7 +99,9 @@ def write_client_dir(
         "tls": {"ca": "ca.crt", "certificate": "client.crt", "key": "client.key"},
     }
     write_new(
-        directory / "client.yaml", _render_yaml("Client settings; any of the servers serves.", settings), PUBLIC_MODE
+        directory / "client.yaml",
+        _render_yaml("Client settings. Any of the listed servers can handle requests.", settings),
+        PUBLIC_MODE,
     )
 
 
@@ -125,7 +132,9 @@ def write_member_dir(
         "nodeSecret": "node.secret",
         **etcd,
     }
-    heading = "Who this node is. Paths are relative to this file; 'profile' and 'timing' only seed a new cluster."
+    heading = (
+        "The identity of this node. Paths are relative to this file; 'profile' and 'timing' only seed a new cluster."
+    )
     write_new(directory / "node.yaml", _render_yaml(heading, settings), PUBLIC_MODE)
 
 

@@ -13,6 +13,7 @@ from hasys.config.member_conversion import member_from
 from hasys.config.node_yaml_parser import load
 from hasys.lease.wire import parse_secret
 from hasys.model.errors import ConfigRefused
+from hasys.model.text import msg
 from hasys.node.etcd_settings import ETCD_PROFILE, access_from_config
 from hasys.node.init_validation import ClusterPlan
 from hasys.node.machine_identity import load_local_members
@@ -42,14 +43,27 @@ def create_member_dir(
     """
     authority = CertificateAuthority.load(new.ca_dir)
     if authority.organization != f"hasys:{membership.cluster_id}":
-        raise ConfigRefused(f"{new.ca_dir} is the authority of another cluster")
+        raise ConfigRefused(msg("new_member.foreign_ca", "{path} contains the CA of another cluster", path=new.ca_dir))
     target = new.out / new.member.name
     if target.exists():
-        raise ConfigRefused(f"{target} exists: nothing is overwritten, choose another --out")
+        raise ConfigRefused(
+            msg(
+                "new_member.directory_exists",
+                "{path} already exists and is not overwritten; choose another --out",
+                path=target,
+            )
+        )
     try:
         secret = parse_secret(new.secret_file.read_bytes())
     except OSError as e:
-        raise ConfigRefused(f"{new.secret_file}: {e.strerror}: give a voter's file with --lease-secret") from None
+        raise ConfigRefused(
+            msg(
+                "new_member.lease_secret_unreadable",
+                "{path}: {output}; specify a voter's file with --lease-secret",
+                path=new.secret_file,
+                output=e.strerror,
+            )
+        ) from None
     others = [member_from(view.name, view) for view in membership.members if view.name != new.member.name]
     config_files = sorted(cluster_dir.glob("*/node.yaml"))
     local_config = next(iter(load_local_members(config_files)), None)

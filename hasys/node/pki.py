@@ -22,6 +22,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from hasys.model.errors import ConfigRefused
+from hasys.model.text import msg
 from hasys.util.files import check_private
 
 CA_LIFETIME = datetime.timedelta(days=3652)
@@ -84,12 +85,26 @@ class CertificateAuthority:
             key = serialization.load_pem_private_key((directory / "ca.key").read_bytes(), None)
         except OSError as error:
             raise ConfigRefused(
-                f"{directory / 'ca.key'}: {error.strerror}: the key that 'hasys init' wrote to DIR/ca is needed"
+                msg(
+                    "pki.ca_key_unreadable",
+                    "{path}: {output}; the key that 'hasys init' wrote to DIR/ca is required",
+                    path=directory / "ca.key",
+                    output=error.strerror,
+                )
             ) from None
         except (ValueError, TypeError):
-            raise ConfigRefused(f"{directory / 'ca.key'}: not a private key in PEM form") from None
+            raise ConfigRefused(
+                msg("pki.invalid_ca_key", "{path}: not a private key in PEM format", path=directory / "ca.key")
+            ) from None
         if not isinstance(key, ec.EllipticCurvePrivateKey) or key.public_key() != certificate.public_key():
-            raise ConfigRefused(f"{directory / 'ca.key'}: is not the key of {directory / 'ca.crt'}")
+            raise ConfigRefused(
+                msg(
+                    "pki.ca_key_mismatch",
+                    "{key} is not the private key of {certificate}",
+                    key=directory / "ca.key",
+                    certificate=directory / "ca.crt",
+                )
+            )
         return cls(IssuedCertificate(certificate, key))
 
     def issue_node(self, name: str, addresses: Sequence[str]) -> IssuedCertificate:
@@ -142,7 +157,9 @@ def read_certificate(path: Path) -> x509.Certificate:
     except OSError as error:
         raise ConfigRefused(f"{path}: {error.strerror}") from None
     except ValueError:
-        raise ConfigRefused(f"{path}: not a certificate in PEM form") from None
+        raise ConfigRefused(
+            msg("pki.invalid_certificate", "{path}: not a certificate in PEM format", path=path)
+        ) from None
 
 
 def fingerprint(certificate: x509.Certificate) -> str:

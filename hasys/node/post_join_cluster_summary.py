@@ -8,6 +8,7 @@ from dataclasses import replace
 
 from hasys.config import Member, NodeConfig
 from hasys.model.errors import HasysError
+from hasys.model.text import concat, join_texts, msg, restore_codes
 from hasys.v1 import api_pb2 as api
 
 TIMEOUT_SECONDS = 15.0
@@ -27,7 +28,7 @@ def wait_for_cluster(config: NodeConfig) -> str:
 async def _poll_cluster(config: NodeConfig) -> str:
     from hasys.api.client import Client, from_node_config
 
-    subject, problem = f"cluster {config.cluster}", "its own server does not answer"
+    problem = msg("join.local_server_unreachable", "the server on this machine does not respond")
     deadline = asyncio.get_running_loop().time() + TIMEOUT_SECONDS
     async with Client(replace(from_node_config(config), patience=_POLL_SECONDS)) as client:
         while asyncio.get_running_loop().time() < deadline:
@@ -38,27 +39,50 @@ async def _poll_cluster(config: NodeConfig) -> str:
             else:
                 if status.cluster.quorum and not (unready := _describe_unready_members(status)):
                     running = ", ".join(node.name for node in status.nodes)
-                    return f"{subject} serves: {running} run. Next, on any server: hasys apply -f FILE"
+                    return msg(
+                        "join.cluster_ready",
+                        "cluster {cluster} is ready; running members: {names}. Next, on any server: hasys "
+                        "apply -f FILE",
+                        cluster=config.cluster,
+                        names=running,
+                    )
                 if status.cluster.quorum:
-                    problem = f"it serves, but {unready}"
+                    problem = msg("join.members_not_ready", "it has quorum, but {reason}", reason=unready)
                 elif unreachable := await asyncio.to_thread(_describe_unreachable_voters, config):
-                    return f"{subject} does not serve yet: {unreachable}"
+                    return msg(
+                        "join.cluster_not_ready",
+                        "cluster {cluster} is not ready yet: {reason}",
+                        cluster=config.cluster,
+                        reason=unreachable,
+                    )
                 else:
-                    problem = "no leader yet"
+                    problem = msg("join.no_leader_yet", "no leader yet")
             await asyncio.sleep(_POLL_SECONDS)
-    return f"{subject}: {problem}; look again with: hasys status"
+    return msg(
+        "join.cluster_check_again",
+        "cluster {cluster}: {reason}; check again with: hasys status",
+        cluster=config.cluster,
+        reason=problem,
+    )
 
 
 def _describe_unready_members(status: api.StatusResponse) -> str:
     """Describe the members that are not ready, or return "" if all are."""
     unready = [node for node in status.nodes if node.state not in ("Ready", "Drained")]
-    return "; ".join(f"{node.name} is {node.state}" + (node.message and f" ({node.message})") for node in unready)
+    return join_texts(
+        "; ",
+        (
+            msg("join.member_state", "{node} is {state}", node=node.name, state=node.state)
+            + (node.message and concat(" (", restore_codes(node.message, node.codes), ")"))
+            for node in unready
+        ),
+    )
 
 
 def _describe_unreachable_voters(config: NodeConfig) -> str:
     """Describe the unreachable voters, or return "" if there are none. The first election needs every voter."""
     problems = [probe_raft_port(member) for member in config.voters if member.name != config.name]
-    return "; ".join(filter(None, problems))
+    return join_texts("; ", filter(None, problems))
 
 
 def probe_raft_port(member: Member) -> str:
@@ -67,7 +91,12 @@ def probe_raft_port(member: Member) -> str:
     try:
         socket.create_connection((address, member.raft_port), timeout=_CONNECT_TIMEOUT_SECONDS).close()
     except ConnectionRefusedError:
-        return f"{member.name} does not run yet"
+        return msg("join.voter_not_running", "{member} is not running yet", member=member.name)
     except OSError:
-        return f"{member.name} does not answer: is it on, and does its firewall let TCP port {member.raft_port} in?"
+        return msg(
+            "join.voter_unreachable",
+            "{member} is unreachable; check that it is powered on and that its firewall allows TCP port {port}",
+            member=member.name,
+            port=member.raft_port,
+        )
     return ""

@@ -12,6 +12,7 @@ from hasys.directories.storage import standby_read_only_mount
 from hasys.drill import namespaces
 from hasys.model.errors import Refused
 from hasys.model.rates import format_bytes
+from hasys.model.text import msg
 from hasys.node.config_discovery import load_local_config
 from hasys.util.quarantine import Quarantine, QuarantineEntry, copy_tree, disk_usage, has_space
 
@@ -22,7 +23,9 @@ def open_index(config: Path | None) -> Quarantine:
     try:
         os.listdir(index)
     except PermissionError:
-        raise Refused(f"only root can read {index}; run this command with sudo") from None
+        raise Refused(
+            msg("local_member.root_required", "only root can read {path}; run this command with sudo", path=index)
+        ) from None
     except FileNotFoundError:
         pass  # Nothing was ever quarantined here.
     return Quarantine(index)
@@ -48,7 +51,13 @@ def access_data(entry: QuarantineEntry) -> Iterator[Path]:
         with subprocess.Popen(["cat"], stdin=subprocess.PIPE, preexec_fn=uncover) as child:
             cwd_fd = os.open(f"/proc/{child.pid}/cwd", os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     except subprocess.SubprocessError:
-        raise Refused(f"cannot look below the mount at {entry.covered_by}; run this command as root") from None
+        raise Refused(
+            msg(
+                "quarantine_access.mount_hides_data",
+                "cannot access the data below the mount at {path}; run this command as root",
+                path=entry.covered_by,
+            )
+        ) from None
     try:
         yield Path(f"/proc/{os.getpid()}/fd/{cwd_fd}") / entry.location.relative_to(entry.covered_by)
     finally:
@@ -59,12 +68,33 @@ def export_entry(entry: QuarantineEntry, target: Path) -> None:
     """Copy the data of an entry to the absolute path ``target``, which must not exist. Raises :class:`Refused`."""
     for path in (target, target.with_name(f"{target.name}.partial")):
         if os.path.lexists(path):
-            raise Refused(f"{path} already exists; choose a path that does not")
+            raise Refused(
+                msg("quarantine_access.target_exists", "{path} already exists; choose another path", path=path)
+            )
     if not target.parent.is_dir():
-        raise Refused(f"the directory {target.parent} does not exist; create it first")
+        raise Refused(
+            msg(
+                "quarantine_access.parent_missing",
+                "the directory {path} does not exist; create it first",
+                path=target.parent,
+            )
+        )
     with access_data(entry) as data:
         if not os.path.lexists(data):
-            raise Refused(f"{entry.location} is missing; it was removed by hand, or its disk is not mounted")
+            raise Refused(
+                msg(
+                    "quarantine_access.data_missing",
+                    "{path} is missing; it was removed manually, or its disk is not mounted",
+                    path=entry.location,
+                )
+            )
         if not has_space(target.parent, disk_usage(data)):
-            raise Refused(f"{target.parent} has too little free space for {format_bytes(disk_usage(data))}")
+            raise Refused(
+                msg(
+                    "quarantine_access.no_space",
+                    "{path} does not have enough free space for {size}",
+                    path=target.parent,
+                    size=format_bytes(disk_usage(data)),
+                )
+            )
         copy_tree(data, target)

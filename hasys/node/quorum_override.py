@@ -12,12 +12,14 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from hasys.api.schema.prose_fields import set_prose
 from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
 from hasys.guard.client import GuardClient, GuardUnavailable, connect
 from hasys.guard.protocol import EndOverride
 from hasys.model.errors import HasysError, Refused
 from hasys.model.farm_names import farm_of, instance_name
+from hasys.model.text import concat, msg
 from hasys.reconciler import persistent_object_cache
 from hasys.util import group_state_files
 from hasys.v1 import api_pb2 as api
@@ -44,7 +46,21 @@ class OverrideRequest:
     @property
     def description(self) -> str:
         """The requested action, as error messages name it."""
-        return f"{'hold' if self.active else 'let go of'} {self.group} on {self.node}"
+        return (
+            msg(
+                "local_override.start_action",
+                "starting the quorum override for {group} on {node}",
+                group=self.group,
+                node=self.node,
+            )
+            if self.active
+            else msg(
+                "local_override.end_action",
+                "ending the quorum override for {group} on {node}",
+                group=self.group,
+                node=self.node,
+            )
+        )
 
 
 def guard_socket_path(cluster: str, node: str) -> Path:
@@ -89,17 +105,46 @@ async def merge_local_guard_status(status: api.StatusResponse) -> None:
             override = next((o for o in guard_status["oaths"] if o["group"] == group.name), None)
             if group.name in failed:
                 group.active, group.phase = node.name, "Failed"
-                group.reason = f"a resource has failed on {node.name}, and there is no majority to move the group"
+                reason = msg(
+                    "local_override.resource_failed",
+                    "a resource has failed on {node}, and there is no majority to move the group",
+                    node=node.name,
+                )
+                set_prose(group, reason=reason)
             elif override is not None:
                 permitted = group.name in permitted_groups
-                verb = "holds" if permitted else "begins to hold"
                 group.active, group.epoch = node.name, override["epoch"]
                 group.phase = "Degraded" if permitted else "Starting"
-                basis = f"policy {status.cluster.policy}" if override.get("byPolicy") else "its operator's word"
-                group.reason = f"{node.name} {verb} it on {basis} until a majority answers"
+                basis = (
+                    msg("local_override.by_policy", "policy {policy}", policy=status.cluster.policy)
+                    if override.get("byPolicy")
+                    else msg("local_override.by_operator", "operator request")
+                )
+                reason = (
+                    msg(
+                        "local_override.running",
+                        "running on {node} under a quorum override ({cause}) until quorum returns",
+                        node=node.name,
+                        cause=basis,
+                    )
+                    if permitted
+                    else msg(
+                        "local_override.starting",
+                        "starting on {node} under a quorum override ({cause}) until quorum returns",
+                        node=node.name,
+                        cause=basis,
+                    )
+                )
+                set_prose(group, reason=reason)
             elif group.name in permitted_groups and group.name in guard_status.get("tokens", ()):
                 group.active, group.phase = node.name, "Degraded"
-                group.reason = f"{node.name} goes on with it by itself: policy {status.cluster.policy}"
+                reason = msg(
+                    "local_override.continues_with_token",
+                    "{node} continues without quorum (policy {policy})",
+                    node=node.name,
+                    policy=status.cluster.policy,
+                )
+                set_prose(group, reason=reason)
 
 
 async def send_to_guard(
@@ -113,7 +158,7 @@ async def send_to_guard(
                 return await _start_override(request, guard, load(Path(guard_status["config"])), on_progress)
             return await _end_override(request, guard)
     except GuardUnavailable as error:
-        raise Refused(f"{request.description}: {error}") from None
+        raise Refused(concat(request.description, ": ", error)) from None
 
 
 async def _start_override(
@@ -130,12 +175,27 @@ async def _start_override(
         await guard.start_override(farm_instance, epoch, _format_cause(request))
     epoch = await guard.start_override(request.group, epoch, _format_cause(request))
     if request.group in permitted_groups:  # A farm: the other nodes no longer serve it.
-        return f"{request.node} serves all clients of {request.group} on your word until a majority answers"
-    on_progress(f"sworn as epoch {epoch}; it begins when every earlier lease has ended")
+        return msg(
+            "local_override.farm_started",
+            "{node} serves all clients of {group} under a quorum override until quorum returns",
+            node=request.node,
+            group=request.group,
+        )
+    on_progress(
+        msg(
+            "local_override.recorded",
+            "quorum override recorded as epoch {epoch}; it takes effect when all earlier leases have expired",
+            epoch=epoch,
+        )
+    )
     await _wait_for_guard(request, guard, lambda status: _is_permitted(status, request.group))
-    return (
-        f"{request.node} holds {request.group} on your word (epoch {epoch}) until a majority answers;"
-        f" let go: hasys resolve {request.group} --node {request.node} --role standby"
+    return msg(
+        "local_override.started",
+        "{node} runs {group} under a quorum override (epoch {epoch}) until quorum returns; to end it, run: "
+        "hasys resolve {group} --node {node} --role standby",
+        node=request.node,
+        group=request.group,
+        epoch=epoch,
     )
 
 
@@ -143,11 +203,16 @@ async def _end_override(request: OverrideRequest, guard: GuardClient) -> str:
     """End the overrides of the group and of its farm instances, and return the message for the user."""
     overridden = [group for group in _overridden_groups(await guard.status()) if farm_of(group) == request.group]
     if not overridden:
-        return f"{request.node} does not hold {request.group}: without a majority only your word could let it"
+        return msg(
+            "local_override.not_active",
+            "{node} has no quorum override for {group}; without quorum, only an override lets it run the group",
+            node=request.node,
+            group=request.group,
+        )
     for group in overridden:
         await guard.submit(EndOverride(group, _format_cause(request)))
     await _wait_for_guard(request, guard, lambda status: not _overridden_groups(status) & {*overridden})
-    return f"{request.node} holds {request.group} no longer"
+    return msg("local_override.ended", "{node} no longer runs {group}", node=request.node, group=request.group)
 
 
 def _load_cached_group(request: OverrideRequest, config: NodeConfig) -> pb.Group:
@@ -157,9 +222,24 @@ def _load_cached_group(request: OverrideRequest, config: NodeConfig) -> pb.Group
     for obj, _ in cached.changes if cached else ():
         if obj.WhichOneof("kind") == "group" and obj.group.metadata.name == request.group:
             if all(node.name != request.node for node in obj.group.spec.nodes):
-                raise Refused(f"{request.node} is not one of the nodes of {request.group}, as last known")
+                raise Refused(
+                    msg(
+                        "local_override.node_not_in_group",
+                        "{node} is not a node of {group}, according to the last known configuration",
+                        node=request.node,
+                        group=request.group,
+                    )
+                )
             return obj.group
-    raise Refused(f"{request.node} does not know what {request.group} consists of: {path} holds nothing of it")
+    raise Refused(
+        msg(
+            "local_override.group_not_cached",
+            "{node} does not have the configuration of {group}: the group is not in {path}",
+            node=request.node,
+            group=request.group,
+            path=path,
+        )
+    )
 
 
 def _format_cause(request: OverrideRequest) -> str:
@@ -176,13 +256,17 @@ def _overridden_groups(status: dict[str, Any]) -> set[str]:
 def _is_permitted(status: dict[str, Any], group: str) -> bool:
     """Return whether the guard permits the group to run. Raise ``Refused`` if the override has ended meanwhile."""
     if group not in _overridden_groups(status):
-        raise Refused(f"{group}: {_describe_override_end(status, group)}")
+        raise Refused(concat(group, ": ", _describe_override_end(status, group)))
     return any(g["group"] == group and g["permitted"] for g in status["groups"])
 
 
 def _describe_override_end(status: dict[str, Any], group: str) -> str:
     causes = [r["cause"] for r in status["reports"] if r["group"] == group and not r["begun"]]
-    return f"the guard ended the oath: {causes[-1]}" if causes else "a majority answered meanwhile, it decides again"
+    return (
+        msg("local_override.ended_by_guard", "the guard ended the quorum override: {cause}", cause=causes[-1])
+        if causes
+        else msg("local_override.quorum_returned", "quorum has returned, so the leader decides again")
+    )
 
 
 async def _wait_for_guard(
@@ -197,7 +281,16 @@ async def _wait_for_guard(
             await asyncio.sleep(POLL_SECONDS)
 
     def describe_pending() -> str:
-        agent_note = "" if last_status.get("agent", {}).get("connected") else "; its agent does not run"
-        return f"{request.description} is under way{agent_note}"
+        agent_note = (
+            ""
+            if last_status.get("agent", {}).get("connected")
+            else concat("; ", msg("local_override.agent_not_running", "the agent is not running"))
+        )
+        return msg(
+            "local_override.in_progress",
+            "{action} is still in progress{note}",
+            action=request.description,
+            note=agent_note,
+        )
 
     await with_timeout(request.timeout, poll(), describe_pending)

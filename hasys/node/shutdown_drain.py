@@ -10,6 +10,7 @@ from hasys.api.schema.protobuf_conversion import seconds, seconds_of
 from hasys.config import NodeCommand, NodeConfig
 from hasys.guard import client as guard
 from hasys.model.errors import HasysError, Unavailable
+from hasys.model.text import concat, msg, restore_codes
 from hasys.node import systemd
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.operations import run_operation
@@ -36,11 +37,15 @@ def hand_over(config: NodeConfig, on_progress: ProgressCallback) -> None:
     The results are passed to ``on_progress``. A failure is not raised, so that the shutdown continues.
     """
     try:
-        on_progress(f"hand-over: {asyncio.run(_drain_node(config, on_progress))}")
+        on_progress(
+            msg("hand_over.result", "hand-over: {message}", message=asyncio.run(_drain_node(config, on_progress)))
+        )
     except HasysError as error:
-        on_progress(f"hand-over: given up, stopping all the same: {error}")
+        on_progress(msg("hand_over.failed", "hand-over failed, stopping anyway: {error}", error=error))
     if config.common_stop is not None:
-        on_progress(f"common stop: {_run_common_stop(config.common_stop)}")
+        on_progress(
+            msg("hand_over.common_stop_result", "common stop: {message}", message=_run_common_stop(config.common_stop))
+        )
 
 
 def _run_common_stop(stop_command: NodeCommand) -> str:
@@ -50,10 +55,10 @@ def _run_common_stop(stop_command: NodeCommand) -> str:
             stop_command.command, stdin=subprocess.DEVNULL, timeout=stop_command.timeout, check=False
         )
     except subprocess.TimeoutExpired:
-        return f"did not end within {stop_command.timeout:g} s"
+        return msg("hand_over.common_stop_timeout", "timed out after {seconds:g} s", seconds=stop_command.timeout)
     except OSError as e:
         return f"{stop_command.command[0]}: {e.strerror}"
-    return f"exit status {result.returncode}"
+    return msg("hand_over.common_stop_exit", "exit status {status}", status=result.returncode)
 
 
 async def _drain_node(config: NodeConfig, on_progress: ProgressCallback) -> str:
@@ -63,15 +68,19 @@ async def _drain_node(config: NodeConfig, on_progress: ProgressCallback) -> str:
             async with asyncio.timeout(_CONNECT_TIMEOUT_SECONDS):
                 groups, stop_timeout = await _local_groups(cluster, config.name)
         except TimeoutError:
-            raise Unavailable("no majority answers") from None
+            raise Unavailable(msg("hand_over.no_quorum", "the cluster has no quorum")) from None
         _extend_shutdown_timeout(
             stop_timeout + _TIMEOUT_MARGIN_SECONDS + (config.common_stop.timeout if config.common_stop else 0.0),
             on_progress,
         )
         spec = pb.OperationSpec(type=pb.OperationSpec.Drain, node=config.name, reason=DRAIN_REASON)
         operation = await _drain_while_useful(cluster, config, spec, stop_timeout + _TIMEOUT_MARGIN_SECONDS)
-        result = operation.status.message or operation.status.state
-        return f"{', '.join(groups)}: {result}" if groups else "no group runs here"
+        result = restore_codes(operation.status.message, operation.status.codes) or operation.status.state
+        return (
+            concat(", ".join(groups), ": ", result)
+            if groups
+            else msg("hand_over.no_groups", "no group is running on this node")
+        )
 
 
 async def _drain_while_useful(
@@ -91,7 +100,7 @@ async def _drain_while_useful(
         if drain.done():
             return drain.result()
         abandon.result()
-        raise Unavailable("no majority answers")
+        raise Unavailable(msg("hand_over.no_quorum", "the cluster has no quorum"))
     finally:
         drain.cancel()
         abandon.cancel()
@@ -134,7 +143,13 @@ def _extend_shutdown_timeout(needed_seconds: float, on_progress: ProgressCallbac
     try:
         systemd.extend_shutdown_timeout(needed_seconds)
     except HasysError as error:
-        on_progress(f"hand-over: a shutdown may cut it after 30 min: {error}")
+        on_progress(
+            msg(
+                "hand_over.timeout_not_extended",
+                "hand-over: a system shutdown may interrupt it after 30 min: {error}",
+                error=error,
+            )
+        )
 
 
 def _create_client(config: NodeConfig) -> Client:

@@ -15,6 +15,7 @@ from hasys.api.schema.protobuf_conversion import seconds
 from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 from hasys.model.timing import format_seconds
 from hasys.node import paths as node_paths
 from hasys.node.machine_identity import load_local_members
@@ -43,13 +44,24 @@ def load_recovering_member(path: Path | None) -> NodeConfig:
     members = [load(path)] if path is not None else load_local_members(node_paths.CLUSTERS_DIR.glob("*/*/node.yaml"))
     if len(members) != 1:
         raise Refused(
-            f"type it on a member of the site that is to take over: {len(members)} members are found in"
-            f" {node_paths.CLUSTERS_DIR}, --config names another one"
+            msg(
+                "site_takeover.member_not_identified",
+                "run this command on a member of the site that should take over; found {count} members in "
+                "{path} (use --config to specify one)",
+                count=len(members),
+                path=node_paths.CLUSTERS_DIR,
+            )
         )
     if not members[0].me.has_store:
-        raise Refused(f"{members[0].name} has no copy of the log: type it on a member that has ('hasys member list')")
+        raise Refused(
+            msg(
+                "site_takeover.member_has_no_log",
+                "{node} has no replica of the log; run this command on a member that has one (see 'hasys member list')",
+                node=members[0].name,
+            )
+        )
     if os.geteuid() != 0:
-        raise Refused("only root may let a site take over")
+        raise Refused(msg("site_takeover.needs_root", "only root can start a site takeover"))
     return members[0]
 
 
@@ -66,16 +78,32 @@ def plan_takeover(context_path: Path, config: NodeConfig, *, others_are_off: boo
     successor = state.successor
     if successor and not others_are_off:
         raise Refused(
-            f"{successor} is to go on with everything, and may do so: if you know that it is off: --others-are-off"
+            msg(
+                "site_takeover.successor_may_serve",
+                "{node} is the successor in a site switchover and may already be serving; if you are sure that "
+                "it is powered off, add --others-are-off",
+                node=successor,
+            )
         )
     if state.primary_site == config.me.site and not successor:
-        raise Refused(f"site {config.me.site or 'one'} leads already, when it has a majority: nothing to take over")
+        raise Refused(
+            msg(
+                "site_takeover.site_is_primary",
+                "site {site} is already the primary site and serves whenever it has quorum; there is nothing "
+                "to take over",
+                site=config.me.site or "one",
+            )
+        )
     unreachable_seconds = seconds(status.cluster.silent)
     if unreachable_seconds < CHECK_VALID_SECONDS and not others_are_off:
         raise Refused(
-            f"the others were heard {format_seconds(round(unreachable_seconds))} ago: "
-            f"after {format_seconds(CHECK_VALID_SECONDS)} of silence this site may take"
-            " over; if you know that they are off: --others-are-off"
+            msg(
+                "site_takeover.contact_too_recent",
+                "the other members were last reachable {elapsed} ago; this site can take over after {required} "
+                "without contact; if you are sure that they are powered off, add --others-are-off",
+                elapsed=format_seconds(round(unreachable_seconds)),
+                required=format_seconds(CHECK_VALID_SECONDS),
+            )
         )
     return TakeoverPlan(status, state, unreachable_seconds, config.me.site in voting_sites(members.current.members))
 

@@ -12,6 +12,7 @@ from pathlib import Path
 
 from hasys.config import NodeConfig
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 from hasys.store.backup_restore import encode_backup
 from hasys.store.migration_backup import read_local_state
 from hasys.store.raft.journal import JOURNAL_FILE
@@ -31,7 +32,7 @@ def hold_store(config: NodeConfig, file: Path, stop_event: threading.Event, on_h
     started again.
     """
     if not config.me.has_store:
-        raise Refused(f"{config.name} has no store")
+        raise Refused(msg("store_hold.no_store", "{node} has no store", node=config.name))
     _seize_role_lock(RoleLock(config.run_dir, "store"))
     if config.etcd is None or (config.data_dir / JOURNAL_FILE).exists():  # The state has not moved to etcd yet.
         backup = read_local_state(config)
@@ -44,7 +45,13 @@ def hold_store(config: NodeConfig, file: Path, stop_event: threading.Event, on_h
     except OSError as e:
         raise Refused(f"{file}: {e.strerror}") from None
     on_held(
-        f"{file}: version {backup.header.resource_version}; the store of {config.name} is held: Ctrl-C starts it again"
+        msg(
+            "store_hold.held",
+            "{path}: version {version}; the store of {node} stays stopped until you press Ctrl-C",
+            path=file,
+            version=backup.header.resource_version,
+            node=config.name,
+        )
     )
     stop_event.wait()
 
@@ -59,7 +66,7 @@ def _seize_role_lock(lock: RoleLock) -> None:
             return
         holder, elapsed = lock.holder(), time.monotonic() - started
         if elapsed > GIVE_UP_SECONDS:
-            raise Refused("the store does not end: look at it with 'hasys logs'")
+            raise Refused(msg("store_hold.stop_timeout", "the store did not stop; check 'hasys logs'"))
         if holder is not None and (holder.pid != signaled_pid or elapsed > KILL_AFTER_SECONDS):
             signaled_pid = holder.pid
             with suppress(ProcessLookupError):

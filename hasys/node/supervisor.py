@@ -291,7 +291,7 @@ class Supervisor:
             if child.process and child.has_exited:
                 pid = child.process.pid
                 delay = child.on_exit(now)
-                restart_note = f"; again in {delay:g} s" if delay else ""
+                restart_note = f"; restarting in {delay:g} s" if delay else ""
                 self._log(
                     f"{child.role.name}: pid {pid} "
                     f"{PROCESS_ENDED}{_describe_exit(exit_codes.get(pid))}{restart_note * self._should_restart}"
@@ -308,14 +308,14 @@ class Supervisor:
         if not self._config.hand_over_command:
             self._phase = _Phase.STOPPING
             return
-        self._log("stopping: handing the groups over (Ctrl-C again: stop at once)")
+        self._log("stopping: handing over the groups (press Ctrl-C again to stop immediately)")
         self._phase = _Phase.HANDING_OVER
         self._deadline = time.monotonic() + self._config.hand_over_timeout
         pid = _spawn(self._config.hand_over_command, sys.stderr.fileno(), os.environ)
         self._hand_over_process = ProcessIdentity.of_child(pid)
 
     def _force_stop(self) -> None:
-        self._log("stopping at once")
+        self._log("stopping immediately")
         if self._hand_over_process:
             _kill(self._hand_over_process)
         self._phase = _Phase.STOPPING

@@ -16,6 +16,7 @@ from hasys.api.schema.json_output import event_json, inventory_json, status_json
 from hasys.api.schema.kinds import kind_of
 from hasys.api.schema.render import dump_yaml, message_to_json, to_json
 from hasys.model.errors import HasysError
+from hasys.model.text import concat, msg
 from hasys.v1 import objects_pb2 as pb
 
 if TYPE_CHECKING:
@@ -55,7 +56,16 @@ async def collect_files(cluster: Client) -> tuple[ArchiveFiles, list[str]]:
             async with asyncio.timeout(FETCH_TIMEOUT_SECONDS):
                 files[name] = await read()
         except (HasysError, TimeoutError) as e:
-            failures.append(f"{name}: {str(e) or f'no answer within {FETCH_TIMEOUT_SECONDS:g} s'}")
+            failures.append(
+                concat(
+                    name,
+                    ": ",
+                    str(e)
+                    or msg(
+                        "support_bundle.part_timeout", "no response within {seconds:g} s", seconds=FETCH_TIMEOUT_SECONDS
+                    ),
+                )
+            )
             return False
         return True
 

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from hasys.model.errors import Refused, TimedOut
+from hasys.model.text import msg
 
 RUNTIME_DIR = Path("/run/systemd/system")
 """This directory exists while systemd is the init system. See sd_booted(3)."""
@@ -84,13 +85,31 @@ def extend_shutdown_timeout(seconds: float) -> None:
 
 
 def _systemctl(*args: str, timeout: float = TIMEOUT_SECONDS) -> None:
-    advice = f"look at: systemctl status {args[-1]}; journalctl -b -u {args[-1]}"
+    advice = msg("install.inspect_unit", "see: systemctl status {unit}; journalctl -b -u {unit}", unit=args[-1])
     try:
         result = subprocess.run(["systemctl", *args], capture_output=True, text=True, timeout=timeout, check=False)
     except subprocess.TimeoutExpired:
-        raise TimedOut(f"systemctl {' '.join(args)} is still under way after {timeout:g} s; {advice}") from None
+        raise TimedOut(
+            msg(
+                "install.systemctl_timeout",
+                "systemctl {command} is still running after {seconds:g} s; {advice}",
+                command=" ".join(args),
+                seconds=timeout,
+                advice=advice,
+            )
+        ) from None
     except OSError as e:
         raise Refused(f"systemctl: {e.strerror}") from None
     if result.returncode:
-        message = " ".join(result.stderr.split()) or f"exit status {result.returncode}"
-        raise Refused(f"systemctl {' '.join(args)} failed: {message}; {advice}")
+        message = " ".join(result.stderr.split()) or msg(
+            "install.systemctl_exit", "exit status {status}", status=result.returncode
+        )
+        raise Refused(
+            msg(
+                "install.systemctl_failed",
+                "systemctl {command} failed: {output}; {advice}",
+                command=" ".join(args),
+                output=message,
+                advice=advice,
+            )
+        )

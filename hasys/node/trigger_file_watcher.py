@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, TypeAlias
 from hasys.model.encodings import decode
 from hasys.model.errors import HasysError, Refused, Unknown
 from hasys.model.log_format import one_line
+from hasys.model.text import concat, join_texts, msg, restore_codes
 from hasys.util.files import replace_file
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
@@ -74,7 +75,7 @@ def watch_directory(
         for name, groups in consume_command_files(directory):
             results = execute_command(name, groups, node, run_task)
             write_result(directory, name, results)
-            on_result(f"{name}: {'; '.join(results)}")
+            on_result(concat(name, ": ", join_texts("; ", results)))
         if once:
             return
         time.sleep(POLL_SECONDS)
@@ -85,11 +86,20 @@ def check_directory(directory: Path) -> None:
     try:
         info = directory.lstat()
     except OSError as e:
-        raise Refused(f"{directory}: {e.strerror}: make it, writable by those alone who may move groups") from None
+        raise Refused(
+            msg(
+                "command_file.directory_unavailable",
+                "{path}: {output}; create it, writable only by users who may move groups",
+                path=directory,
+                output=e.strerror,
+            )
+        ) from None
     if not stat.S_ISDIR(info.st_mode):
-        raise Refused(f"{directory} is no directory")
+        raise Refused(msg("command_file.not_a_directory", "{path} is not a directory", path=directory))
     if info.st_mode & stat.S_IWOTH:
-        raise Refused(f"{directory} can be written by everybody: chmod o-w it")
+        raise Refused(
+            msg("command_file.world_writable", "{path} is world-writable; run 'chmod o-w' on it", path=directory)
+        )
 
 
 def consume_command_files(directory: Path) -> list[tuple[str, tuple[str, ...]]]:
@@ -102,7 +112,9 @@ def consume_command_files(directory: Path) -> list[tuple[str, tuple[str, ...]]]:
         except FileNotFoundError:
             continue
         except OSError as e:
-            raise Refused(f"{path}: {e.strerror}: remove it") from None
+            raise Refused(
+                msg("command_file.unreadable", "{path}: {output}; remove it", path=path, output=e.strerror)
+            ) from None
         with os.fdopen(fd, "rb") as file:
             data = file.read(MAX_FILE_BYTES) if stat.S_ISREG(os.fstat(fd).st_mode) else b""
         path.unlink()
@@ -132,22 +144,46 @@ def execute_command(name: str, groups: Sequence[str], node: str, run_task: Calla
         status = await cluster.status()
         specs = build_operations(name, groups, node, status)
         if not specs:
-            lines.append(f"no group for which {node} could do that")
+            lines.append(msg("command_file.no_matching_group", "the command applies to no group on {node}", node=node))
         for spec in specs:
             try:
                 operation = await run_operation(cluster, spec, OPERATION_TIMEOUT_SECONDS)
-                state = "done" if operation.status.state == "Succeeded" else "failed"
-                lines.append(f"{describe_operation(spec)} {state}: {operation.status.message}")
+                lines.append(_describe_result(spec, operation.status))
             except Unknown as e:  # It may still be running; the message names the operation.
-                lines.append(f"{describe_operation(spec)} unknown: {e}")
+                lines.append(
+                    msg(
+                        "command_file.operation_unknown",
+                        "{operation} unknown: {error}",
+                        operation=describe_operation(spec),
+                        error=e,
+                    )
+                )
             except HasysError as e:
-                lines.append(f"{describe_operation(spec)} failed: {e}")
+                lines.append(_describe_failure(spec, str(e)))
 
     try:
         run_task(run_operations)
     except HasysError as e:
-        lines.append(f"failed: {e}")
+        lines.append(msg("command_file.failed", "failed: {error}", error=e))
     return [one_line(line) for line in lines]
+
+
+def _describe_result(spec: pb.OperationSpec, status: pb.OperationStatus) -> str:
+    message = restore_codes(status.message, status.codes)
+    if status.state != "Succeeded":
+        return _describe_failure(spec, message)
+    return msg(
+        "command_file.operation_done",
+        "{operation} done: {message}",
+        operation=describe_operation(spec),
+        message=message,
+    )
+
+
+def _describe_failure(spec: pb.OperationSpec, error: str) -> str:
+    return msg(
+        "command_file.operation_failed", "{operation} failed: {error}", operation=describe_operation(spec), error=error
+    )
 
 
 def build_operations(name: str, groups: Sequence[str], node: str, status: api.StatusResponse) -> list[pb.OperationSpec]:

@@ -7,6 +7,7 @@ import re
 from collections.abc import Mapping
 from pathlib import Path
 
+from hasys.model.text import msg
 from hasys.util.files import PUBLIC_MODE, replace_files
 from hasys.workflows.progress import ProgressCallback
 
@@ -34,7 +35,13 @@ def write_units(units: Mapping[str, str], unit_dir: Path, backup_dir: Path, on_w
         if path.parent == backup_dir:
             name = path.name.removesuffix(".changed")
             on_warning(
-                f"{name} is written anew; what was changed by hand is in {path}: 'systemctl edit {name}' keeps it"
+                msg(
+                    "install.unit_overwritten",
+                    "{unit} was rewritten, and your manual changes were saved in {path}; use 'systemctl edit "
+                    "{unit}' to make changes that persist",
+                    unit=name,
+                    path=path,
+                )
             )
 
 

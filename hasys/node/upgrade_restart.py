@@ -26,6 +26,7 @@ from hasys.config.node_yaml_parser import load
 from hasys.guard.guard_restart_watchdog import BACK, READY
 from hasys.model.cluster_level import BASE_LEVEL
 from hasys.model.errors import ConfigRefused, HasysError, Refused, TimedOut
+from hasys.model.text import join_texts, msg
 from hasys.node import paths as node_paths
 from hasys.node import systemd, unit_files
 from hasys.node.installer import node_unit_name, remove_service, render_units
@@ -88,14 +89,20 @@ def renew_member(
 
     With ``needed``, only the processes that are older than the installed files are restarted.
     """
-    busy_message = f"another 'hasys renew' replaces {member.config.name} now, as after an installation: wait for it"
+    busy_message = msg(
+        "renew.already_running",
+        "another 'hasys renew' is restarting {node}, for example after a package installation; wait for it to finish",
+        node=member.config.name,
+    )
     with exclusive_lock(member.config.path, busy_message):  # Two guard restarts in a row would cost the lease.
         roles: Sequence[str] = _outdated_roles(member.config) if needed else member_roles(member.config)
         if dry_run:
             for role in roles:
-                on_progress(f"{member.config.name}: {role} would be replaced")
+                on_progress(
+                    msg("renew.would_restart", "{node}: {role} would be restarted", node=member.config.name, role=role)
+                )
         elif not roles:
-            on_progress(f"{member.config.name} runs the installed version")
+            on_progress(msg("renew.up_to_date", "{node} already runs the installed version", node=member.config.name))
         else:
             roles = _restart_member(member, unit_dir, roles, on_progress, on_warning)
     return roles
@@ -128,7 +135,7 @@ def find_installed_members(unit_dir: Path, on_skipped: ProgressCallback = ignore
                 try:
                     members[path] = InstalledMember(load(path))
                 except ConfigRefused as error:
-                    on_skipped(f"left as it is: {unit.name}: {error}")
+                    on_skipped(msg("renew.unit_skipped", "skipped {unit}: {error}", unit=unit.name, error=error))
     return [
         replace(member, command_files_unit=_read_command_files_unit(member.config, unit_dir))
         for member in members.values()
@@ -198,14 +205,20 @@ def _restart_member(
     if systemd.is_running():
         systemd.reload()
     if not systemd.is_active(node_unit_name(config)):
-        on_progress(f"{config.name} does not run: it starts with the installed version")
+        on_progress(
+            msg(
+                "renew.not_running",
+                "{node} is not running; it will use the installed version when it starts",
+                node=config.name,
+            )
+        )
         return []
     _verify_installation()
     preconditions = RestartPreconditions(config, on_progress=on_progress)
     for role in roles:
         preconditions.wait(role)
         restart_role(config, role)
-        on_progress(f"{config.name}: {role} replaced")
+        on_progress(msg("renew.restarted", "{node}: {role} restarted", node=config.name, role=role))
     if member.command_files_unit:
         systemd.restart(f"hasys-{config.instance}-command-files.service")
     return roles
@@ -232,7 +245,13 @@ def _guard_stand_in(config: NodeConfig) -> Iterator[None]:
     )
     assert process.stdout is not None
     if process.stdout.readline().strip() != READY:
-        raise Refused(f"{config.name}: guard is still that of the version before: nobody could stand in for it")
+        raise Refused(
+            msg(
+                "renew.stand_in_failed",
+                "{node}: guard still runs the previous version because its stand-in process did not start",
+                node=config.name,
+            )
+        )
     yield
     process.communicate(BACK)  # After an error, it keeps watching for a while.
 
@@ -243,8 +262,14 @@ def _verify_installation() -> None:
         [sys.executable, "-P", "-c", _IMPORT_CHECK_SCRIPT], capture_output=True, text=True, check=False
     )
     if result.returncode:
-        reason = (result.stderr.strip().splitlines() or ["no reason given"])[-1]
-        raise Refused(f"the installed version does not start, what runs goes on: {reason}")
+        reason = (result.stderr.strip().splitlines() or [msg("renew.no_error_output", "no error output")])[-1]
+        raise Refused(
+            msg(
+                "renew.installation_broken",
+                "the installed version fails to start, so the current processes keep running: {output}",
+                output=reason,
+            )
+        )
 
 
 def _measure_guard_start() -> float:
@@ -319,12 +344,27 @@ class RestartPreconditions:
                 return
             if self._clock() > deadline:
                 raise TimedOut(
-                    f"{self._config.name}: {role} is still that of the version before: "
-                    f"{obstacle or first_obstacle or 'other members restart'}; "
-                    "type 'hasys renew' when all is well"
+                    msg(
+                        "renew.timed_out",
+                        "{node}: {role} still runs the previous version: {reason}; run 'hasys renew' when the "
+                        "cluster is healthy",
+                        node=self._config.name,
+                        role=role,
+                        reason=obstacle
+                        or first_obstacle
+                        or msg("renew.others_restarting", "other members are restarting"),
+                    )
                 )
             if obstacle and not first_obstacle:
-                self._on_progress(f"{self._config.name}: {role} waits: {obstacle}")
+                self._on_progress(
+                    msg(
+                        "renew.waiting",
+                        "{node}: waiting to restart {role}: {reason}",
+                        node=self._config.name,
+                        role=role,
+                        reason=obstacle,
+                    )
+                )
             first_obstacle = first_obstacle or obstacle
             self._sleep(_POLL_SECONDS)
 
@@ -337,7 +377,15 @@ class RestartPreconditions:
         name, unit = self._config.name, node_unit_name(self._config)
         serves = any(group.active == name for group in status.groups)
         if status.cluster.voters == 1 and serves:
-            raise Refused(f"{name} is alone, a restart interrupts its groups: 'systemctl restart {unit}' when it suits")
+            raise Refused(
+                msg(
+                    "renew.single_voter",
+                    "{node} is the only voter, so a restart interrupts its groups; run 'systemctl restart "
+                    "{unit}' at a convenient time",
+                    node=name,
+                    unit=unit,
+                )
+            )
         self._member_names = [node.name for node in status.nodes]
         problem = describe_degradation(status, self._redundant)
         self._redundant |= {group.name for group in status.groups if group.redundant}
@@ -348,11 +396,14 @@ class RestartPreconditions:
         except HasysError as error:
             return str(error)
         if (load_time := self._measure_start()) > _MAX_START_FRACTION * ttl:
-            return (
-                f"it needs {load_time:.2f} s to start, too long for the lease of {ttl:g} s (apply a Cluster with "
-                f"'timing: {{ttl: {math.ceil(2 * load_time / _MAX_START_FRACTION)}s}}', "
-                f"or run 'systemctl restart {unit}', which "
-                "moves the groups first)"
+            return msg(
+                "renew.guard_start_too_slow",
+                "the guard needs {seconds:.2f} s to start, too long for the lease of {ttl:g} s (apply a "
+                "Cluster with '{setting}', or run 'systemctl restart {unit}', which moves the groups first)",
+                seconds=load_time,
+                ttl=ttl,
+                setting=f"timing: {{ttl: {math.ceil(2 * load_time / _MAX_START_FRACTION)}s}}",
+                unit=unit,
             )
         return ""
 
@@ -360,14 +411,18 @@ class RestartPreconditions:
 def describe_degradation(status: api.StatusResponse, redundant: Collection[str]) -> str:
     """Describe what the cluster lacks: a majority, a member, or a Standby for one of the ``redundant`` groups."""
     if not status.cluster.quorum:
-        return "no majority"
-    unready = [f"{node.name} is {node.state}" for node in status.nodes if node.state not in ("Ready", "Drained")]
+        return msg("renew.no_majority", "no majority")
+    unready = [
+        msg("renew.member_state", "{node} is {state}", node=node.name, state=node.state)
+        for node in status.nodes
+        if node.state not in ("Ready", "Drained")
+    ]
     not_redundant = [
-        f"{group.name} is not redundant"
+        msg("renew.group_not_redundant", "{group} is not redundant", group=group.name)
         for group in status.groups
         if group.name in redundant and not (group.redundant or group.stopped)
     ]
-    return ", ".join(unready + not_redundant)
+    return join_texts(", ", unready + not_redundant)
 
 
 def seconds_until_turn(names: Sequence[str], name: str, now: float) -> float:
@@ -393,6 +448,13 @@ def check_level_supported(level: int, config: NodeConfig) -> None:
     needed = cluster_object.cluster.status.level or BASE_LEVEL
     if needed > level:
         raise Refused(
-            f"{config.name}: the cluster {config.cluster} needs level {needed}, that version understands {level}: "
-            "it would not open the data here"
+            msg(
+                "renew.level_unsupported",
+                "{node}: cluster {cluster} requires level {needed}, but that version supports only level "
+                "{level} and could not open the data on this machine",
+                node=config.name,
+                cluster=config.cluster,
+                needed=needed,
+                level=level,
+            )
         )

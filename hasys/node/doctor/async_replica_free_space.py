@@ -7,6 +7,7 @@ from collections.abc import Iterator
 
 from hasys.config import NodeConfig
 from hasys.model.rates import format_bytes
+from hasys.model.text import msg
 from hasys.node.doctor.host_checks import GOOD, WARN, Finding
 from hasys.reconciler import persistent_object_cache
 from hasys.v1 import objects_pb2 as pb
@@ -26,13 +27,25 @@ def check_batch_space(config: NodeConfig) -> Iterator[Finding]:
         try:
             usage = shutil.disk_usage(path)
         except OSError as e:
-            yield Finding(WARN, f"room for {path}", str(e.strerror), "make the directory, or mount its disk")
+            yield Finding(
+                WARN,
+                msg("doctor.check_free_space", "room for {path}", path=path),
+                str(e.strerror),
+                msg("doctor.create_directory", "create the directory, or mount its disk"),
+            )
             continue
         max_batch_bytes = usage.free / 2
         is_low = max_batch_bytes < MIN_BATCH_FRACTION * usage.used
-        fix = "make room: after a long cut of the line this copy would stay as it is" if is_low else ""
+        fix = (
+            msg("doctor.free_up_space", "free up space; otherwise this replica cannot catch up after a long WAN outage")
+            if is_low
+            else ""
+        )
         yield Finding(
-            WARN if is_low else GOOD, f"room for {path}", f"a round may bring {format_bytes(max_batch_bytes)}", fix
+            WARN if is_low else GOOD,
+            msg("doctor.check_free_space", "room for {path}", path=path),
+            msg("doctor.max_batch_size", "enough for a batch of {size}", size=format_bytes(max_batch_bytes)),
+            fix,
         )
 
 

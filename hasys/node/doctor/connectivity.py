@@ -22,6 +22,7 @@ from hasys.lease.wire import DatagramRefused, parse_secret
 from hasys.model import compat
 from hasys.model.errors import HasysError
 from hasys.model.message_codes import Code
+from hasys.model.text import concat, msg, restore_codes
 from hasys.node.doctor.host_checks import GOOD, WARN, Finding
 from hasys.util.role_lock import RoleLock
 
@@ -37,7 +38,12 @@ def check_connectivity(config: NodeConfig) -> Iterable[Finding]:
         yield from _evaluate_paths(config, tcp_paths, _probe_udp(config))
     if RoleLock(config.run_dir, "store").is_held():
         yield from (
-            Finding(WARN, _CHECK_NAME, f"status: {line}", "mend what it names")
+            Finding(
+                WARN,
+                _CHECK_NAME,
+                msg("doctor.path_status", "status: {message}", message=line),
+                msg("doctor.fix_reported_path", "repair the reported network path"),
+            )
             for line in _reported_path_problems(config)
         )
 
@@ -96,16 +102,46 @@ def _evaluate_paths(
     members, healthy = {m.name: m for m in config.voters}, True
     for name, network in sorted(tcp_paths):
         member = members[name]
-        peer = f"{name} at {member.addresses[network]}"
+        peer = msg("doctor.peer", "{node} at {address}", node=name, address=member.addresses[network])
         if NetworkPath(name, network) not in answered:
-            detail = f"{peer}: TCP port {member.raft_port} answers, UDP port {member.lease_port} does not"
-            fix, healthy = f"open UDP port {member.lease_port} in the firewalls of {name} and of this machine", False
+            detail = msg(
+                "doctor.udp_blocked",
+                "{peer}: TCP port {raft_port} responds, but UDP port {lease_port} does not",
+                peer=peer,
+                raft_port=member.raft_port,
+                lease_port=member.lease_port,
+            )
+            fix, healthy = (
+                msg(
+                    "doctor.open_udp_port",
+                    "open UDP port {port} in the firewalls of {node} and of this machine",
+                    port=member.lease_port,
+                    node=name,
+                ),
+                False,
+            )
             yield Finding(WARN, _CHECK_NAME, detail, fix)
         elif NetworkPath(name, network, large=True) not in answered:
-            fix, healthy = "give every interface, switch and tunnel on the way the same MTU", False
-            yield Finding(WARN, _CHECK_NAME, f"{peer}: small packets arrive, large ones are lost", fix)
+            fix, healthy = (
+                msg("doctor.align_mtu", "set the same MTU on every interface, switch and tunnel along the path"),
+                False,
+            )
+            yield Finding(
+                WARN,
+                _CHECK_NAME,
+                msg("doctor.large_packets_lost", "{peer}: small packets arrive, but large ones are lost", peer=peer),
+                fix,
+            )
     if healthy:
-        yield Finding(GOOD, _CHECK_NAME, f"{', '.join(sorted({name for name, _ in tcp_paths}))} answer by TCP and UDP")
+        yield Finding(
+            GOOD,
+            _CHECK_NAME,
+            msg(
+                "doctor.peers_reachable",
+                "reachable by TCP and UDP: {names}",
+                names=", ".join(sorted({name for name, _ in tcp_paths})),
+            ),
+        )
 
 
 def has_path_fault(code: str, message: str) -> bool:
@@ -120,7 +156,11 @@ def _reported_path_problems(config: NodeConfig) -> list[str]:
     async def fetch() -> list[str]:
         async with Client(replace(from_node_config(config), patience=_TIMEOUT_SECONDS)) as client:
             status = await client.status()
-        return [f"{n.name}: {n.message}" for n in status.nodes if has_path_fault(n.message_code, n.message)]
+        return [
+            concat(n.name, ": ", restore_codes(n.message, n.codes))
+            for n in status.nodes
+            if has_path_fault(n.message_code, n.message)
+        ]
 
     try:
         return asyncio.run(fetch())

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 import anyio
 
 from hasys.config import NodeConfig
+from hasys.model.text import msg
 from hasys.node.doctor.host_checks import GOOD, WARN, Finding
 from hasys.reconciler import persistent_object_cache
 from hasys.resources.dns_name.driver import preflight_error
@@ -24,5 +25,17 @@ def check_dns_names(config: NodeConfig) -> Iterator[Finding]:
         if obj.HasField("dns_name") and obj.dns_name.metadata.group in own_groups and obj.dns_name.spec.servers:
             spec = obj.dns_name.spec
             problem = anyio.run(preflight_error, spec)
-            fix = "mend it before this node has to lead clients here: 'hasys docs reference/names'" if problem else ""
-            yield Finding(WARN if problem else GOOD, f"name {spec.name}", problem or "its server answers", fix)
+            fix = (
+                msg(
+                    "doctor.fix_dns",
+                    "fix this before the group fails over to this node; see 'hasys docs reference/names'",
+                )
+                if problem
+                else ""
+            )
+            yield Finding(
+                WARN if problem else GOOD,
+                msg("doctor.check_dns_name", "name {name}", name=spec.name),
+                problem or msg("doctor.dns_server_responds", "the name server responds"),
+                fix,
+            )

@@ -8,6 +8,7 @@ import time
 
 from hasys.config import EtcdConfig
 from hasys.model.errors import HasysError
+from hasys.model.text import join_texts, msg
 from hasys.node.doctor.host_checks import BAD, GOOD, WARN, Finding
 from hasys.store.etcd.keys import get
 from hasys.store.etcd.state_import import create_client
@@ -25,17 +26,39 @@ def check_etcd_latency(settings: EtcdConfig) -> Finding:
     slowest = max((result for result in results.values() if isinstance(result, float)), default=0.0)
     if errors:
         state = WARN if 2 * len(errors) < len(results) else BAD
-        return Finding(state, "etcd", "; ".join(errors), "look at that server, its certificate and the firewall")
+        return Finding(
+            state,
+            "etcd",
+            join_texts("; ", errors),
+            msg("doctor.check_etcd_server", "check that server, its certificate and the firewall"),
+        )
     if slowest > SLOW_READ_SECONDS:
-        return Finding(WARN, "etcd", f"answers within {slowest * 1000:.0f} ms", "give it a faster disk or network")
-    return Finding(GOOD, "etcd", f"{len(results)} servers answer within {slowest * 1000:.0f} ms")
+        return Finding(
+            WARN,
+            "etcd",
+            msg("doctor.etcd_slow", "responds within {milliseconds:.0f} ms", milliseconds=slowest * 1000),
+            msg("doctor.speed_up_etcd", "use a faster disk or network for etcd"),
+        )
+    return Finding(
+        GOOD,
+        "etcd",
+        msg(
+            "doctor.etcd_responds",
+            "{count} servers respond within {milliseconds:.0f} ms",
+            count=len(results),
+            milliseconds=slowest * 1000,
+        ),
+    )
 
 
 def check_etcd_versions(settings: EtcdConfig) -> Finding | None:
     """Warn about servers whose version stops the groups when etcd is full. Return None if none reports its version."""
     versions = asyncio.run(_fetch_versions(settings))
     if affected := [version for version in versions if refuses_reads_when_full(version)]:
-        advice = "upgrade to 3.4.20, 3.5.7 or later; older releases refuse reads when full, which stops all groups"
+        advice = msg(
+            "doctor.upgrade_etcd",
+            "upgrade to 3.4.20, 3.5.7 or later; older releases refuse reads when full, which stops all groups",
+        )
         return Finding(WARN, "etcd version", ", ".join(affected), advice)
     return Finding(GOOD, "etcd version", ", ".join(versions)) if versions else None
 

@@ -10,6 +10,7 @@ import subprocess
 
 from hasys.api.join.token import JOIN_PORT
 from hasys.config import Member
+from hasys.model.text import msg
 from hasys.node.doctor.host_checks import GOOD, WARN, Finding
 
 _TIMEOUT_SECONDS = 10.0
@@ -53,8 +54,17 @@ def _rule_allows(rule: str, port: str) -> bool:
 
 def _make_finding(name: str, closed: list[str], fix: str) -> Finding:
     if not closed:
-        return Finding(GOOD, "firewall", f"{name} lets the other members in")
-    return Finding(WARN, "firewall", f"{name} may keep the other members out: {', '.join(closed)}", fix)
+        return Finding(
+            GOOD, "firewall", msg("doctor.firewall_open", "{name} allows connections from the other members", name=name)
+        )
+    return Finding(
+        WARN,
+        "firewall",
+        msg(
+            "doctor.firewall_closed", "{name} may block the other members: {ports}", name=name, ports=", ".join(closed)
+        ),
+        fix,
+    )
 
 
 def _command_output(*command: str) -> str:

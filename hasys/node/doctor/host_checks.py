@@ -25,6 +25,7 @@ from hasys.guard.nft import Nft, NftError, NftUnavailable
 from hasys.linux import cgroup
 from hasys.linux.procfs import read_value
 from hasys.model.errors import ConfigRefused, Refused
+from hasys.model.text import concat, join_texts, msg
 from hasys.model.timing import format_seconds
 from hasys.node import systemd
 from hasys.node.doctor import software_versions
@@ -66,7 +67,12 @@ def check_root() -> Finding:
     """Check that the user is root, which a node needs for addresses, cgroups and nftables."""
     if os.geteuid() == 0:
         return Finding(GOOD, "root", "yes")
-    return Finding(BAD, "root", f"user {os.geteuid()}", "run nodes as root (a witness and clients do not need it)")
+    return Finding(
+        BAD,
+        "root",
+        msg("doctor.not_root", "user {uid}", uid=os.geteuid()),
+        msg("doctor.run_as_root", "run nodes as root (witnesses and clients do not need root)"),
+    )
 
 
 def check_python() -> Finding:
@@ -75,7 +81,17 @@ def check_python() -> Finding:
     if not tested or f"{sys.version_info.major}.{sys.version_info.minor}" in tested:
         return Finding(GOOD, "python", detail)
     oldest, newest = tested[0], tested[-1]
-    return Finding(WARN, "python", detail, f"hasys was not tested with it: better use Python {oldest} to {newest}")
+    return Finding(
+        WARN,
+        "python",
+        detail,
+        msg(
+            "doctor.python_untested",
+            "hasys was not tested with this version; use Python {oldest} to {newest}",
+            oldest=oldest,
+            newest=newest,
+        ),
+    )
 
 
 def check_libraries() -> Finding:
@@ -86,10 +102,25 @@ def check_libraries() -> Finding:
     """
     untested = [library for library in software_versions.list_libraries() if not library.is_tested]
     if not untested:
-        return Finding(GOOD, "libraries", "each in a version that was tested")
-    detail = ", ".join(f"{library.name} {library.installed_version or 'missing'}" for library in untested)
+        return Finding(GOOD, "libraries", msg("doctor.libraries_tested", "all versions are tested"))
+    detail = join_texts(
+        ", ",
+        (
+            (
+                f"{library.name} {library.installed_version}"
+                if library.installed_version
+                else msg("doctor.library_missing", "{name} missing", name=library.name)
+            )
+            for library in untested
+        ),
+    )
     requirements = " ".join(f"'{library.name}{library.tested_range}'" for library in untested)
-    return Finding(WARN, "libraries", f"{detail}: not tested", f"{sys.executable} -m pip install {requirements}")
+    return Finding(
+        WARN,
+        "libraries",
+        msg("doctor.libraries_untested", "{names}: not tested", names=detail),
+        f"{sys.executable} -m pip install {requirements}",
+    )
 
 
 def check_watchdog(settings: WatchdogConfig) -> Finding:
@@ -100,33 +131,86 @@ def check_watchdog(settings: WatchdogConfig) -> Finding:
     """
     exists = settings.device.is_char_device()
     name = "watchdog0" if settings.device.name == "watchdog" else settings.device.name
-    identity = read_value(_WATCHDOG_CLASS_DIR / name / "identity") or "a watchdog"
+    identity = read_value(_WATCHDOG_CLASS_DIR / name / "identity") or msg("doctor.unnamed_watchdog", "a watchdog")
     if settings.mode == "off":
-        fix = "" if not exists else "write 'watchdog: auto' into node.yaml: it resets a node whose guard hangs"
-        return Finding(
-            WARN if exists else GOOD, "watchdog", "off" + (f"; this machine has {identity}" if exists else ""), fix
-        )
+        if not exists:
+            return Finding(GOOD, "watchdog", "off", "")
+        detail = msg("doctor.watchdog_off_but_present", "off; this machine has {identity}", identity=identity)
+        fix = msg("doctor.enable_watchdog", "set 'watchdog: auto' in node.yaml to reset the node if its guard hangs")
+        return Finding(WARN, "watchdog", detail, fix)
     if not exists:
         required = settings.mode == "required"
         if settings.driver:
-            return Finding(GOOD, "watchdog", f"{settings.mode}: the guard loads {settings.driver} when it starts")
-        fix = (
-            "name its driver (as for modprobe: iTCO_wdt, sp5100_tco, i6300esb, or softdog), and the guard loads it: "
-            f"watchdog: {{mode: {settings.mode}, driver: softdog}}; or write 'watchdog: off'"
+            return Finding(
+                GOOD,
+                "watchdog",
+                msg(
+                    "doctor.watchdog_driver_pending",
+                    "{mode}: the guard loads {driver} when it starts",
+                    mode=settings.mode,
+                    driver=settings.driver,
+                ),
+            )
+        example = f"watchdog: {{mode: {settings.mode}, driver: softdog}}"
+        fix = msg(
+            "doctor.set_watchdog_driver",
+            "specify the driver for the guard to load (a module name: iTCO_wdt, sp5100_tco, i6300esb or "
+            "softdog), as in '{example}'; or set 'watchdog: off'",
+            example=example,
         )
         return Finding(
-            BAD if required else WARN, "watchdog", f"{settings.mode}, and there is no {settings.device}", fix
+            BAD if required else WARN,
+            "watchdog",
+            msg(
+                "doctor.watchdog_missing",
+                "{mode}, but {device} does not exist",
+                mode=settings.mode,
+                device=settings.device,
+            ),
+            fix,
         )
     if read_value(_WATCHDOG_CLASS_DIR / name / "nowayout") == "1":
-        fix = "an orderly stop of the node would end in a reset: load the driver with nowayout=0"
-        return Finding(WARN, "watchdog", f"{identity} at {settings.device} cannot be stopped", fix)
+        fix = msg(
+            "doctor.disable_nowayout",
+            "load the driver with nowayout=0; otherwise a graceful stop of the node resets the machine",
+        )
+        return Finding(
+            WARN,
+            "watchdog",
+            msg(
+                "doctor.watchdog_unstoppable",
+                "{identity} at {device} cannot be stopped",
+                identity=identity,
+                device=settings.device,
+            ),
+            fix,
+        )
     holders = _device_holders(settings.device) if (_WATCHDOG_CLASS_DIR / name).exists() else []
     # Not the guard or its supervisor.
     if holders and not any(holder.startswith(("hasys", "python")) for holder in holders):
-        fix = "only one program can have it: stop that one (systemd: RuntimeWatchdogSec= in system.conf)"
-        detail = f"{', '.join(holders)} has {settings.device}"
+        fix = msg(
+            "doctor.release_watchdog",
+            "only one program can use the watchdog; stop the other one (systemd: RuntimeWatchdogSec= in system.conf)",
+        )
+        detail = msg(
+            "doctor.watchdog_in_use",
+            "{device} is in use by {names}",
+            device=settings.device,
+            names=join_texts(", ", holders),
+        )
         return Finding(BAD if settings.mode == "required" else WARN, "watchdog", detail, fix)
-    return Finding(GOOD, "watchdog", f"{settings.mode}: {identity} at {settings.device}, {settings.timeout} s")
+    return Finding(
+        GOOD,
+        "watchdog",
+        msg(
+            "doctor.watchdog_ready",
+            "{mode}: {identity} at {device}, {seconds} s",
+            mode=settings.mode,
+            identity=identity,
+            device=settings.device,
+            seconds=settings.timeout,
+        ),
+    )
 
 
 def _device_holders(device: Path) -> list[str]:
@@ -137,7 +221,14 @@ def _device_holders(device: Path) -> list[str]:
         with contextlib.suppress(OSError):
             if fd_path.stat().st_rdev in device_numbers:
                 process = fd_path.parents[1]
-                holders.add(f"{(process / 'comm').read_text().strip()} (process {process.name})")
+                holders.add(
+                    msg(
+                        "doctor.watchdog_holder",
+                        "{name} (process {pid})",
+                        name=(process / "comm").read_text().strip(),
+                        pid=process.name,
+                    )
+                )
     return sorted(holders)
 
 
@@ -148,9 +239,20 @@ def check_kernel() -> Finding:
     if version >= _EGRESS_HOOK_VERSION:
         return Finding(GOOD, "kernel", f"Linux {release}")
     if version >= _CGROUP_KILL_VERSION:
-        fix = "no virtual IP works without it: see what 'nftables' says, some distributions have it in older kernels"
-        return Finding(WARN, "kernel", f"Linux {release}: no egress hook", fix)
-    return Finding(BAD, "kernel", f"Linux {release}: no cgroup.kill", "use Linux 5.16 or newer")
+        fix = msg(
+            "doctor.egress_hook_required",
+            "virtual IPs require this hook; see the 'nftables' check, because some distributions backport "
+            "it to older kernels",
+        )
+        return Finding(
+            WARN, "kernel", msg("doctor.no_egress_hook", "Linux {release}: no egress hook", release=release), fix
+        )
+    return Finding(
+        BAD,
+        "kernel",
+        msg("doctor.no_cgroup_kill", "Linux {release}: no cgroup.kill", release=release),
+        msg("doctor.upgrade_kernel", "use Linux 5.16 or newer"),
+    )
 
 
 def check_nftables() -> Finding:
@@ -160,7 +262,12 @@ def check_nftables() -> Finding:
     accepts no address at all.
     """
     if os.geteuid() != 0:
-        return Finding(WARN, "nftables", "not tried", "run the doctor as root to try the rules of virtual IPs")
+        return Finding(
+            WARN,
+            "nftables",
+            msg("doctor.nftables_not_tested", "not tested"),
+            msg("doctor.test_nftables_as_root", "run 'hasys doctor' as root to test the rules for virtual IPs"),
+        )
     try:
         nft = Nft()
         try:
@@ -168,11 +275,24 @@ def check_nftables() -> Finding:
         finally:
             nft.close()
     except NftUnavailable as e:
-        return Finding(BAD, "nftables", str(e), "apt-get install libnftables1; in a container, give CAP_NET_ADMIN")
+        return Finding(
+            BAD,
+            "nftables",
+            str(e),
+            msg("doctor.install_libnftables", "apt-get install libnftables1; in a container, grant CAP_NET_ADMIN"),
+        )
     except (NftError, OSError) as e:
-        fix = "use Linux 5.16 or newer, with nf_tables and its netdev family; in a container, give CAP_NET_ADMIN"
-        return Finding(BAD, "nftables", f"the kernel refuses the rules of virtual IPs: {e}", fix)
-    return Finding(GOOD, "nftables", "the kernel takes the rules of virtual IPs")
+        fix = msg(
+            "doctor.enable_nf_tables",
+            "use Linux 5.16 or newer, with nf_tables and its netdev family; in a container, grant CAP_NET_ADMIN",
+        )
+        return Finding(
+            BAD,
+            "nftables",
+            msg("doctor.nftables_rejected", "the kernel rejects the rules for virtual IPs: {error}", error=e),
+            fix,
+        )
+    return Finding(GOOD, "nftables", msg("doctor.nftables_accepted", "the kernel accepts the rules for virtual IPs"))
 
 
 def check_cgroups() -> Finding:
@@ -180,20 +300,40 @@ def check_cgroups() -> Finding:
     mount_point = cgroup.mount_point()  # If there are several, the one that guard and agent use.
     if mount_point is None:
         # Mounting a hierarchy by hand would not help, because a systemd on cgroup v1 puts no unit into it.
-        fix = "boot with the kernel option systemd.unified_cgroup_hierarchy=1"
-        return Finding(BAD, "cgroup v2", "not mounted", fix)
+        fix = msg("doctor.enable_cgroup_v2", "boot with the kernel option systemd.unified_cgroup_hierarchy=1")
+        return Finding(BAD, "cgroup v2", msg("doctor.cgroup_not_mounted", "not mounted"), fix)
     if systemd.RUNTIME_DIR.is_dir() and not (mount_point / "init.scope").is_dir():
-        detail = f"systemd does not use {mount_point}, so a SystemdUnit cannot be fenced"
-        return Finding(WARN, "cgroup v2", detail, "boot with the kernel option systemd.unified_cgroup_hierarchy=1")
+        detail = msg(
+            "doctor.cgroup_unused_by_systemd",
+            "systemd does not use {path}, so a SystemdUnit cannot be fenced",
+            path=mount_point,
+        )
+        return Finding(
+            WARN,
+            "cgroup v2",
+            detail,
+            msg("doctor.enable_cgroup_v2", "boot with the kernel option systemd.unified_cgroup_hierarchy=1"),
+        )
     writable = os.access(mount_point, os.W_OK)
-    fix = "" if writable else "mount it read-write (containers: --privileged or --cgroupns=private)"
-    return Finding(GOOD if writable else BAD, "cgroup v2", f"{mount_point}{'' if writable else ' is read-only'}", fix)
+    fix = (
+        ""
+        if writable
+        else msg("doctor.mount_cgroup_writable", "mount it read-write (containers: --privileged or --cgroupns=private)")
+    )
+    return Finding(
+        GOOD if writable else BAD,
+        "cgroup v2",
+        (str(mount_point) if writable else msg("doctor.cgroup_read_only", "{path} is read-only", path=mount_point)),
+        fix,
+    )
 
 
 def find_blocking_problems() -> list[str]:
     """Return one line for each problem that keeps this machine from running groups. None of them affects a witness."""
     findings = (check_kernel(), check_nftables(), check_cgroups())
-    return [f"{finding.check}: {finding.detail}: {finding.fix}" for finding in findings if finding.state == BAD]
+    return [
+        concat(finding.check, ": ", finding.detail, ": ", finding.fix) for finding in findings if finding.state == BAD
+    ]
 
 
 def check_clock() -> Finding:
@@ -205,23 +345,43 @@ def check_clock() -> Finding:
     state = ctypes.CDLL(None, use_errno=True).adjtimex(ctypes.create_string_buffer(_TIMEX_BYTES))
     if state not in (-1, _TIME_ERROR):
         return Finding(GOOD, "wall clock", "synchronised")
-    fix = "run an NTP client: certificates have dates, and histories of several nodes should read well"
-    return Finding(WARN, "wall clock", "not known to be synchronised", fix)
+    fix = msg(
+        "doctor.run_ntp",
+        "run an NTP client; certificate validity and the order of events across nodes depend on the clock",
+    )
+    return Finding(WARN, "wall clock", msg("doctor.clock_sync_unknown", "not known to be synchronised"), fix)
 
 
 def check_nonlocal_bind() -> Finding:
     """Warn if a program that runs on every node may be unable to bind a virtual address that another node holds."""
     check = "ip_nonlocal_bind"
     if read_value(_NONLOCAL_BIND) == "1":
-        return Finding(GOOD, check, "on: programs may listen at an address that another node has")
+        return Finding(
+            GOOD, check, msg("doctor.nonlocal_bind_on", "on: programs can bind to an address that another node holds")
+        )
     unmanaged = [name for name in _LISTENER_PROGRAMS if _is_program_running(name, in_groups=False)]
     if not unmanaged:
-        return Finding(GOOD, check, "off: a program can listen at a virtual address only where that is")
-    fix = (
-        "if it is to listen at a virtual address on every node: 'net.ipv4.ip_nonlocal_bind = 1' in a file below "
-        "/etc/sysctl.d (IPv6: net.ipv6.ip_nonlocal_bind), then sysctl --system; or let it listen at 0.0.0.0"
+        return Finding(
+            GOOD,
+            check,
+            msg("doctor.nonlocal_bind_off", "off: a program can bind to a virtual IP only on the node that holds it"),
+        )
+    fix = msg(
+        "doctor.enable_nonlocal_bind",
+        "if the program must bind to a virtual IP on every node, set 'net.ipv4.ip_nonlocal_bind = 1' in a "
+        "file in /etc/sysctl.d (IPv6: net.ipv6.ip_nonlocal_bind) and run sysctl --system; or make it "
+        "listen on 0.0.0.0",
     )
-    return Finding(WARN, check, f"off, and {', '.join(unmanaged)} runs here outside of any group", fix)
+    return Finding(
+        WARN,
+        check,
+        msg(
+            "doctor.nonlocal_bind_needed",
+            "off, and {names} runs on this machine outside any group",
+            names=", ".join(unmanaged),
+        ),
+        fix,
+    )
 
 
 def check_network_managers() -> Iterable[Finding]:
@@ -231,16 +391,21 @@ def check_network_managers() -> Iterable[Finding]:
     if _is_program_running("systemd-networkd"):
         settings = "\n".join(_read_config_files("/etc/systemd/networkd.conf", "/etc/systemd/networkd.conf.d"))
         if re.search(r"(?mi)^\s*ManageForeignRoutes\s*=\s*(no|false|0)", settings):
-            yield Finding(GOOD, "systemd-networkd", "leaves foreign routes alone")
+            yield Finding(GOOD, "systemd-networkd", msg("doctor.foreign_routes_kept", "does not remove foreign routes"))
         else:
-            fix = (
-                "it drops foreign addresses and routes when it restarts: in /etc/systemd/networkd.conf set "
-                "[Network] ManageForeignRoutes=no, and KeepConfiguration=yes in the interfaces' .network files"
+            fix = msg(
+                "doctor.configure_networkd",
+                "it removes foreign addresses and routes when it restarts; set [Network] "
+                "ManageForeignRoutes=no in /etc/systemd/networkd.conf, and KeepConfiguration=yes in the "
+                "interfaces' .network files",
             )
-            yield Finding(WARN, "systemd-networkd", "manages the network", fix)
+            yield Finding(WARN, "systemd-networkd", msg("doctor.manages_network", "manages the network"), fix)
     if _is_program_running("NetworkManager"):
-        fix = "it may reset addresses when a profile is activated again: set the service interface to unmanaged"
-        yield Finding(WARN, "NetworkManager", "manages the network", fix)
+        fix = msg(
+            "doctor.configure_network_manager",
+            "it may reset addresses when a profile is reactivated; set the service interface to unmanaged",
+        )
+        yield Finding(WARN, "NetworkManager", msg("doctor.manages_network", "manages the network"), fix)
 
 
 def check_certificate(check: str, path: Path) -> Finding:
@@ -248,12 +413,28 @@ def check_certificate(check: str, path: Path) -> Finding:
     try:
         period = read_validity(path)
     except ConfigRefused as error:
-        return Finding(BAD, check, str(error), "copy the folder that 'hasys init' wrote again")
+        return Finding(
+            BAD,
+            check,
+            str(error),
+            msg(
+                "doctor.restore_member_directory", "copy the directory that 'hasys init' created to this machine again"
+            ),
+        )
     if is_clock_behind(path):
-        return Finding(BAD, check, wrong_clock_message(path), "set the clock (timedatectl), and run an NTP client")
+        return Finding(
+            BAD,
+            check,
+            wrong_clock_message(path),
+            msg("doctor.set_clock", "set the clock (timedatectl), and run an NTP client"),
+        )
     remaining_days = days_left(period)
     fix = (
-        f"hasys cert renew {path.parent} --ca DIR; or is the clock ahead?"
+        msg(
+            "doctor.renew_certificate",
+            "run 'hasys cert renew {path} --ca DIR', or check whether the clock is ahead",
+            path=path.parent,
+        )
         if remaining_days < _EXPIRY_WARNING_DAYS
         else ""
     )
@@ -261,7 +442,9 @@ def check_certificate(check: str, path: Path) -> Finding:
     return Finding(
         state,
         check,
-        f"expired {-remaining_days} days ago" if remaining_days < 0 else f"valid for {remaining_days} days",
+        msg("doctor.certificate_expired", "expired {days} days ago", days=-remaining_days)
+        if remaining_days < 0
+        else msg("doctor.certificate_valid", "valid for {days} days", days=remaining_days),
         fix,
     )
 
@@ -272,10 +455,15 @@ def check_fuse(*, needed: bool) -> Finding:
     ``needed`` means that this node has some.
     """
     if os.access("/dev/fuse", os.R_OK | os.W_OK):
-        return Finding(GOOD, "FUSE", "/dev/fuse is there: directories can be replicated")
-    detail = "/dev/fuse cannot be opened: no directory can be replicated"
+        return Finding(
+            GOOD, "FUSE", msg("doctor.fuse_available", "/dev/fuse is available: directories can be replicated")
+        )
+    detail = msg("doctor.fuse_unavailable", "cannot open /dev/fuse: directories cannot be replicated")
     return Finding(
-        BAD if needed else WARN, "FUSE", detail, "modprobe fuse; in a container, give it the device /dev/fuse"
+        BAD if needed else WARN,
+        "FUSE",
+        detail,
+        msg("doctor.enable_fuse", "modprobe fuse; in a container, add the device /dev/fuse"),
     )
 
 
@@ -286,9 +474,22 @@ def check_addresses(config: NodeConfig) -> Finding:
     if not missing:
         return Finding(GOOD, "addresses", ", ".join(config.me.addresses))
     if len(missing) == len(config.me.addresses):
-        return Finding(BAD, "addresses", "none is on this machine", describe_wrong_machine(config))
-    fix = "set the address on its interface, or run the doctor on the machine that this folder is for"
-    return Finding(BAD, "addresses", f"{', '.join(missing)} not on this machine", fix)
+        return Finding(
+            BAD,
+            "addresses",
+            msg("doctor.no_local_address", "none is configured on this machine"),
+            describe_wrong_machine(config),
+        )
+    fix = msg(
+        "doctor.add_address",
+        "add the address to its interface, or run 'hasys doctor' on the machine that this directory belongs to",
+    )
+    return Finding(
+        BAD,
+        "addresses",
+        msg("doctor.addresses_missing", "not configured on this machine: {names}", names=", ".join(missing)),
+        fix,
+    )
 
 
 def check_ports(config: NodeConfig) -> Finding:
@@ -296,7 +497,7 @@ def check_ports(config: NodeConfig) -> Finding:
     from hasys.util.role_lock import RoleLock
 
     if RoleLock(config.run_dir, "store").is_held():
-        return Finding(GOOD, "ports", "in use by this node, which runs")
+        return Finding(GOOD, "ports", msg("doctor.ports_used_by_node", "in use by this running node"))
     in_use = [
         endpoint(address, port)
         for address in config.me.addresses
@@ -304,9 +505,22 @@ def check_ports(config: NodeConfig) -> Finding:
         if is_port_in_use(address, port)
     ]
     if not in_use:
-        return Finding(GOOD, "ports", f"{config.me.api_port} and {config.me.raft_port} are free")
-    fix = "stop what uses it (ss -ltnp), or choose ADDR:PORT at 'hasys init'"
-    return Finding(BAD, "ports", f"{', '.join(in_use)} in use by another program", fix)
+        return Finding(
+            GOOD,
+            "ports",
+            msg(
+                "doctor.ports_free",
+                "{api_port} and {raft_port} are free",
+                api_port=config.me.api_port,
+                raft_port=config.me.raft_port,
+            ),
+        )
+    fix = msg(
+        "doctor.free_ports", "stop the program that uses the port (ss -ltnp), or specify ADDR:PORT in 'hasys init'"
+    )
+    return Finding(
+        BAD, "ports", msg("doctor.ports_in_use", "{names} in use by another program", names=", ".join(in_use)), fix
+    )
 
 
 def check_fsync_latency(directory: Path, limit: float) -> Finding:
@@ -319,13 +533,20 @@ def check_fsync_latency(directory: Path, limit: float) -> Finding:
             file.flush()
             os.fsync(file.fileno())
             latencies.append(time.monotonic() - started)
-    detail = (
-        f"median {format_seconds(round(statistics.median(latencies), 5))}, "
-        f"worst {format_seconds(round(max(latencies), 5))} at {directory}"
+    detail = msg(
+        "doctor.fsync_latency",
+        "median {median}, worst {worst} in {path}",
+        median=format_seconds(round(statistics.median(latencies), 5)),
+        worst=format_seconds(round(max(latencies), 5)),
+        path=directory,
     )
     if max(latencies) <= limit:
         return Finding(GOOD, "durable writes", detail)
-    fix = f"slower than {format_seconds(limit)}, which the timings count with: use a faster disk, or the profile 'wan'"
+    fix = msg(
+        "doctor.fsync_too_slow",
+        "slower than the {limit} that the timing settings assume; use a faster disk, or the profile 'wan'",
+        limit=format_seconds(limit),
+    )
     return Finding(WARN, "durable writes", detail, fix)
 
 
@@ -343,14 +564,40 @@ def check_arbiter_disk(slot: ArbiterSlot, lock_lifetime: float) -> Finding:
         finally:
             device.close()
     except (OSError, Refused) as e:
-        fix = "give both nodes the same disk (node.yaml: arbiter), 128 KiB of zeros when it is new"
+        fix = msg(
+            "doctor.configure_arbiter",
+            "configure the same disk on both nodes (node.yaml: arbiter); a new one must contain 128 KiB of zeros",
+        )
         return Finding(BAD, check, str(e), fix)
     latency = time.monotonic() - started
-    writers = ", ".join(f"{node} {'has written' if block else 'has not written yet'}" for node, block in blocks.items())
-    detail = f"{slot.path} answers in {format_seconds(round(latency, 4))}; {writers}"
+    writers = join_texts(
+        ", ",
+        (
+            (
+                msg("doctor.arbiter_written", "{node} has written", node=node)
+                if block
+                else msg("doctor.arbiter_not_written", "{node} has not written yet", node=node)
+            )
+            for node, block in blocks.items()
+        ),
+    )
+    detail = msg(
+        "doctor.arbiter_latency",
+        "{path} responds in {latency}; {writers}",
+        path=slot.path,
+        latency=format_seconds(round(latency, 4)),
+        writers=writers,
+    )
     if latency > lock_lifetime / 10:
         return Finding(
-            WARN, check, detail, f"slow: a lock that is not renewed for {format_seconds(lock_lifetime)} is lost"
+            WARN,
+            check,
+            detail,
+            msg(
+                "doctor.arbiter_slow",
+                "the disk is slow; a lock expires if it is not renewed within {lifetime}",
+                lifetime=format_seconds(lock_lifetime),
+            ),
         )
     return Finding(GOOD, check, detail)
 

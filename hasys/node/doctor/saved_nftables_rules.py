@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from hasys.linux.procfs import read_value
+from hasys.model.text import msg
 from hasys.node.doctor.host_checks import WARN, Finding
 
 _RULESET_FILES = ("nftables.conf", "nftables.d/*", "nftables/*", "nftables/rules/*", "sysconfig/nftables.conf")
@@ -25,5 +26,9 @@ def check_saved_rulesets(etc: Path = Path("/etc")) -> Iterator[Finding]:
     """
     for path in sorted(path for pattern in _RULESET_FILES for path in etc.glob(pattern) if path.is_file()):
         if _OWN_TABLE.search(read_value(path)):
-            detail = f"{path} contains tables of hasys; it will not load at boot if one of their interfaces is missing"
+            detail = msg(
+                "doctor.saved_ruleset",
+                "{path} contains tables of hasys; it will not load at boot if one of their interfaces is missing",
+                path=path,
+            )
             yield Finding(WARN, "firewall", detail, shlex.join(["sed", "-i", REMOVE_OWN_TABLES, str(path)]))

@@ -10,6 +10,7 @@ import pwd
 from collections.abc import Iterator
 
 from hasys.config import NodeConfig
+from hasys.model.text import join_texts, msg
 from hasys.node.doctor.host_checks import BAD, GOOD, Finding
 from hasys.reconciler import persistent_object_cache
 
@@ -27,13 +28,33 @@ def check_file_owners(config: NodeConfig) -> Finding | None:
         return None
     if not mismatches:
         return Finding(
-            GOOD, "owners of files", f"{', '.join(sorted(set(remote_names.values())))}: the same numbers as elsewhere"
+            GOOD,
+            "owners of files",
+            msg(
+                "doctor.owners_match",
+                "{names}: same IDs as on the other nodes",
+                names=", ".join(sorted(set(remote_names.values()))),
+            ),
         )
-    detail = "; ".join(
-        f"files of {remote_names[owner]} ({owner}) would belong to {local_name}"
-        for owner, local_name in mismatches.items()
+    detail = join_texts(
+        "; ",
+        (
+            msg(
+                "doctor.owner_mismatch",
+                "files of {remote_name} ({owner}) would belong to {local_name}",
+                remote_name=remote_names[owner],
+                owner=owner,
+                local_name=local_name,
+            )
+            for owner, local_name in mismatches.items()
+        ),
     )
-    return Finding(BAD, "owners of files", detail, "give them the same numbers on all nodes: usermod -u, groupmod -g")
+    return Finding(
+        BAD,
+        "owners of files",
+        detail,
+        msg("doctor.align_owner_ids", "use the same user and group IDs on all nodes: usermod -u, groupmod -g"),
+    )
 
 
 def _remote_owners(config: NodeConfig) -> Iterator[tuple[str, str]]:

@@ -25,21 +25,21 @@ def unhealthy_reason(name: str, node: str, groups: Mapping[str, pb.Group], permi
     """
     group = groups.get(name)
     if group is None or "@" in name:
-        return "it is not known here"
+        return "the group is unknown on this node"
     is_farm = group.spec.mode == pb.GroupSpec.Farm
     local = groups.get(instance_name(name, node)) if is_farm else group
     permit = permits.get(local.metadata.name) if local is not None else None
     if local is None or (permit is None and local.status.assignment.node != node):
-        return "it does not run here"
+        return "the group is not running on this node"
     if permit is None or not permit.permitted:
-        return "this node may not serve it now"
+        return "this node has no permit for the group"
     assignment = local.status.assignment
     if permit.epoch > assignment.epoch:
         return ""  # held by a quorum override that the store does not know yet
     if assignment.node != node or permit.epoch < assignment.epoch:
-        return "it does not run here"
+        return "the group is not running on this node"
     if local.status.phase not in ("Running", "Degraded"):
-        return f"it is {local.status.phase or 'Stopped'}"
+        return f"the group is {local.status.phase or 'Stopped'}"
     if is_farm and not int(group.status.farm.shares.get(node, "") or "0", 16):
-        return "it gets no new clients here"
+        return "this node receives no new clients"
     return ""

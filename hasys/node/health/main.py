@@ -13,6 +13,7 @@ from hasys.guard import client as guard
 from hasys.linux.sd_notify import Notifier
 from hasys.model.errors import ConfigRefused, HasysError
 from hasys.model.log_format import log_to_stderr
+from hasys.model.text import msg
 from hasys.node.health.group_health import GroupPermit, unhealthy_reason
 from hasys.util.cancellation import run_until_cancelled
 from hasys.util.http_server import HttpResponse, HttpServer
@@ -52,10 +53,12 @@ class HealthChecker:
         """Return the HTTP response for a request path."""
         match = _PATH.fullmatch(path)
         if match is None:
-            return HttpResponse(404, b"there is /healthz/GROUP here and nothing else\n")
+            return HttpResponse(404, b"not found; this server provides only /healthz/GROUP\n")
         name, node = match[1], self._config.name
         permits = await self._get_permits()
-        reason = "the guard does not answer" if permits is None else unhealthy_reason(name, node, self._groups, permits)
+        reason = (
+            "the guard does not respond" if permits is None else unhealthy_reason(name, node, self._groups, permits)
+        )
         if reason:
             return HttpResponse(503, f"{name} does not serve on {node}: {reason}\n".encode())
         return HttpResponse(200, f"{name} serves on {node}\n".encode())
@@ -116,5 +119,11 @@ def run(config: NodeConfig) -> None:
     """Run the process. Raises ``ConfigRefused`` if node.yaml does not enable it."""
     log_to_stderr(config.log.format, "health", config.name)
     if config.health is None or not config.me.runs_groups:
-        raise ConfigRefused(f"{config.path}: health: not set: 'hasys docs reference/health' says how")
+        raise ConfigRefused(
+            msg(
+                "health_endpoint.not_configured",
+                "{path}: health is not set; see 'hasys docs reference/health'",
+                path=config.path,
+            )
+        )
     asyncio.run(_serve_until_signal(config))

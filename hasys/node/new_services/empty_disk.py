@@ -10,6 +10,7 @@ from pathlib import Path
 from hasys.linux.disks import device as devices
 from hasys.linux.disks.stable_names import EMPTY_PREFIX_BYTES, stable_name
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 from hasys.node.new_services.programs import run_command
 
 
@@ -20,7 +21,9 @@ def check_disk(path: str) -> str:
     """
     number = devices.number_of(path)
     if not number:
-        raise Refused(f"--disk {path}: no block device is there (lsblk shows them)")
+        raise Refused(
+            msg("new_service.not_block_device", "--disk {path} is not a block device (lsblk lists them)", path=path)
+        )
     try:
         is_used = devices.is_in_use(number)
         with open(path, "rb") as disk:
@@ -28,14 +31,25 @@ def check_disk(path: str) -> str:
     except OSError as e:
         raise Refused(f"--disk {path}: {e.strerror}") from None
     if is_used:
-        raise Refused(f"--disk {path} is in use on this machine (lsblk {path}): name an empty one")
+        raise Refused(
+            msg(
+                "new_service.disk_in_use",
+                "--disk {path} is in use on this machine (lsblk {path}); specify an empty disk",
+                path=path,
+            )
+        )
     signatures = run_command("wipefs", "--no-act", "--parsable", path)
     if has_data or signatures:
         kinds = sorted({line.split(",")[-1] for line in signatures.splitlines() if not line.startswith("#")})
-        contents = ", ".join(kinds) or "data"
+        contents = ", ".join(kinds) or msg("new_service.unrecognized_data", "data")
         raise Refused(
-            f"--disk {path} is not empty ({contents}). If nobody needs what is on it, on any server:"
-            f" wipefs -a {path} && dd if=/dev/zero of={path} bs=1M count=1"
+            msg(
+                "new_service.disk_not_empty",
+                "--disk {path} is not empty ({contents}). If its contents are not needed on any server, erase "
+                "them with: wipefs -a {path} && dd if=/dev/zero of={path} bs=1M count=1",
+                path=path,
+                contents=contents,
+            )
         )
     return stable_name(path, number)
 

@@ -9,6 +9,7 @@ import subprocess
 from pathlib import Path
 
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 from hasys.node.new_services.programs import run_command
 from hasys.node.volumes.provisioning import find_mount_point
 from hasys.util.files import replace_file
@@ -44,7 +45,12 @@ grant all on *.* to admin@'%' with grant option;
 def check_installed() -> None:
     """Raise :class:`Refused` if this machine has no MariaDB server."""
     if not MARIADBD.exists():
-        raise Refused("MariaDB is not installed here: apt install mariadb-server, on both servers")
+        raise Refused(
+            msg(
+                "new_service.mariadb_not_installed",
+                "MariaDB is not installed on this machine; run 'apt install mariadb-server' on both servers",
+            )
+        )
 
 
 def mysql_uid() -> int:
@@ -56,9 +62,18 @@ def choose_directory(volume: VolumeInfo) -> Path:
     """Return the directory for a new database. Raise :class:`Refused` if it exists or the volume is not mounted."""
     directory = Path(volume.spec.mount_point) / "mysql"
     if find_mount_point(volume.spec.device) != volume.spec.mount_point:
-        raise Refused(f"{volume.name} is not mounted here: type it on the server that has the group {volume.group}")
+        raise Refused(
+            msg(
+                "new_service.volume_not_mounted",
+                "{volume} is not mounted on this machine; run this command on the server that runs group {group}",
+                volume=volume.name,
+                group=volume.group,
+            )
+        )
     if directory.exists():
-        raise Refused(f"{directory} is there already: nothing is overwritten")
+        raise Refused(
+            msg("new_service.directory_exists", "{path} already exists and is not overwritten", path=directory)
+        )
     return directory
 
 
@@ -82,7 +97,14 @@ def init_database(directory: Path, bind_address: str, password: str) -> None:
         bootstrap, input=_CREATE_ADMIN_SQL.format(password=password), capture_output=True, text=True, check=False
     )
     if result.returncode:
-        raise Refused(f"{MARIADBD} failed: {' '.join(result.stderr.split())[-500:]}")
+        raise Refused(
+            msg(
+                "new_service.command_failed",
+                "{command} failed: {output}",
+                command=MARIADBD,
+                output=" ".join(result.stderr.split())[-500:],
+            )
+        )
     os.sync()
     staging.rename(directory)
 

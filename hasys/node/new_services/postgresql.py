@@ -9,6 +9,7 @@ import tempfile
 from pathlib import Path
 
 from hasys.model.errors import HasysError, Refused
+from hasys.model.text import msg
 from hasys.node.new_services.empty_disk import new_file_system
 from hasys.node.new_services.programs import run_command
 from hasys.resources.driver import PermanentError
@@ -36,7 +37,12 @@ def newest_postgres_bin() -> Path:
     """Return the ``bin`` directory of the newest PostgreSQL that has ``initdb``. Raises :class:`Refused`."""
     candidates = [p for p in POSTGRES_LIB_DIR.glob("*/bin") if (p / "initdb").exists() and p.parent.name.isdecimal()]
     if not candidates:
-        raise Refused("PostgreSQL is not installed here: apt install postgresql, on every server")
+        raise Refused(
+            msg(
+                "new_service.postgresql_not_installed",
+                "PostgreSQL is not installed on this machine; run 'apt install postgresql' on every server",
+            )
+        )
     return max(candidates, key=lambda p: int(p.parent.name))
 
 
@@ -46,9 +52,21 @@ def find_single_cluster() -> str:
         f"{path.parent.parent.name}/{path.parent.name}" for path in POSTGRES_CONFIG_DIR.glob("*/*/postgresql.conf")
     )
     if not names:
-        raise Refused("PostgreSQL is not installed here: apt install postgresql, on every server")
+        raise Refused(
+            msg(
+                "new_service.postgresql_not_installed",
+                "PostgreSQL is not installed on this machine; run 'apt install postgresql' on every server",
+            )
+        )
     if len(names) > 1:
-        raise Refused(f"this server has {len(names)} databases: choose one with --cluster: {', '.join(names)}")
+        raise Refused(
+            msg(
+                "new_service.several_clusters",
+                "this server has {count} PostgreSQL clusters; choose one with --cluster: {names}",
+                count=len(names),
+                names=", ".join(names),
+            )
+        )
     return names[0]
 
 

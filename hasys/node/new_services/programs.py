@@ -6,13 +6,23 @@ import shutil
 import subprocess
 
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 
 
 def run_command(*command: str) -> str:
     """Run a command and return its output. Raises :class:`Refused` with the end of its error output if it fails."""
     if not shutil.which(command[0]):
-        raise Refused(f"{command[0]} is not installed on this machine")
+        raise Refused(
+            msg("new_service.command_missing", "{command} is not installed on this machine", command=command[0])
+        )
     result = subprocess.run(command, capture_output=True, text=True, check=False, cwd="/", stdin=subprocess.DEVNULL)
     if result.returncode:
-        raise Refused(f"{command[0]} failed: {' '.join((result.stderr or result.stdout).split())[-500:]}")
+        raise Refused(
+            msg(
+                "new_service.command_failed",
+                "{command} failed: {output}",
+                command=command[0],
+                output=" ".join((result.stderr or result.stdout).split())[-500:],
+            )
+        )
     return result.stdout

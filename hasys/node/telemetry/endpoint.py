@@ -17,7 +17,7 @@ class MetricsEndpoint(http_server.HttpServer):
     def __init__(self, render: PageRenderer, address: str, port: int) -> None:
         async def handle(path: str) -> HttpResponse:
             if path != "/metrics":
-                return HttpResponse(404, b"there is /metrics here and nothing else\n")
+                return HttpResponse(404, b"not found; this server provides only /metrics\n")
             return HttpResponse(200, await render(), CONTENT_TYPE)
 
         super().__init__(handle, address, port, "metrics")

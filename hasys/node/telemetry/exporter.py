@@ -175,7 +175,7 @@ def _log_export_errors() -> Iterator[None]:
     try:
         yield
     except Exception as e:
-        log.warning("not everything was sent: %s", " ".join(str(e).split()))
+        log.warning("telemetry export incomplete: %s", " ".join(str(e).split()))
 
 
 class _PresetIdGenerator(IdGenerator):

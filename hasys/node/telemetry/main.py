@@ -22,6 +22,7 @@ from hasys.config import NodeConfig
 from hasys.linux.sd_notify import Notifier
 from hasys.model.errors import ConfigRefused, HasysError
 from hasys.model.log_format import log_to_stderr
+from hasys.model.text import msg
 from hasys.node.telemetry.endpoint import MetricsEndpoint, PageRenderer
 from hasys.node.telemetry.exporter import Exporter, create_otlp_reader, create_prometheus_reader, create_span_exporter
 from hasys.node.telemetry.traces import STEP_NAMES
@@ -73,7 +74,7 @@ class TelemetryCollector:
                 async with asyncio.timeout(STATUS_TIMEOUT_SECONDS):
                     self._exporter.status = await self._client.status(timeout=STATUS_TIMEOUT_SECONDS)
             except (HasysError, TimeoutError) as e:
-                log.debug("no status: %s", e)
+                log.debug("cannot read the cluster status: %s", e)
                 self._exporter.status = None
             self._read_at = loop.time()
 
@@ -204,7 +205,11 @@ def run(config: NodeConfig) -> None:
     """Run the process. Raises ``ConfigRefused`` if node.yaml does not enable telemetry."""
     log_to_stderr(config.log.format, "telemetry", config.name)
     if config.telemetry is None:
-        raise ConfigRefused(f"{config.path}: telemetry: not set: 'hasys docs telemetry' says how")
+        raise ConfigRefused(
+            msg(
+                "telemetry.not_configured", "{path}: telemetry is not set; see 'hasys docs telemetry'", path=config.path
+            )
+        )
     with contextlib.suppress(OSError):
         os.nice(NICE)
     asyncio.run(_serve_until_signal(config))

@@ -10,6 +10,7 @@ from pathlib import Path
 from hasys.model import mount_table
 from hasys.model.drbd_volume_config import VolumePlan
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 from hasys.node.volumes import host as volumes_host
 from hasys.node.volumes import provisioning
 from hasys.util.files import sync_directory
@@ -36,8 +37,13 @@ def disk_usage(directory: str) -> int:
     )
     if mount is not None and mount.type != "autofs":
         raise Refused(
-            f"{directory} is a disk of its own ({mount.source}), and the volume is to be mounted there:"
-            f" mount that disk elsewhere, also in /etc/fstab, and copy its files into {directory}"
+            msg(
+                "volume_step.directory_is_mount",
+                "{path} is the mount point of another disk ({source}), but the volume must be mounted there; "
+                "mount that disk elsewhere (also in /etc/fstab), and copy its files into {path}",
+                path=directory,
+                source=mount.source,
+            )
         )
     if not os.path.isdir(directory):
         return 0
@@ -53,7 +59,9 @@ def import_directory(plan: VolumePlan, directory: str) -> bool:
     if current_mount.startswith(TEMP_MOUNT_PREFIX):
         volumes_host.run("umount", current_mount)
     elif current_mount:
-        raise Refused(f"{plan.device} is in use at {current_mount}")
+        raise Refused(
+            msg("volume_step.device_mounted", "{device} is in use at {path}", device=plan.device, path=current_mount)
+        )
     volumes_host.run("drbdadm", "primary", plan.name)
     mount_point = tempfile.mkdtemp(prefix=TEMP_MOUNT_PREFIX)
     volumes_host.run("mount", "-t", plan.fs, plan.device, mount_point)
@@ -74,7 +82,14 @@ def copy_unless_used(mount_point: Path, directory: str) -> bool:
     for path in mount_point.rglob("*"):
         name = path.relative_to(mount_point)
         if path != marker and not path.is_dir() and not os.path.lexists(Path(directory, name)):
-            raise Refused(f"{name} is on the volume but not in {directory}: move it back or delete it, and try again")
+            raise Refused(
+                msg(
+                    "volume_step.unexpected_file",
+                    "{name} is on the volume but not in {path}; move it back or delete it, and try again",
+                    name=name,
+                    path=directory,
+                )
+            )
     marker.touch()
     sync_directory(mount_point)
     for path in existing:

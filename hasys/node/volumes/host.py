@@ -19,6 +19,7 @@ from hasys.linux.disks.stable_names import EMPTY_PREFIX_BYTES, stable_name
 from hasys.model.drbd_status import Volume, major_version
 from hasys.model.drbd_volume_config import FIRST_LOOP_NUMBER, VolumePlan, format_size, from_resource_file
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 
 DRBD_CONFIG_DIR = Path("/etc/drbd.d")
 PROC_DRBD = Path("/proc/drbd")
@@ -36,7 +37,14 @@ def run(*command: str, timeout: float = COMMAND_TIMEOUT_SECONDS) -> str:
     """Run a command and return its output. Raises :class:`Refused` with its last message if it fails."""
     code, output = run_unchecked(*command, timeout=timeout)
     if code:
-        raise Refused(f"{' '.join(command[:2])} failed: {last_message(output)}")
+        raise Refused(
+            msg(
+                "volume_step.command_failed",
+                "{command} failed: {output}",
+                command=" ".join(command[:2]),
+                output=last_message(output),
+            )
+        )
     return output
 
 
@@ -48,16 +56,28 @@ def run_unchecked(*command: str, timeout: float = COMMAND_TIMEOUT_SECONDS) -> tu
             text=True, errors="replace", check=False, cwd="/", env=_C_LOCALE_ENV,
         )  # fmt: skip
     except FileNotFoundError:
-        raise Refused(f"{command[0]} is not installed on this node") from None
+        raise Refused(
+            msg("volume_step.command_missing", "{command} is not installed on this node", command=command[0])
+        ) from None
     except subprocess.TimeoutExpired:
-        raise Refused(f"{command[0]} did not end within {timeout:g} s") from None
+        raise Refused(
+            msg(
+                "volume_step.command_timeout",
+                "{command} timed out after {seconds:g} s",
+                command=command[0],
+                seconds=timeout,
+            )
+        ) from None
     return result.returncode, result.stdout
 
 
 def last_message(output: str) -> str:
     """Return the last informative line of ``output``, skipping the line in which drbdadm repeats its command."""
     lines = [line.strip() for line in output.splitlines() if line.strip()]
-    return next((line for line in reversed(lines) if not line.startswith("Command '")), "it does not say why")[:300]
+    return next(
+        (line for line in reversed(lines) if not line.startswith("Command '")),
+        msg("volume_step.no_error_output", "no error output"),
+    )[:300]
 
 
 # ---------------------------------------------------------------- DRBD
@@ -67,14 +87,31 @@ def drbd_version() -> int:
     Raises :class:`Refused` with installation instructions if DRBD is missing.
     """
     if not shutil.which("drbdadm") and shutil.which("dnf"):
-        raise Refused("DRBD is missing: dnf install kmod-drbd9x drbd9x-utils (from elrepo.org)")
+        raise Refused(
+            msg(
+                "volume_step.drbd_missing_rpm",
+                "DRBD is not installed: dnf install kmod-drbd9x drbd9x-utils (from elrepo.org)",
+            )
+        )
     if not shutil.which("drbdadm"):
-        raise Refused("DRBD's tools are missing: apt install drbd-utils")
+        raise Refused(msg("volume_step.drbd_utils_missing", "the DRBD tools are not installed: apt install drbd-utils"))
     if not PROC_DRBD.exists() and run_unchecked("modprobe", "drbd")[0]:
         kernel = platform.release()
         if "ID=ubuntu" in Path("/etc/os-release").read_text():
-            raise Refused(f"the kernel {kernel} has no DRBD: apt install linux-modules-extra-{kernel}")
-        raise Refused(f"the kernel {kernel} has no DRBD: apt install linux-image-amd64, then reboot")
+            raise Refused(
+                msg(
+                    "volume_step.module_missing_ubuntu",
+                    "kernel {kernel} has no DRBD module: apt install linux-modules-extra-{kernel}",
+                    kernel=kernel,
+                )
+            )
+        raise Refused(
+            msg(
+                "volume_step.module_missing",
+                "kernel {kernel} has no DRBD module: apt install linux-image-amd64, then reboot",
+                kernel=kernel,
+            )
+        )
     return major_version(PROC_DRBD.read_text())
 
 
@@ -105,10 +142,22 @@ def read_plan(name: str) -> VolumePlan | None:
     if file.exists():
         plan = from_resource_file(file.read_text("utf-8", "replace"))
         if plan is None:
-            raise Refused(f"{file} is there and not of hasys: choose another name for the volume")
+            raise Refused(
+                msg(
+                    "volume_step.foreign_resource_file",
+                    "{path} exists and was not created by hasys; choose another name for the volume",
+                    path=file,
+                )
+            )
         return plan
     if not run_unchecked("drbdadm", "sh-dev", name)[0]:
-        raise Refused(f"DRBD has a resource {name} already: choose another name for the volume")
+        raise Refused(
+            msg(
+                "volume_step.resource_exists",
+                "DRBD resource {name} already exists; choose another name for the volume",
+                name=name,
+            )
+        )
     return None
 
 
@@ -150,17 +199,28 @@ def check_free_disk(path: str) -> tuple[str, int]:
     """
     number = devices.number_of(path)
     if not number:
-        raise Refused(f"{path} is no block device (lsblk shows them)")
+        raise Refused(msg("volume_step.not_block_device", "{path} is not a block device (lsblk lists them)", path=path))
     try:
         if devices.is_in_use(number):
-            raise Refused(f"{path} is in use (lsblk {path} shows by what): name a free one")
+            raise Refused(
+                msg(
+                    "volume_step.disk_in_use",
+                    "{path} is in use (see lsblk {path}); specify an unused device",
+                    path=path,
+                )
+            )
         contents = detect_contents(path)
     except OSError as e:
         raise Refused(f"{path}: {e.strerror}") from None
     if contents:
         raise Refused(
-            f"{path} is not empty ({contents}); if nobody needs that, type there:"
-            f" wipefs -a {path} && head -c1M /dev/zero >{path}"
+            msg(
+                "volume_step.disk_not_empty",
+                "{path} is not empty ({contents}); if its contents are not needed, run on that node: wipefs -a "
+                "{path} && head -c1M /dev/zero >{path}",
+                path=path,
+                contents=contents,
+            )
         )
     return stable_name(path, number), size_of(path)
 
@@ -177,4 +237,12 @@ def check_free_space(size: int, directory: Path) -> None:
     stats = os.statvfs(existing)
     free = max(stats.f_bavail - stats.f_blocks // RESERVE_DIVISOR, 0) * stats.f_frsize
     if size > free:
-        raise Refused(f"{directory} has room for {format_size(free)}, not for {format_size(size)}")
+        raise Refused(
+            msg(
+                "volume_step.no_space",
+                "{path} has {free} available, but {size} is needed",
+                path=directory,
+                free=format_size(free),
+                size=format_size(size),
+            )
+        )

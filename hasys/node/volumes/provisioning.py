@@ -12,6 +12,7 @@ from hasys.linux.disks import device as devices
 from hasys.model.drbd_status import UP_TO_DATE, Volume
 from hasys.model.drbd_volume_config import ReplicaPlan, VolumePlan, render_resource_file, render_unit, unit_name
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 from hasys.node import systemd
 from hasys.node.volumes import host as volumes_host
 from hasys.util.files import PUBLIC_MODE, replace_file
@@ -60,7 +61,13 @@ def provision_replica(plan: VolumePlan, node: str) -> None:
 def check_new_image(image: str, size: int) -> None:
     """Raise :class:`Refused` if the image file exists or there is no space for it."""
     if os.path.lexists(image):
-        raise Refused(f"{image} is there, from an earlier volume perhaps: if nobody needs it, remove it")
+        raise Refused(
+            msg(
+                "volume_step.image_exists",
+                "{path} already exists, possibly from an earlier volume; remove it if it is not needed",
+                path=image,
+            )
+        )
     volumes_host.check_free_space(size, Path(image).parent)
 
 
@@ -100,7 +107,12 @@ def initialize_first_replica(plan: VolumePlan) -> None:
     volume = _wait_for_peer(plan)
     peer = volume.peers[0]
     if peer.disk == UP_TO_DATE != volume.disk:
-        raise Refused("the other copy is the first one: type the same again when this one is UpToDate")
+        raise Refused(
+            msg(
+                "volume_step.peer_is_source",
+                "the other replica is the sync source; run this command again when this replica is UpToDate",
+            )
+        )
     if not volume.is_primary:
         is_unwritten = volume.disk == peer.disk == _NEVER_WRITTEN and peer.role == "Secondary"
         volumes_host.run("drbdadm", "primary", *(["--force"] if is_unwritten else []), plan.name)
@@ -110,8 +122,15 @@ def initialize_first_replica(plan: VolumePlan) -> None:
         if contents and not formatting_marker.exists():  # it may be a repairable file system
             demote(plan)
             raise Refused(
-                f"{plan.device} contains {contents}, not {plan.fs}: repair it, or erase it with "
-                f"'hasys volume remove {plan.name} --erase {plan.name}'"
+                msg(
+                    "volume_step.unexpected_contents",
+                    "{device} contains {contents}, not {fs}; repair it, or erase it with 'hasys volume remove "
+                    "{volume} --erase {volume}'",
+                    device=plan.device,
+                    contents=contents,
+                    fs=plan.fs,
+                    volume=plan.name,
+                )
             )
         replace_file(formatting_marker, b"", PUBLIC_MODE)
         volumes_host.run(*MKFS_COMMANDS[plan.fs], plan.device, timeout=LONG_TIMEOUT_SECONDS)
@@ -126,7 +145,14 @@ def demote(plan: VolumePlan) -> None:
         code, output = volumes_host.run_unchecked("drbdadm", "secondary", plan.name)
         if not code:
             return
-    raise Refused(f"{plan.name} stays Primary: {volumes_host.last_message(output)}")
+    raise Refused(
+        msg(
+            "volume_step.demote_failed",
+            "cannot demote {volume} from Primary: {output}",
+            volume=plan.name,
+            output=volumes_host.last_message(output),
+        )
+    )
 
 
 def _wait_for_peer(plan: VolumePlan) -> Volume:
@@ -137,7 +163,13 @@ def _wait_for_peer(plan: VolumePlan) -> Volume:
             return volume
     first, second = (replica.address for replica in plan.sides)
     raise Refused(
-        f"the copies do not find each other: let {first} and {second} reach each other at TCP port {plan.port}"
+        msg(
+            "volume_step.peers_not_connected",
+            "the replicas cannot connect; allow {first} and {second} to reach each other on TCP port {port}",
+            first=first,
+            second=second,
+            port=plan.port,
+        )
     )
 
 

@@ -15,6 +15,7 @@ from pathlib import Path
 from hasys.model.drbd_status import STAND_ALONE, Volume
 from hasys.model.drbd_volume_config import SPLIT_BRAIN
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 from hasys.node.volumes import host as volumes_host
 from hasys.node.volumes.provisioning import find_mount_point
 from hasys.util.files import sync_directory
@@ -40,7 +41,11 @@ def connect(resource: str, device: str, tries: int, every: float) -> str:
             if state == STAND_ALONE:
                 break
         if (message := _last_divergence_message()) != previous:
-            reason = SPLIT_BRAIN if "Split" in message else "their data have nothing in common"
+            reason = (
+                SPLIT_BRAIN
+                if "Split" in message
+                else msg("volume_step.unrelated_data", "the replicas contain unrelated data")
+            )
             break
     return reason
 
@@ -83,12 +88,24 @@ def back_up_replica(resource: str, device: str, directory: str, offset: int, tim
         volumes_host.run("drbdadm", "sh-ll-dev", resource).strip(),
     )
     if volume.is_primary or _disconnected_state(volume) != STAND_ALONE:
-        raise Refused(f"{resource} is in use or connected: its changes cannot be set aside")
+        raise Refused(
+            msg(
+                "volume_step.backup_while_active",
+                "cannot back up the changes of {resource}: it is in use or connected",
+                resource=resource,
+            )
+        )
     size, partial = volume.size * 1024, Path(directory) / f"{resource}.part"
     partial.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     with _open_locked(partial) as image_fd:
         if os.fstat(image_fd).st_size != offset and offset:
-            raise Refused(f"{partial} was begun anew by another command: type this again when that has ended")
+            raise Refused(
+                msg(
+                    "volume_step.backup_restarted",
+                    "another command restarted the backup to {path}; run this command again when that one has finished",
+                    path=partial,
+                )
+            )
         try:
             if not offset:
                 os.ftruncate(image_fd, 0)
@@ -109,7 +126,14 @@ def back_up_replica(resource: str, device: str, directory: str, offset: int, tim
             raise
         except OSError as e:
             partial.unlink(missing_ok=True)
-            raise Refused(f"{partial}: {e.strerror}: nothing is thrown away") from None
+            raise Refused(
+                msg(
+                    "volume_step.backup_failed",
+                    "{path}: {output}; no data was discarded",
+                    path=partial,
+                    output=e.strerror,
+                )
+            ) from None
     return offset, size, str(image)
 
 
@@ -120,7 +144,7 @@ def _copy_chunk(disk_fd: int, image_fd: int, offset: int, count: int) -> int:
             length = os.preadv(disk_fd, [window], offset)
         data = buffer[:length]
     if not length:
-        raise OSError(5, "the disk is shorter than the volume")
+        raise OSError(5, msg("volume_step.disk_too_small", "the backing device is smaller than the volume"))
     if data != bytes(length):
         os.pwrite(image_fd, data, offset)
     return length
@@ -132,7 +156,13 @@ def _open_locked(partial: Path) -> Iterator[int]:
 
     Raises :class:`Refused` if another command is writing the file or has just renamed it to the final image.
     """
-    busy = Refused(f"{partial}: changes are set aside already: type this again when that has ended")
+    busy = Refused(
+        msg(
+            "volume_step.backup_in_progress",
+            "{path}: a backup is already in progress; run this command again when it has finished",
+            path=partial,
+        )
+    )
     descriptor = os.open(partial, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
         try:
@@ -183,7 +213,9 @@ def resync_differences(resource: str, device: str, timeout: float) -> Volume:
     """
     mount_point = find_mount_point(device)
     if not mount_point:
-        raise Refused(f"{device} is not mounted here: start its group first")
+        raise Refused(
+            msg("volume_step.not_mounted", "{device} is not mounted on this node; start its group first", device=device)
+        )
     volumes_host.run("drbdadm", "disconnect", resource)
     with tempfile.TemporaryFile(dir=mount_point) as file:
         file.write(b"a new generation")

@@ -8,6 +8,7 @@ from pathlib import Path
 from hasys.linux.disks.stable_names import EMPTY_PREFIX_BYTES
 from hasys.model.drbd_volume_config import ReplicaPlan, VolumePlan, format_size, unit_name
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 from hasys.node import systemd
 from hasys.node.volumes import host as volumes_host
 from hasys.node.volumes import provisioning
@@ -18,15 +19,32 @@ def check_can_extend(replica: ReplicaPlan, size: int) -> None:
     """Raise :class:`Refused` unless the replica's backing storage can grow to ``size`` bytes."""
     current_size = volumes_host.size_of(replica.image or replica.disk)
     if size < current_size:
-        raise Refused(f"it has {format_size(current_size)} already: a volume cannot shrink")
+        raise Refused(
+            msg(
+                "volume_step.cannot_shrink",
+                "the volume is already {size} and cannot shrink",
+                size=format_size(current_size),
+            )
+        )
     if replica.image:
         volumes_host.check_free_space(size - current_size, Path(replica.image).parent)
     elif (free := _volume_group_free_bytes(replica.disk)) is None:
         raise Refused(
-            f"{replica.disk} is no logical volume: make it larger on both nodes, then type this without --size"
+            msg(
+                "volume_step.not_logical_volume",
+                "{disk} is not a logical volume; enlarge it on both nodes, then run this command without --size",
+                disk=replica.disk,
+            )
         )
     elif size - current_size > free:
-        raise Refused(f"the volume group of {replica.disk} has {format_size(free)} left")
+        raise Refused(
+            msg(
+                "volume_step.volume_group_full",
+                "the volume group of {disk} has only {free} free",
+                disk=replica.disk,
+                free=format_size(free),
+            )
+        )
 
 
 def extend_backing_storage(replica: ReplicaPlan, size: int) -> None:
@@ -56,7 +74,9 @@ def grow_file_system(resource: str, device: str) -> tuple[int, int]:
     """
     before, mount_point = volumes_host.size_of(device), provisioning.find_mount_point(device)
     if not mount_point:
-        raise Refused(f"{device} is not mounted here: start its group first")
+        raise Refused(
+            msg("volume_step.not_mounted", "{device} is not mounted on this node; start its group first", device=device)
+        )
     volumes_host.run("drbdadm", "resize", resource)
     after = volumes_host.size_of(device)
     if volumes_host.detect_contents(device) == "xfs":

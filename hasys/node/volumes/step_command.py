@@ -20,6 +20,7 @@ from hasys.model import drbd_volume_config
 from hasys.model.drbd_status import Volume
 from hasys.model.drbd_volume_config import IMAGE_DIR
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 from hasys.node.config_discovery import load_local_config
 from hasys.node.volumes import data_import, provisioning, resize_remove
 from hasys.node.volumes import host as volumes_host
@@ -36,7 +37,14 @@ def check(name: str, disk: str, size: int, fs: str) -> Reply:
     """
     if not shutil.which(provisioning.MKFS_COMMANDS[fs][0]):
         package = "xfsprogs" if fs == "xfs" else "e2fsprogs"
-        raise Refused(f"{provisioning.MKFS_COMMANDS[fs][0]} is missing: apt install {package}")
+        raise Refused(
+            msg(
+                "volume_step.mkfs_missing",
+                "{command} is not installed: apt install {package}",
+                command=provisioning.MKFS_COMMANDS[fs][0],
+                package=package,
+            )
+        )
     version = volumes_host.drbd_version()
     existing = volumes_host.read_plan(name)
     minors, ports = volumes_host.numbers_in_use()
@@ -119,7 +127,13 @@ def set_aside(resource: str, device: str, folder: str, offset: int) -> Reply:
 
 def quarantine(group: str, name: str, device: str, image: str) -> Reply:
     """List the image of a split-brain victim in this node's quarantine."""
-    origin = Origin("ReplicatedVolume", group, name, device, "this replica lost a split brain")
+    origin = Origin(
+        "ReplicatedVolume",
+        group,
+        name,
+        device,
+        msg("volume_step.split_brain_victim", "this replica was discarded to resolve a split brain"),
+    )
     return {"id": Quarantine(load_local_config().quarantine_index).register(origin, Path(image)).id}
 
 
@@ -172,7 +186,13 @@ def _require_plan(name: str) -> drbd_volume_config.VolumePlan:
     """Return the plan of a volume. Raises :class:`Refused` if hasys did not create the volume."""
     existing = volumes_host.read_plan(name)
     if existing is None:
-        raise Refused(f"{name} was not made by hasys: change it with the tools that made it")
+        raise Refused(
+            msg(
+                "volume_step.not_managed",
+                "{volume} was not created by hasys; change it with the tools that created it",
+                volume=name,
+            )
+        )
     return existing
 
 
@@ -188,14 +208,26 @@ STEPS: dict[str, Callable[..., Reply]] = {
 def run_step(step: str, arguments: str) -> str:
     """Run a step with JSON-encoded ``arguments`` and return its reply as JSON. Raises ``HasysError``."""
     if os.geteuid() != 0:
-        raise Refused("only root can do this: type it as root, or with sudo")
+        raise Refused(msg("volume_step.root_required", "this command requires root; run it as root or with sudo"))
     if step not in STEPS:
-        raise Refused(f"{step}: this node has another version of hasys: install the same on all")
+        raise Refused(
+            msg(
+                "volume_step.version_mismatch",
+                "{step}: this node runs a different version of hasys; install the same version on all nodes",
+                step=step,
+            )
+        )
     try:
         kwargs = json.loads(arguments)
         reply = STEPS[step](**kwargs)
     except (TypeError, ValueError) as e:
-        raise Refused(f"{step}: this node has another version of hasys: install the same on all") from e
+        raise Refused(
+            msg(
+                "volume_step.version_mismatch",
+                "{step}: this node runs a different version of hasys; install the same version on all nodes",
+                step=step,
+            )
+        ) from e
     except OSError as e:
         raise Refused(f"{e.filename or step}: {e.strerror or e}") from None
     return json.dumps(reply)
