@@ -27,6 +27,7 @@ from hasys.drill import namespaces
 from hasys.drill.agent_messages import Cloned, Failure, Finished, send
 from hasys.linux import syscalls
 from hasys.model.errors import HasysError
+from hasys.model.text import concat, msg
 
 MIN_FREE_FRACTION = 0.05
 """The drill is aborted if less than this fraction of the memory, or of a directory's disk, is free."""
@@ -52,7 +53,11 @@ def main() -> int:
         send(Failure(_format_error(e)))
     except Exception as e:  # The agent shows the message, and the traceback goes to the log.
         traceback.print_exc()
-        send(Failure(f"internal error: {type(e).__name__}: {e}"))
+        send(
+            Failure(
+                msg("drill_sandbox.internal_error", "internal error: {type}: {output}", type=type(e).__name__, output=e)
+            )
+        )
     return 1
 
 
@@ -112,7 +117,7 @@ def _run_sandbox(args: argparse.Namespace) -> int:
             os.waitpid(init_pid, 0)
             if ready:
                 return 1
-            raise HasysError(f"stopped: {shortage}")
+            raise HasysError(msg("drill_sandbox.aborted", "aborted: {reason}", reason=shortage))
 
 
 def _lower_priority(cgroup: Path) -> None:
@@ -140,11 +145,11 @@ def _find_shortage(directories: Sequence[str]) -> str:
     meminfo = dict(line.split(":") for line in Path("/proc/meminfo").read_text().splitlines())
     memory = [int(meminfo[name].split()[0]) for name in ("MemAvailable", "MemTotal")]
     if memory[0] < memory[1] * MIN_FREE_FRACTION:
-        return "the machine is short of memory"
+        return msg("drill_sandbox.low_memory", "the machine is low on memory")
     for path in directories:
         disk = os.statvfs(path)
         if disk.f_bavail < disk.f_blocks * MIN_FREE_FRACTION:
-            return f"the disk of {path} is nearly full"
+            return msg("drill_sandbox.disk_nearly_full", "the file system of {path} is nearly full", path=path)
     return ""
 
 
@@ -173,7 +178,13 @@ def _run_init(args: argparse.Namespace, objects_fd: int, request_fd: int, reply_
             os.dup2(objects_fd, 0)
             argv = ("inside", "--node", args.node, "--groups", args.groups, *(["--systemd"] * args.systemd))
             if not os.path.exists(sys.executable):
-                raise HasysError(f"{sys.executable} is not seen in a drill: its disk must stand in /etc/fstab")
+                raise HasysError(
+                    msg(
+                        "drill_sandbox.interpreter_hidden",
+                        "{path} is not visible in the drill sandbox; add its file system to /etc/fstab",
+                        path=sys.executable,
+                    )
+                )
             # Our own interpreter.
             os.execv(sys.executable, (sys.executable, "-P", "-m", "hasys.drill", *argv))  # noqa: S606
         if args.systemd:
@@ -203,7 +214,7 @@ def _run_steps(args: argparse.Namespace) -> int:
 def _format_error(error: HasysError | OSError) -> str:
     """Describe an error in one line."""
     prefix = f"{error.filename}: " if isinstance(error, OSError) and error.filename else ""
-    return f"{prefix}{error.strerror}" if isinstance(error, OSError) and error.strerror else str(error)
+    return concat(prefix, error.strerror) if isinstance(error, OSError) and error.strerror else str(error)
 
 
 if __name__ == "__main__":

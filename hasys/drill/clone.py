@@ -20,6 +20,7 @@ from dataclasses import dataclass
 from hasys.directories.storage.metadata_file import METADATA_DIR
 from hasys.model.errors import Refused
 from hasys.model.rates import format_bytes
+from hasys.model.text import msg
 
 CLONE_SUBDIR = f"{METADATA_DIR}/drill"
 """The location of the clone inside the directory itself, where it is hidden and on the same file system."""
@@ -165,8 +166,13 @@ class DirectoryClone:
         free = disk.f_bavail * disk.f_frsize - int(disk.f_blocks * disk.f_frsize * RESERVED_FRACTION)
         if needed > free:
             raise Refused(
-                f"{self.path}: no room for a copy of {format_bytes(needed)} that leaves a tenth of the disk free;"
-                " XFS and btrfs need none"
+                msg(
+                    "drill_sandbox.no_space_for_clone",
+                    "{path}: cannot copy {size} and still leave 10% of the disk free; on XFS and btrfs a clone "
+                    "needs no extra space",
+                    path=self.path,
+                    size=format_bytes(needed),
+                )
             )
 
 

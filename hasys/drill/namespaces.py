@@ -5,6 +5,8 @@ from __future__ import annotations
 import ctypes
 import os
 
+from hasys.model.text import msg
+
 NEWNS, NEWCGROUP, NEWUTS, NEWIPC, NEWUSER, NEWPID, NEWNET = (
     0x20000, 0x2000000, 0x4000000, 0x8000000, 0x10000000, 0x20000000, 0x40000000,
 )  # fmt: skip
@@ -57,7 +59,13 @@ def pivot_root(directory: str) -> None:
     os.chdir(directory)
     number = _PIVOT_ROOT_NUMBERS.get(os.uname().machine)
     if number is None:
-        raise OSError(f"drills do not know this processor ({os.uname().machine})")
+        raise OSError(
+            msg(
+                "drill_sandbox.unsupported_architecture",
+                "drills are not supported on this architecture ({machine})",
+                machine=os.uname().machine,
+            )
+        )
     _call("syscall", number, b".", b".")
     _call("umount2", b".", _DETACH)
     os.chdir("/")

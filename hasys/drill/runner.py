@@ -18,6 +18,7 @@ from hasys.drill.systemd import SandboxSystemctl
 from hasys.linux import netlink
 from hasys.model.errors import HasysError
 from hasys.model.failure_reason_extraction import best_error_line
+from hasys.model.text import concat
 from hasys.monitors.agent_state import AgentState
 from hasys.monitors.base import CheckContext, CheckResult
 from hasys.monitors.check_dry_run import InterfaceSnapshot
@@ -104,7 +105,7 @@ class _DrillRunner:
 def _describe_failure(condition: ResourceCondition) -> str:
     """Describe a failure including the program's own output, because its log is discarded with the sandbox."""
     detail = best_error_line(condition.output)
-    return condition.message if detail in condition.message else f"{condition.message}: {detail}"
+    return condition.message if detail in condition.message else concat(condition.message, ": ", detail)
 
 
 class _ChangeSignal:

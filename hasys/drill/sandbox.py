@@ -22,6 +22,7 @@ from hasys.drill.clone import CLONE_SUBDIR
 from hasys.drill.namespaces import NODEV, NOEXEC, NOSUID, READONLY
 from hasys.model import mount_table
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 
 FRESH_DIRECTORIES = {"/run": 3, "/tmp": 0, "/var/spool": 3}  # noqa: S108  # New in each drill.
 """The directories that start without files, each with the depth to which the machine's subdirectories are recreated."""
@@ -68,7 +69,14 @@ def build(staging: str, directories: Iterable[str]) -> None:
         try:
             namespaces.mount("drill", root + point, "overlay", NODEV, options)
         except OSError as e:
-            raise Refused(f"drills need overlayfs, which this machine does not offer for {point}: {e.strerror}") from e
+            raise Refused(
+                msg(
+                    "drill_sandbox.overlayfs_unavailable",
+                    "drills require overlayfs, which is not available for {path} on this machine: {output}",
+                    path=point,
+                    output=e.strerror,
+                )
+            ) from e
     for point, depth in FRESH_DIRECTORIES.items():
         _mount_fresh(point, depth, f"{staging}/{point[1:].replace('/', '.')}", root)
     for path in _hidden_install_paths():

@@ -13,6 +13,7 @@ from typing import NoReturn
 import anyio
 
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 from hasys.resources.driver import TemporaryError
 from hasys.resources.systemd_unit.systemctl import QUERY_TIMEOUT_SECONDS, Systemctl
 
@@ -36,7 +37,9 @@ def exec_systemd() -> NoReturn:
     """Replace this process, PID 1 of the sandbox, with systemd. Raises :class:`Refused` or ``OSError``."""
     program = next(filter(os.path.exists, _SYSTEMD_PATHS), None)
     if program is None:
-        raise Refused("a SystemdUnit needs systemd, which is not installed on this node")
+        raise Refused(
+            msg("drill_sandbox.systemd_missing", "a SystemdUnit requires systemd, which is not installed on this node")
+        )
     for name, text in _UNIT_FILES.items():
         (_UNIT_DIRECTORY / name).parent.mkdir(parents=True, exist_ok=True)
         (_UNIT_DIRECTORY / name).write_text(text)
@@ -67,7 +70,13 @@ class SandboxSystemctl(Systemctl):
                 except TemporaryError:
                     pass
                 await anyio.sleep(0.05)
-        raise TemporaryError(f"systemd did not start behind the walls within {BOOT_TIMEOUT_SECONDS:g} s")
+        raise TemporaryError(
+            msg(
+                "drill_sandbox.systemd_timeout",
+                "systemd did not start in the sandbox within {seconds:g} s",
+                seconds=BOOT_TIMEOUT_SECONDS,
+            )
+        )
 
     async def call(self, *words: str, timeout: float = QUERY_TIMEOUT_SECONDS) -> tuple[int, str]:
         """Run systemctl, starting the required units one by one for ``start``. See :class:`Systemctl`."""
@@ -79,7 +88,12 @@ class SandboxSystemctl(Systemctl):
         for unit in order:
             code, output = await super().call("start", "--job-mode=ignore-dependencies", "--", unit, timeout=timeout)
             if code:
-                return code, output if unit == words[-1] else f"it requires {unit}: {output}"
+                return code, output if unit == words[-1] else msg(
+                    "drill_sandbox.required_unit_failed",
+                    "required unit {unit} failed to start: {output}",
+                    unit=unit,
+                    output=output,
+                )
         return 0, ""
 
     async def _run(self, timeout: float, *words: str) -> tuple[int, str]:
