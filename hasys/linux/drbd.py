@@ -13,6 +13,7 @@ from pathlib import Path
 from hasys.model import drbd_status
 from hasys.model.drbd_status import StatusParseError, Volume
 from hasys.model.errors import HasysError
+from hasys.model.text import msg
 
 RunCommand = Callable[[tuple[str, ...]], Awaitable[tuple[int | None, str]]]
 """Runs a program to completion and returns its exit status and output. It may raise ``HasysError``."""
@@ -46,7 +47,13 @@ class DrbdPaths:
         except OSError:
             return None
         if not stat.S_ISBLK(status.st_mode) or os.major(status.st_rdev) != self.major:
-            raise VolumeDown(f"{device} is no device of DRBD: correct spec.device, 'drbdadm sh-dev all' lists them")
+            raise VolumeDown(
+                msg(
+                    "drbd_device.not_drbd",
+                    "{device} is not a DRBD device; correct spec.device ('drbdadm sh-dev all' lists the devices)",
+                    device=device,
+                )
+            )
         return os.minor(status.st_rdev)
 
 
@@ -55,11 +62,19 @@ async def read_volume(resource: str, device: str, run: RunCommand, paths: DrbdPa
 
     Raise :class:`VolumeDown`, :class:`StatusParseError`, or any error that ``run`` raises.
     """
-    down = VolumeDown(f"{resource} is not up on this node: drbdadm up {resource}")
+    down = VolumeDown(
+        msg("drbd_device.down", "{resource} is not up on this node: drbdadm up {resource}", resource=resource)
+    )
     try:
         text = paths.proc.read_text("utf-8", "replace")
     except FileNotFoundError:
-        raise VolumeDown(f"DRBD is not in this node's kernel: modprobe drbd, then drbdadm up {resource}") from None
+        raise VolumeDown(
+            msg(
+                "drbd_device.module_not_loaded",
+                "the DRBD kernel module is not loaded on this node: modprobe drbd, then drbdadm up {resource}",
+                resource=resource,
+            )
+        ) from None
     except OSError as e:
         raise StatusParseError(f"{paths.proc}: {e.strerror}") from None
     minor = paths.minor(device)
@@ -82,8 +97,19 @@ async def _drbdsetup(run: RunCommand, paths: DrbdPaths, command: str, resource: 
         return output
     last_line = next((line.strip() for line in reversed(output.splitlines()) if line.strip()), "")[:200]
     if "No such resource" in output:
-        raise VolumeDown(f"{resource} is not up on this node: drbdadm up {resource}")
-    raise StatusParseError(f"drbdsetup {command} {resource}: exit status {code}{': ' + last_line if last_line else ''}")
+        raise VolumeDown(
+            msg("drbd_device.down", "{resource} is not up on this node: drbdadm up {resource}", resource=resource)
+        )
+    raise StatusParseError(
+        msg(
+            "drbd_device.drbdsetup_failed",
+            "drbdsetup {command} {resource}: exit status {status}{output}",
+            command=command,
+            resource=resource,
+            status=code,
+            output=": " + last_line if last_line else "",
+        )
+    )
 
 
 def _size_kib(file: Path) -> int:

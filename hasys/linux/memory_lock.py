@@ -29,7 +29,7 @@ def lock(*, on_fault: bool = False) -> None:
     :class:`OSError` if locked memory is limited, because later mappings would fail once the limit was reached.
     """
     if resource.getrlimit(resource.RLIMIT_MEMLOCK)[0] != resource.RLIM_INFINITY and not has_capability(_CAP_IPC_LOCK):
-        raise OSError(errno.EPERM, "RLIMIT_MEMLOCK is not infinite, and CAP_IPC_LOCK is missing")
+        raise OSError(errno.EPERM, "RLIMIT_MEMLOCK is not unlimited, and CAP_IPC_LOCK is missing")
     libc = ctypes.CDLL(None, use_errno=True)
     if libc.mlockall(_MCL_CURRENT | _MCL_FUTURE | (_MCL_ONFAULT if on_fault else 0)):
         code = ctypes.get_errno()

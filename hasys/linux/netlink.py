@@ -130,7 +130,7 @@ class Netlink:
             bodies, consistent = self._dump(kind, body)
             if consistent:
                 return bodies
-        raise OSError(errno.EAGAIN, "what is read changes all the time")
+        raise OSError(errno.EAGAIN, "the netlink dump was interrupted by concurrent changes on every attempt")
 
     def change(self, requests: Sequence[Request]) -> list[int]:
         """Apply the changes in order, each regardless of the others. Return the error number of each, or 0."""

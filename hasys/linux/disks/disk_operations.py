@@ -18,6 +18,7 @@ from hasys.linux.disks.forked_worker import ProgressCallback, run_with_timeout
 from hasys.linux.disks.process_holders import HolderCriteria, HolderProcess
 from hasys.linux.disks.related_mounts import find_related_mounts
 from hasys.model.mount_table import Mount
+from hasys.model.text import join_texts, msg
 
 EXT4_SYSFS = Path("/sys/fs/ext4")
 """The directory that has an entry for each mounted ext4 file system, in any namespace."""
@@ -129,7 +130,9 @@ class LinuxDiskOperations:
             self._matched_by = HolderCriteria(raw_devices=self._numbers)
             self._holders = process_holders.find_holders(self._matched_by)
         descriptions = [self._describe(process) for process in self._holders[:MAX_NAMED_HOLDERS]]
-        return ", ".join([*descriptions, *non_processes]) or "something in the kernel, and no process"
+        return join_texts(", ", [*descriptions, *non_processes]) or msg(
+            "disk_holder.kernel_only", "something in the kernel, not a process"
+        )
 
     @property
     def has_process_holders(self) -> bool:
@@ -146,7 +149,7 @@ class LinuxDiskOperations:
 
     def _describe(self, process: HolderProcess) -> str:
         return (
-            f"{process} hangs in the kernel"
+            msg("disk_holder.process_hung", "{process} is hung in the kernel", process=process)
             if process in self._killed and process_holders.is_hung(process.pid)
             else str(process)
         )

@@ -18,6 +18,7 @@ from hasys.linux.disks.device import holders, name_of, number_of
 from hasys.linux.disks.process_holders import stat_link
 from hasys.linux.disks.related_mounts import is_below
 from hasys.model.mount_table import Mount
+from hasys.model.text import msg
 
 BLOCK = Path("/sys/block")
 SWAPS = Path("/proc/swaps")
@@ -32,31 +33,41 @@ def loop_devices(number: str, points: Collection[str]) -> Iterator[str]:
         if name.startswith("loop"):
             image = _backing_file(name)
             if _is_below_any(image, points) and _is_backed_by(name, number):
-                yield f"{os.path.basename(image)} on this disk is /dev/{name}: losetup -d /dev/{name}"
+                yield msg(
+                    "disk_holder.loop_device",
+                    "{image} on this disk is attached as /dev/{name}: losetup -d /dev/{name}",
+                    image=os.path.basename(image),
+                    name=name,
+                )
 
 
 def swap_files(number: str, points: Collection[str]) -> Iterator[str]:
     """Describe the swap space on the disk. Writes to a swap file bypass its file system."""
     for path in _first_column(SWAPS):
         if number and _device_number(path) == number:
-            yield f"it is swap: swapoff {path}"
+            yield msg("disk_holder.swap_device", "the disk is in use as swap: swapoff {path}", path=path)
         file = stat_link(path) if _is_below_any(path, points) else None
         if file is not None and (not number or file.device == number):
-            yield f"{path} is swap: swapoff {path}"
+            yield msg("disk_holder.swap_file", "{path} is in use as swap: swapoff {path}", path=path)
 
 
 def nfs_exports(points: Collection[str]) -> Iterator[str]:
     """Describe each directory on the disk that the kernel's NFS server exports."""
     for path in _first_column(EXPORTS):
         if not path.startswith("#") and _is_below_any(path, points):
-            yield f"{path} is exported by NFS: exportfs -u, then exportfs -f"
+            yield msg("disk_holder.nfs_export", "{path} is exported by NFS: exportfs -u, then exportfs -f", path=path)
 
 
 def stacked_devices(number: str) -> Iterator[str]:
     """Describe each device that is stacked on this one."""
     for holder in holders(number):
         suffix = f" ({name})" if (name := _mapper_name(holder)) else ""
-        yield f"/dev/{name_of(holder)}{suffix} is made of it"
+        yield msg(
+            "disk_holder.stacked_device",
+            "/dev/{holder}{suffix} is stacked on the disk",
+            holder=name_of(holder),
+            suffix=suffix,
+        )
 
 
 def claiming_device(number: str) -> str:
@@ -77,9 +88,11 @@ def automatic_mounts(number: str, point: str, table: Iterable[Mount]) -> Iterato
         if _unescape(directory).rstrip("/") == point or (
             number and _device_number(_fstab_device_path(source)) == number
         ):
-            yield f"{source} is in {FSTAB}: take that line out"
+            yield msg(
+                "disk_holder.in_fstab", "{source} is listed in {path}: remove that line", source=source, path=FSTAB
+            )
     if any(m.type == "autofs" and m.point == point for m in table):
-        yield f"{point} is an automount: stop and disable it"
+        yield msg("disk_holder.automount", "{path} is an automount: stop and disable it", path=point)
 
 
 def _device_number(path: str) -> str:

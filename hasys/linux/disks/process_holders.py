@@ -20,6 +20,7 @@ from pathlib import Path
 
 from hasys.linux import syscalls
 from hasys.model import compat
+from hasys.model.text import msg
 
 PROC = Path("/proc")
 _AT_FDCWD, _AT_STATX_DONT_SYNC, _STATX_MNT_ID = -100, 0x4000, 0x1000
@@ -52,7 +53,9 @@ class HolderProcess:
     name: str
 
     def __str__(self) -> str:
-        return f"{compat.PROCESS}{self.pid} ({self.name})"
+        return msg(
+            "disk_holder.process", "{en_phrase}{pid} ({name})", en_phrase=compat.PROCESS, pid=self.pid, name=self.name
+        )
 
 
 @dataclass(frozen=True, slots=True)
