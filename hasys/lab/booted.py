@@ -84,7 +84,7 @@ def start(cluster: Cluster, *, whole: bool = False) -> None:
         output = machine.run(*hasys_command(), "install", "--config", config, "--start", timeout=120)
         state = machine.run("systemctl", "show", "--property=ActiveState", "--value", f"hasys-demo-{name}.service")
         if state.strip() != "active":
-            raise LabError(f"install on {name}: {output.strip()}")
+            raise LabError(f"hasys install failed on {name}: {output.strip()}")
 
 
 def bare(lab: Lab, name: str, host: int, *, whole: bool = False) -> Machine:
@@ -112,7 +112,7 @@ def wait_booted(machine: Machine, timeout: float = 20.0) -> None:
         until(lambda: _is_systemd_responding(machine), timeout, f"systemd of {machine.name}")
     except TimeoutError:
         if "Failed to" in machine.tail() or not machine.on:
-            raise NoSystemd(f"systemd cannot be process 1 of a namespace here: {machine.tail(1)}") from None
+            raise NoSystemd(f"systemd cannot run as PID 1 of a namespace on this host: {machine.tail(1)}") from None
         raise
 
 

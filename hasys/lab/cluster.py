@@ -105,7 +105,7 @@ class Cluster:
             timeout,
             description,
         )
-        until(self._are_voters_caught_up, timeout, "every voter to follow or to lead")
+        until(self._are_voters_caught_up, timeout, "every voter to be a follower or the leader")
         return str(group_of(status, group)["active"])
 
     def _are_voters_caught_up(self) -> bool:
@@ -124,7 +124,7 @@ class Cluster:
                 return
             self.depose(leader, 10, freeze=freeze)
             self.wait_settled(group)
-        raise LabError(f"{wanted} never led")
+        raise LabError(f"{wanted} never became the leader")
 
     def depose(self, leader: str, timeout: float, *, freeze: bool) -> None:
         """Kill the leader's store and wait until another member leads.
@@ -166,7 +166,7 @@ class Cluster:
         try:
             result = subprocess.run(command, input=feed, capture_output=True, text=True, timeout=timeout, check=False)
         except subprocess.TimeoutExpired:
-            raise LabError(f"hasys {' '.join(argv)}: no end after {timeout:g} s") from None
+            raise LabError(f"hasys {' '.join(argv)}: timed out after {timeout:g} s") from None
         if result.returncode:
             raise CommandFailed(argv, result.returncode, result.stderr or result.stdout)
         return result.stdout
@@ -281,7 +281,7 @@ def group_of(status: Mapping[str, Any], name: str) -> dict[str, Any]:
         if group["name"] == name:
             view: dict[str, Any] = group
             return view
-    raise KeyError(f"status shows no group {name}")
+    raise KeyError(f"group {name} is not in the status")
 
 
 def group_manifest(

@@ -46,7 +46,7 @@ def run(keep: bool = False, data: bool = False, manager: bool = False) -> int:
         click.echo(f"hasys demo failed: {e}", err=True)
         return 1
     except KeyboardInterrupt:
-        click.echo("stopped; everything was removed", err=True)
+        click.echo("interrupted; the lab was removed", err=True)
         return 130
 
 
@@ -73,8 +73,10 @@ def _run_with_manager(demo_class: type[_WebDemo]) -> int:
             demo.build()
             demo.serve()
         playground = demo.page()
-        click.echo(f"\nOpen this page, and pull a plug there: {playground.url}")
-        click.echo("(The browser warns of the certificate, which was made just now: go on. Ctrl-C ends it all.)")
+        click.echo(f"\nOpen this page and power off a machine there: {playground.url}")
+        click.echo(
+            "(The certificate was just generated, so the browser shows a warning; accept it. Press Ctrl-C to stop.)"
+        )
         with closing(playground):
             playground.play(lambda: False)
     return 0
@@ -97,10 +99,10 @@ class _WebDemo:
 
     def build(self) -> None:
         """Start the cluster."""
-        self._screen.say("three machines (n1, n2, witness w) and a client, made of namespaces on two networks")
+        self._screen.say("creating three machines (n1, n2, witness w) and a client as namespaces on two networks")
         self._cluster.start()
         self._cluster.wait_ready()
-        self._screen.say("cluster ready: every node runs store, agent and guard")
+        self._screen.say("cluster ready: every node runs a store, an agent and a guard")
         self._screen.follow(self._cluster.feed)
 
     def serve(self) -> None:
@@ -125,19 +127,19 @@ class _WebDemo:
         self._screen.say(
             f"{active} serves the virtual IP, which exists only in the lab; the client pings it every 5 ms"
         )
-        self._screen.say(f"while the demo runs, this machine can open the service at {self._url}")
+        self._screen.say(f"while the demo runs, the service is available on this machine at {self._url}")
         self._pause()
 
     def power_cut(self) -> None:
         """Power off the Active and report the outage."""
         active = self._wait_for_active()
-        self._screen.say(f"pulling the plug of {active} ...")
+        self._screen.say(f"powering off {active} ...")
         fault_time = time.monotonic()
         self._lab.power_off(active)
         self._address_probe.wait_answer(15, since=fault_time)
         self._service_probe.wait_answer(15, since=fault_time)
         new_active = self._cluster.wait_running(self.group)
-        self._report_outage(f"{active} lost its power, {new_active} took over", fault_time)
+        self._report_outage(f"{active} lost power, {new_active} took over", fault_time)
         self._pause()
 
     def return_of_the_lost(self) -> None:
@@ -147,8 +149,8 @@ class _WebDemo:
         self._cluster.restore()
         after = self._cluster.wait_redundant(self.group)
         if after != before:
-            raise AssertionError(f"the group moved from {before} to {after} although nothing had happened to it")
-        self._report_outage(f"the lost machine is back as Standby, {after} keeps the service", start_time)
+            raise AssertionError(f"the group moved from {before} to {after} although there was no fault")
+        self._report_outage(f"the failed machine is back as Standby, the service stays on {after}", start_time)
 
     def switchover(self) -> None:
         """Switch the group over and report the outage."""
@@ -156,13 +158,13 @@ class _WebDemo:
         self._cluster.hasys("switchover", self.group, "--reason", "demo")
         new_active = self._cluster.wait_running(self.group)
         self._service_probe.wait_answer(10)
-        self._report_outage(f"switchover: {new_active} serves", start_time)
+        self._report_outage(f"switchover: {new_active} is now Active", start_time)
         self._pause()
 
     def verdict(self) -> None:
         """Check that two machines never held the address at the same time."""
         self._watch.assert_never_two()
-        self._screen.say("never did two machines hold the address (each was asked every 4 ms)")
+        self._screen.say("no two machines ever held the address at the same time (each was probed every 4 ms)")
         self._screen.say(f"done in {time.monotonic() - self._started_at:.0f} s")
 
     def page(self) -> Playground:
@@ -180,8 +182,8 @@ class _WebDemo:
     def _report_outage(self, event: str, since: float) -> None:
         address, service = self._address_probe.outage(since), self._service_probe.outage(since)
         self._screen.say(
-            f"{event}; the client missed the address for {_format_outage(address)}, "
-            f"{self.served} for {_format_outage(service)}"
+            f"{event}; outage seen by the client: the address "
+            f"{_format_outage(address)}, {self.served} {_format_outage(service)}"
         )
 
     def _pause(self) -> None:
@@ -209,7 +211,7 @@ class _DatabaseDemo(_WebDemo):
         new_command = self._cluster.command("new", "postgresql", "--address", f"{VIP}/24", "--out", str(manifest))
         first.run("env", f"HOME={first.disk}", *new_command)
         self._cluster.apply(manifest.read_text())
-        self._screen.say("hasys new postgresql, hasys apply: the database of n1 is copied to n2 ...")
+        self._screen.say("hasys new postgresql, hasys apply: replicating the database from n1 to n2 ...")
         active = self._cluster.wait_redundant(self.group, timeout=60)
         self._address_probe = self._lab.probe(VIP)
         self._writer = database.Writer(self._lab, VIP, first.disk / ".pgpass")
@@ -217,14 +219,14 @@ class _DatabaseDemo(_WebDemo):
         self._watch = self._lab.watch([VIP], self._cluster.nodes)
         self._screen.listen(self._service_probe)
         self._service_probe.wait_answer(10)
-        self._screen.say(f"{active} takes writes; the client inserts a row every 5 ms")
+        self._screen.say(f"{active} accepts writes; the client inserts a row every 5 ms")
         self._pause()
 
     def verdict(self) -> None:
         lost, acknowledged = self._writer.lost(), len(self._writer.confirmed())
         if lost:
-            raise AssertionError(f"{lost} of {acknowledged} confirmed rows are missing")
-        self._screen.say(f"{acknowledged} rows were confirmed, and all of them are there")
+            raise AssertionError(f"{lost} of {acknowledged} acknowledged rows are missing")
+        self._screen.say(f"{acknowledged} rows were acknowledged, and none is missing")
         super().verdict()
 
 
@@ -239,7 +241,7 @@ def _keep_lab(lab: Lab, demo: _WebDemo) -> str:
             f"  {script} client hasys switchover {demo.group}",
             f"  {script} client hasys events -f",
             f"  {script} n1                        # a shell on n1",
-            f"  {script} off n1                    # pull its plug",
+            f"  {script} off n1                    # power off n1",
             f"  {script} remove                    # remove everything",
         ]
     )

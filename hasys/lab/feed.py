@@ -58,7 +58,7 @@ class StatusFeed:
                 remaining = started + timeout - time.monotonic()
                 if remaining <= 0:
                     last_seen = (
-                        brief(self._latest) if self._latest and self._arrived_at > started else "no status at all"
+                        brief(self._latest) if self._latest and self._arrived_at > started else "no status received"
                     )
                     raise TimeoutError(f"after {timeout:g} s still waiting for {what}; last seen: {last_seen}")
                 self._changed.wait(remaining)

@@ -32,7 +32,7 @@ class Instrument:
         """Return the requests sent from the time ``since`` onward. Raises :class:`LabError` if the process has died."""
         code = self._process.poll()
         if code is not None:
-            raise LabError(f"{self._name} ended with {code}")
+            raise LabError(f"{self._name} exited with status {code}")
         return read(self._fd, since)
 
     def wait_answer(self, timeout: float, since: float | None = None) -> None:
@@ -41,7 +41,7 @@ class Instrument:
         until(
             lambda: any(q.received for q in self.questions(since)),
             timeout,
-            "an answer to the client",
+            "a response to the client",
         )
 
     def outage(self, start: float, end: float | None = None) -> Outage:
@@ -105,7 +105,9 @@ class Watch(Instrument):
         """
         conflicts = self.overlaps(since)
         if conflicts:
-            raise AssertionError("two holders at once: " + "; ".join(map(str, conflicts[:5])))
+            raise AssertionError(
+                "two machines held the address at the same time: " + "; ".join(map(str, conflicts[:5]))
+            )
 
     def dark(self, since: float = 0.0) -> list[tuple[float, float]]:
         """Return the intervals of more than 10 ms in which the watcher itself sent no requests."""

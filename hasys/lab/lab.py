@@ -38,7 +38,7 @@ def missing() -> str | None:
     all.
     """
     if os.geteuid() != 0:
-        return "needs root: it makes network namespaces; try sudo"
+        return "needs root to create network namespaces; run it with sudo"
     for program in ("ip", "nft", "nsenter", "unshare"):
         if not any(os.access(Path(d) / program, os.X_OK) for d in os.get_exec_path()):
             return f"needs the program {program}: apt install iproute2 nftables util-linux"
@@ -177,7 +177,7 @@ class Lab:
 
     def _add_machine(self, spec: Spec) -> Machine:
         if spec.name in self.machines or any(m.spec.host == spec.host for m in self.machines.values()):
-            raise LabError(f"{spec.name}: name or host number {spec.host} is taken in this lab")
+            raise LabError(f"{spec.name}: the name or the host number {spec.host} is already in use in this lab")
         machine = Machine(spec, self.record, self.switch)
         self.machines[spec.name] = machine
         return machine

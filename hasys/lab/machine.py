@@ -145,7 +145,7 @@ class Machine:
         Returns once init runs, which may be before its software is ready.
         """
         if self.on:
-            raise LabError(f"{self.name} is on already")
+            raise LabError(f"{self.name} is already on")
         self.disk.mkdir(exist_ok=True)
         self.cgroup.mkdir()
         self._set_up_network()
@@ -168,7 +168,7 @@ class Machine:
     def power_off(self) -> None:
         """Cut the power: take the links down, kill every process, then discard the network namespace."""
         if self._unshare is None:
-            raise LabError(f"{self.name} is off already")
+            raise LabError(f"{self.name} is already off")
         self.switch.carrier(self.ports, up=False)
         kill_cgroup(self.cgroup)
         self.reap()
@@ -182,7 +182,7 @@ class Machine:
         """
         (self.root / "run/halt").touch()
         pids = self.kill(role, signal.SIGTERM)
-        until(lambda: not any(Path(f"/proc/{pid}").exists() for pid in pids), timeout, f"{role} of {self.name} to end")
+        until(lambda: not any(Path(f"/proc/{pid}").exists() for pid in pids), timeout, f"{role} of {self.name} to exit")
         self.power_off()
 
     def reap(self) -> None:
@@ -273,7 +273,7 @@ class Machine:
         """Signal every process of a role and return their host pids. Raises :class:`LabError` if there is none."""
         pids = list(self._find_processes(role))
         if not pids:
-            raise LabError(f"{self.name} runs no {role}")
+            raise LabError(f"{self.name} has no {role} process")
         self._send_signal(pids, signum)
         return pids
 
@@ -285,7 +285,7 @@ class Machine:
         """Send SIGSTOP to the processes of ``roles`` (default: all of hasys), and return the pids for :meth:`thaw`."""
         pids = [pid for role in roles or ("hasys",) for pid in self._find_processes(role)]
         if not pids:
-            raise LabError(f"{self.name} runs no {' or '.join(roles) or 'hasys'}")
+            raise LabError(f"{self.name} has no {' or '.join(roles) or 'hasys'} process")
         self._send_signal(pids, signal.SIGSTOP)
         return pids
 

@@ -86,7 +86,7 @@ class Play:
         """Boot the servers and set up the service independently on each. Raises :class:`LabError`."""
         missing = missing_packages(self._test.packages)
         if missing:
-            raise LabError(f"the test needs programs that are not here: apt install {' '.join(missing)}")
+            raise LabError(f"the test needs packages that are not installed: apt install {' '.join(missing)}")
         self.cluster.lab.record.data.chmod(0o711)  # the service's user needs access
         booted.start(self.cluster, whole=True)
         with ThreadPoolExecutor() as executor:

@@ -74,7 +74,7 @@ class Playground:
         """Execute the page's requests until ``until`` returns true. Raises :class:`LabError` if the manager exits."""
         while not until():
             if self._manager.poll() is not None:
-                raise LabError(f"the manager ended with {self._manager.returncode}")
+                raise LabError(f"the manager exited with status {self._manager.returncode}")
             self._send_update()
             if select.select([self._control], [], [], _UPDATE_SECONDS)[0]:
                 self._buffer += self._control.recv(65536)

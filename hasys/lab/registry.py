@@ -129,7 +129,7 @@ def kill_cgroup(path: Path) -> None:
     deadline = time.monotonic() + DIES
     while cgroup.is_populated(path):
         if time.monotonic() > deadline:
-            raise LabError(f"{path}: processes {cgroup.processes(path)} did not die within {DIES:g} s")
+            raise LabError(f"{path}: processes {cgroup.processes(path)} did not exit within {DIES:g} s")
         time.sleep(0.002)
     cgroup.remove(path)
 

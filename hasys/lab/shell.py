@@ -30,7 +30,7 @@ def run(*argv: str, feed: str | None = None, timeout: float = 30.0) -> str:
     except FileNotFoundError:
         raise LabError(f"{argv[0]} is not installed") from None
     except subprocess.TimeoutExpired:
-        raise LabError(f"{' '.join(argv)}: no end after {timeout:g} s") from None
+        raise LabError(f"{' '.join(argv)}: timed out after {timeout:g} s") from None
     if result.returncode:
         output = (result.stderr or result.stdout).strip().replace("\n", "; ")
         raise LabError(f"{' '.join(argv)}: exit {result.returncode}: {output}")

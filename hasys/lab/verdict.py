@@ -62,7 +62,7 @@ def outage(questions: Sequence[Question], start: float, end: float) -> Outage:
     arrivals = sorted(q.received for q in questions if q.received is not None)
     before = [t for t in arrivals if t <= start]
     if not before:
-        raise ValueError("no answer before the window: the service did not run yet")
+        raise ValueError("no response before the window: the service was not running yet")
     inside = [t for t in arrivals if start < t <= end]
     after = [t for t in arrivals if t > end]
     edge = after[0] if after else end
