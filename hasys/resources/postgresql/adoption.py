@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from hasys.model.text import msg
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql import control_data
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
@@ -21,12 +22,20 @@ def check_can_promote(cluster: PostgresCluster, *, is_managed: bool) -> None:
         return
     if is_restore:
         raise PermanentError(
-            f"{cluster.data} is a restored backup that has not finished recovery (recovery.signal exists); "
-            "start PostgreSQL without hasys, wait until it accepts writes, and try again while it runs"
+            msg(
+                "postgresql.restore_not_finished",
+                "{path} is a restored backup that has not finished recovery (recovery.signal exists); start "
+                "PostgreSQL without hasys, wait until it accepts writes, and try again while it runs",
+                path=cluster.data,
+            )
         )
     raise PermanentError(
-        f"{cluster.data} is a standby or is still in recovery (standby.signal exists); use the server that runs "
-        "the primary, or promote this one yourself if the primary is gone"
+        msg(
+            "postgresql.data_is_standby",
+            "{path} is a standby or is still in recovery (standby.signal exists); use the server that runs the "
+            "primary, or promote this one yourself if the primary is gone",
+            path=cluster.data,
+        )
     )
 
 

@@ -11,6 +11,7 @@ from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
 from hasys.model.errors import Refused
+from hasys.model.text import concat, msg
 from hasys.resources.postgresql.atomic_file_io import write_file
 from hasys.resources.postgresql.interfaces import ReplicaState, ReplicaStatus
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
@@ -48,8 +49,16 @@ class BaseBackup:
             self.cluster.version >= _PG_BACKUP_START_VERSION,
         )
         if status.state not in (ReplicaState.FOLLOWING, ReplicaState.IN_SYNC):
-            detail = f": {status.message}" if status.message else ""
-            raise Refused(f"the copy of {self.cluster.name} does not follow the primary ({status.state}){detail}")
+            detail = concat(": ", status.message) if status.message else ""
+            raise Refused(
+                msg(
+                    "postgresql.replica_not_streaming",
+                    "the replica of {cluster} is not streaming from the primary ({state})",
+                    cluster=self.cluster.name,
+                    state=status.state,
+                )
+                + detail
+            )
         begin = "pg_backup_start('hasys', true)" if has_new_api else "pg_start_backup('hasys', true, false)"
         end = "pg_backup_stop(false)" if has_new_api else "pg_stop_backup(false, false)"
         try:
@@ -58,7 +67,7 @@ class BaseBackup:
             # The SQL is one of two constants.
             label = await session.query_value(f"select labelfile from {end}", timeout=CHECKPOINT_TIMEOUT_SECONDS)  # noqa: S608
         except QueryFailed as e:
-            raise Refused(f"the copy cannot be cloned: {e}") from None
+            raise Refused(msg("postgresql.clone_failed", "cannot clone the replica: {error}", error=e)) from None
         finally:
             session.close()
         file = Path(clone, "backup_label")

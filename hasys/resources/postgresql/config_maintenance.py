@@ -15,6 +15,7 @@ from typing import NoReturn
 
 import anyio
 
+from hasys.model.text import msg
 from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.server import PostgresServer
 from hasys.resources.postgresql.settings import ManagedConfig
@@ -111,7 +112,15 @@ async def bypass_config_errors(server: PostgresServer, settings: ManagedConfig) 
         settings.write_main_file(await _current_user_settings(server, settings))
     if settings.read_main_file() != before:
         server.reload()
-    return f"{errors[0][0]}: correct it: PostgreSQL keeps its old settings, and does not start again" if errors else ""
+    return (
+        msg(
+            "postgresql.config_error",
+            "{output}; until you correct this, PostgreSQL keeps its old settings and cannot restart",
+            output=errors[0][0],
+        )
+        if errors
+        else ""
+    )
 
 
 async def _current_user_settings(server: PostgresServer, settings: ManagedConfig) -> dict[str, str]:

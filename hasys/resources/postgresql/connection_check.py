@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import anyio
 
+from hasys.model.text import msg
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.resources.postgresql.sql_session import QueryFailed, Session
 
@@ -27,7 +28,12 @@ async def wait_until_unreachable(cluster: PostgresCluster) -> str:
         except QueryFailed as e:
             failing_since = None if e.may_serve_others else started_at if failing_since is None else failing_since
             if failing_since is not None and anyio.current_time() >= failing_since + FAILURE_TIMEOUT_SECONDS:
-                return f"nobody could connect for {FAILURE_TIMEOUT_SECONDS:g} s: {e}"
+                return msg(
+                    "postgresql.connections_failing",
+                    "the server has accepted no connections for {seconds:g} s: {error}",
+                    seconds=FAILURE_TIMEOUT_SECONDS,
+                    error=e,
+                )
         finally:
             session.close()
         await anyio.sleep(CHECK_SECONDS if failing_since is None else CHECK_SECONDS / 10)

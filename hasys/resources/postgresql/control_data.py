@@ -15,6 +15,7 @@ from dataclasses import asdict, dataclass
 from enum import StrEnum
 from pathlib import Path
 
+from hasys.model.text import msg
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql.atomic_file_io import copy_file, write_file
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
@@ -129,7 +130,14 @@ def read_marker(cluster: PostgresCluster) -> ReplicaMarker:
     except FileNotFoundError:
         return ReplicaMarker()
     except (OSError, ValueError, KeyError, TypeError) as e:
-        raise PermanentError(f"{file} cannot be read ({e}): remove it to have this copy made anew") from None
+        raise PermanentError(
+            msg(
+                "postgresql.marker_unreadable",
+                "cannot read {path}: {error}; remove it to have this replica rebuilt",
+                path=file,
+                error=e,
+            )
+        ) from None
 
 
 def set_marker(cluster: PostgresCluster, kind: MarkerKind, timeline: int = 0, tablespaces: Iterable[str] = ()) -> None:

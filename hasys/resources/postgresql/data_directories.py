@@ -8,6 +8,7 @@ import shutil
 from collections.abc import Iterable
 from pathlib import Path
 
+from hasys.model.text import msg
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql import control_data
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
@@ -29,7 +30,11 @@ def check_clone_target(cluster: PostgresCluster, tablespaces: Iterable[str], req
     for directory in tablespaces:
         if directory not in owned and _list_entries(Path(directory)):
             raise PermanentError(
-                f"{directory} is not empty, and the primary has a tablespace there: move away what is in it"
+                msg(
+                    "postgresql.tablespace_not_empty",
+                    "{path} is not empty, but the primary has a tablespace at that path; move its contents elsewhere",
+                    path=directory,
+                )
             )
         owned[directory] = None
     _check_free_space(cluster, owned, required_bytes)
@@ -44,8 +49,14 @@ def _check_free_space(cluster: PostgresCluster, tablespaces: Iterable[str], requ
     available = shutil.disk_usage(existing[0]).free + sum(map(_allocated_bytes, existing))
     if available < required_bytes + CLONE_HEADROOM_BYTES:
         raise PermanentError(
-            f"a copy needs {required_bytes >> 20} MB, and {existing[0]} has room for {available >> 20} MB: "
-            "nothing was removed"
+            msg(
+                "postgresql.no_space_for_base_backup",
+                "the base backup needs {required} MB, but {path} has only {available} MB available; nothing "
+                "was removed",
+                required=required_bytes >> 20,
+                path=existing[0],
+                available=available >> 20,
+            )
         )
 
 

@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from hasys.model.database_replica_record import ReplicaRecord
+from hasys.model.text import msg
 from hasys.resources.postgresql import config_preservation, control_data, divergence, standby_parameters
 from hasys.resources.postgresql.control_data import FIRST_USER_OID, ControlData, MarkerKind, ReplicaMarker
 from hasys.resources.postgresql.decisions import was_opened_without_hasys
@@ -77,7 +78,14 @@ def preserve(
     elif verdict.keep is Preserve.WAL:
         _preserve_wal(writer, verdict, upstream)
     if strays:
-        writer.save_files(f"its data directory had files that {primary} does not have", strays)
+        writer.save_files(
+            msg(
+                "postgresql.quarantine_stray_files",
+                "its data directory had files that {node} does not have",
+                node=primary,
+            ),
+            strays,
+        )
     control_data.write_marker(cluster, replace(marker, preserved=key))
     return verdict
 
@@ -104,17 +112,26 @@ def _judge_origin(
     """Judge data whose timelines cannot be compared with those of the upstream. Return None for all other data."""
     if control is None or not (cluster.data / "pg_wal").is_dir():
         keep = Preserve.EVERYTHING if _has_files(cluster) else Preserve.NOTHING
-        return Verdict(keep, "its control file or its WAL could not be read")
+        return Verdict(keep, msg("postgresql.quarantine_unreadable", "its control file or its WAL could not be read"))
     if control.system_id != upstream.system_id or (control.was_primary and is_new):
         is_pristine = (
             control.is_clean_shutdown
             and int(control_data.read_control_fields(cluster)["Latest checkpoint's NextOID"]) <= FIRST_USER_OID
         )
-        return Verdict(Preserve.NOTHING if is_pristine else Preserve.EVERYTHING, f"it was not a replica of {primary}")
+        return Verdict(
+            Preserve.NOTHING if is_pristine else Preserve.EVERYTHING,
+            msg("postgresql.quarantine_unrelated", "it was not a replica of {node}", node=primary),
+        )
     if was_opened_without_hasys(control, marker):
-        return Verdict(Preserve.EVERYTHING, "it was opened for writing without hasys")
+        return Verdict(
+            Preserve.EVERYTHING,
+            msg("postgresql.quarantine_opened_without_hasys", "it was opened for writing without hasys"),
+        )
     if marker.note is MarkerKind.PRIMARY and marker.line == upstream.timeline:
-        return Verdict(Preserve.EVERYTHING, f"its timeline diverged from that of {primary}")
+        return Verdict(
+            Preserve.EVERYTHING,
+            msg("postgresql.quarantine_timeline_diverged", "its timeline diverged from that of {node}", node=primary),
+        )
     return None
 
 
@@ -124,7 +141,10 @@ def _judge_wal(
 ) -> Verdict:  # fmt: skip
     local = divergence.local_history(cluster, control, marker, upstream)
     if local is None:
-        return Verdict(Preserve.EVERYTHING, f"its timeline diverged from that of {primary}")
+        return Verdict(
+            Preserve.EVERYTHING,
+            msg("postgresql.quarantine_timeline_diverged", "its timeline diverged from that of {node}", node=primary),
+        )
     spans = divergence.diverged_spans(local, divergence.history_spans(upstream.forks, upstream.timeline))
     if not spans or (control.is_clean_shutdown and control.checkpoint < spans[0].start):
         return Verdict(Preserve.NOTHING)
@@ -142,11 +162,20 @@ def _judge_wal(
     sessions = limits.get("max_connections", 0) + limits.get("max_worker_processes", 0)
     keep = divergence.choose_what_to_preserve(commits, synchronous=synchronous, max_sessions=sessions)
     if keep is Preserve.WAL:
-        reason = f"the end of its WAL had not reached {primary} at the failover"
+        reason = msg(
+            "postgresql.quarantine_wal_tail", "the end of its WAL had not reached {node} at the failover", node=primary
+        )
     elif commits is None:
-        reason = f"its timeline diverged from that of {primary}"
+        reason = msg(
+            "postgresql.quarantine_timeline_diverged", "its timeline diverged from that of {node}", node=primary
+        )
     else:
-        reason = f"it had commits that {primary} lacks and that clients may have seen ({commits})"
+        reason = msg(
+            "postgresql.quarantine_visible_commits",
+            "it had commits that {node} lacks and that clients may have seen ({count})",
+            node=primary,
+            count=commits,
+        )
     return Verdict(keep, reason, spans, commits)
 
 

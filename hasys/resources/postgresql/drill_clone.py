@@ -61,7 +61,7 @@ class DrillClone(Service):
         await self._server.wait_until_ready()
 
     async def wait_for_exit(self) -> ServiceExit:
-        assert self._server is not None, "nothing was started"
+        assert self._server is not None, "the server was not started"
         return await self._server.wait_for_exit()
 
     async def stop_gracefully(self) -> str:

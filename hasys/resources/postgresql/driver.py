@@ -14,6 +14,7 @@ from typing import Protocol
 import anyio
 
 from hasys.api.schema.protobuf_conversion import seconds_of
+from hasys.model.text import msg
 from hasys.resources import spec_defaults
 from hasys.resources.application.service_interface import ServicePaths
 from hasys.resources.application.supervision import RestartPolicy
@@ -85,7 +86,12 @@ class PostgreSQLDriver(Driver):
             instance.node,
         ):
             raise PermanentError(
-                f"the first copy is that on {self._first_replica}, not on {instance.node} (spec.firstCopy)"
+                msg(
+                    "postgresql.not_first_replica",
+                    "the initial primary must be {first_node}, not {node} (spec.firstCopy)",
+                    first_node=self._first_replica,
+                    node=instance.node,
+                )
             )
         await self._handle.stop_following()
         replica = self._replica = await self._handle.get_replica()
@@ -105,10 +111,23 @@ class PostgreSQLDriver(Driver):
             delay = self._policy.record_failure(anyio.current_time() - started_at)
             if delay is None:
                 self.set_state(
-                    State.FAILED, f"{result.cause}: gave up after {self._policy.restarts_text}", exit_code=result.code
+                    State.FAILED,
+                    msg(
+                        "application.gave_up",
+                        "{cause}; gave up after {restarts}",
+                        cause=result.cause,
+                        restarts=self._policy.restarts_text,
+                    ),
+                    exit_code=result.code,
                 )
                 return
-            message = f"{result.cause}: restart {self._policy.used} of {self._policy.retries}"
+            message = msg(
+                "application.restarting",
+                "{cause}; restart {attempt} of {retries}",
+                cause=result.cause,
+                attempt=self._policy.used,
+                retries=self._policy.retries,
+            )
             count = self.condition.restarts + 1
             self.set_state(State.STARTING, message, restarts=count, exit_code=result.code)
             self.context.record_event("ResourceRestarted", message)

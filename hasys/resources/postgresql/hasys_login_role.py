@@ -6,6 +6,7 @@ from collections.abc import Iterable
 
 import anyio
 
+from hasys.model.text import msg
 from hasys.resources.postgresql.interfaces import Peer
 from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.settings import DATABASE, ROLE, matches_password, scram_verifier
@@ -47,7 +48,12 @@ async def ensure_login(context: ReplicaContext, hosts: Iterable[str]) -> None:
                 raise
             if anyio.current_time() > deadline:
                 server.switch_role(ROLE)
-                raise QueryFailed(f"role {ROLE} must be a superuser: {e}", e.sqlstate) from None
+                raise QueryFailed(
+                    msg(
+                        "postgresql.role_not_superuser", "role {name} must be a superuser: {error}", name=ROLE, error=e
+                    ),
+                    e.sqlstate,
+                ) from None
         if server.role == ROLE:
             await context.cluster.threads.run(context.settings.write_access_rules, hosts, context.cluster.user)
             server.switch_role(context.cluster.user)

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+from hasys.model.text import msg
 from hasys.resources.driver import PermanentError, TemporaryError
 from hasys.resources.postgresql import config_preservation
 from hasys.resources.postgresql.threads import DiskThreadPool
@@ -118,13 +119,35 @@ def find_cluster(
         config_preservation.copy_back(config_dir)  # A rewind or a clone may have been interrupted.
         version, create_command = _version_of(config_dir), f"initdb -D {name}"
     else:
-        raise PermanentError(f"cluster {name!r}: write VERSION/NAME as pg_lsclusters shows it, or the data directory")
+        raise PermanentError(
+            msg(
+                "postgresql.invalid_cluster_name",
+                "invalid cluster {name!r}; use VERSION/NAME as shown by pg_lsclusters, or the path of the data "
+                "directory",
+                name=name,
+            )
+        )
     if version < MIN_VERSION:
-        raise PermanentError(f"cluster {name} is of PostgreSQL {version}: {MIN_VERSION} is the oldest that can follow")
+        raise PermanentError(
+            msg(
+                "postgresql.version_too_old",
+                "cluster {name} uses PostgreSQL {version}; the oldest supported version is {minimum}",
+                name=name,
+                version=version,
+                minimum=MIN_VERSION,
+            )
+        )
     bin_dir = _find_bin_dir(version)
     config = config_dir / "postgresql.conf"
     if not config.is_file():
-        raise PermanentError(f"{config} does not exist on this node: {create_command}")
+        raise PermanentError(
+            msg(
+                "postgresql.config_missing",
+                "{path} does not exist on this node; create the cluster with '{command}'",
+                path=config,
+                command=create_command,
+            )
+        )
     user = _server_user(config_dir, config)
     settings = _read_settings(bin_dir, config_dir, user)
     cluster = PostgresCluster(
@@ -170,7 +193,13 @@ def _version_of(data: Path) -> int:
     try:
         return int((data / "PG_VERSION").read_text().split(".")[0])
     except (OSError, ValueError):
-        raise PermanentError(f"{data} is no data directory of PostgreSQL on this node: initdb -D {data}") from None
+        raise PermanentError(
+            msg(
+                "postgresql.not_a_data_directory",
+                "{path} is not a PostgreSQL data directory on this node; create it with 'initdb -D {path}'",
+                path=data,
+            )
+        ) from None
 
 
 def _find_bin_dir(version: int) -> Path:
@@ -179,7 +208,13 @@ def _find_bin_dir(version: int) -> Path:
         directory = Path(pattern.format(version))
         if (directory / "postgres").exists() and (directory / "pg_rewind").exists():
             return directory
-    raise PermanentError(f"PostgreSQL {version} is not installed on this node: apt install postgresql-{version}")
+    raise PermanentError(
+        msg(
+            "postgresql.not_installed",
+            "PostgreSQL {version} is not installed on this node; run 'apt install postgresql-{version}'",
+            version=version,
+        )
+    )
 
 
 def start_setting_query(cluster: PostgresCluster, name: str) -> subprocess.Popen[str]:
@@ -224,9 +259,23 @@ def read_setting(config_dir: Path, query: subprocess.Popen[str]) -> str:
         except subprocess.TimeoutExpired:
             query.kill()
             raise TemporaryError(
-                f"the settings in {config_dir} cannot be read within {SETTING_TIMEOUT_SECONDS:g} s"
+                msg(
+                    "postgresql.settings_timeout",
+                    "reading the configuration in {path} timed out after {seconds:g} s",
+                    path=config_dir,
+                    seconds=SETTING_TIMEOUT_SECONDS,
+                )
             ) from None
     if query.returncode:
-        lines = [line for line in stderr.splitlines() if line.strip()] or ["it does not say why"]
-        raise PermanentError(f"the settings in {config_dir} cannot be read: {lines[-1]}")
+        lines = [line for line in stderr.splitlines() if line.strip()] or [
+            msg("postgresql.no_error_output", "no error message")
+        ]
+        raise PermanentError(
+            msg(
+                "postgresql.settings_unreadable",
+                "cannot read the configuration in {path}: {output}",
+                path=config_dir,
+                output=lines[-1],
+            )
+        )
     return stdout.strip()

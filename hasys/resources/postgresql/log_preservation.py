@@ -35,7 +35,11 @@ def save(data: Path, configured: str) -> None:
                 saved.mkdir(mode=0o700, exist_ok=True)
                 _move(data / name, saved / name)
             except OSError as error:  # Logs must not prevent the replica from rejoining.
-                log.warning("the server logs in %s are replaced by the primary's: %s", data / name, error)
+                log.warning(
+                    "cannot preserve the server logs in %s; those of the primary will replace them: %s",
+                    data / name,
+                    error,
+                )
 
 
 def restore(data: Path) -> None:
@@ -49,7 +53,7 @@ def restore(data: Path) -> None:
             try:
                 _move(path, data / path.name)
             except OSError as error:
-                log.warning("the server logs stay in %s: %s", path, error)
+                log.warning("cannot restore the server logs; they remain in %s: %s", path, error)
                 saved.rename(saved.with_name(f"{saved.name}.{secrets.token_hex(4)}"))
                 return
     shutil.rmtree(saved)
@@ -67,7 +71,7 @@ def _move(source: Path, target: Path) -> None:
         if error.errno != errno.EXDEV:
             raise
         if 2 * disk_usage(source) > shutil.disk_usage(target.parent).free:
-            raise OSError(errno.ENOSPC, f"{target.parent} has too little free space") from None
+            raise OSError(errno.ENOSPC, f"not enough free space in {target.parent}") from None
         copy_tree(source, target)
         moved = source.rename(source.with_name(f"{source.name}.moved"))
         sync_directory(source.parent)

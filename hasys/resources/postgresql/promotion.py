@@ -13,6 +13,7 @@ from contextlib import suppress
 import anyio
 
 from hasys.model.database_replica_record import Begin, Lead, ReplicaRecord
+from hasys.model.text import msg
 from hasys.resources.application.service_interface import StartFailed
 from hasys.resources.driver import PermanentError, TemporaryError
 from hasys.resources.postgresql import adoption, control_data, unlogged
@@ -177,7 +178,9 @@ class PrimaryRole:
     async def _wait_until_ready(self, hosts: Sequence[str]) -> None:
         context = self._context
         await context.server.wait_until_ready(
-            lambda activity: context.set_state(ReplicaState.STARTING, f"recovers: {activity}")
+            lambda activity: context.set_state(
+                ReplicaState.STARTING, msg("postgresql.in_recovery", "in recovery: {activity}", activity=activity)
+            )
         )
         await ensure_login(context, hosts)
         await restore_precedence(context.server, context.settings)
@@ -188,15 +191,43 @@ class PrimaryRole:
         cluster = self._context.cluster
         control, marker = control_data.read_control(cluster), control_data.read_marker(cluster)
         if control is None:
-            raise PermanentError(f"{cluster.data} has no data of PostgreSQL: is its disk mounted?")
+            raise PermanentError(
+                msg(
+                    "postgresql.no_data",
+                    "{path} contains no PostgreSQL data; check that its disk is mounted",
+                    path=cluster.data,
+                )
+            )
         if marker.note in (MarkerKind.COPYING, MarkerKind.REWINDING) and record.partner != self._context.node:
-            raise PermanentError(f"{cluster.data} is half-made ({marker.note}): it can only be copied anew")
+            raise PermanentError(
+                msg(
+                    "postgresql.data_incomplete",
+                    "{path} is inconsistent because {tool} was interrupted; it needs a new base backup",
+                    path=cluster.data,
+                    tool="pg_rewind" if marker.note is MarkerKind.REWINDING else "pg_basebackup",
+                )
+            )
         if record.system not in ("", control.system_id):
             raise PermanentError(
-                f"{cluster.data} is another cluster ({control.system_id}) than the group's ({record.system})"
+                msg(
+                    "postgresql.system_identifier_mismatch",
+                    "{path} belongs to another database cluster: its system identifier is {actual}, but the "
+                    "group's is {expected}",
+                    path=cluster.data,
+                    actual=control.system_id,
+                    expected=record.system,
+                )
             )
         if record.line not in (0, 1, control.timeline) and record.line not in control_data.history_files(cluster):
-            raise PermanentError(f"{cluster.data} was never on line {record.line}: was this machine set back?")
+            raise PermanentError(
+                msg(
+                    "postgresql.timeline_not_in_history",
+                    "timeline {timeline} is not in the history of {path}; this machine may have been restored "
+                    "to an earlier state",
+                    timeline=record.line,
+                    path=cluster.data,
+                )
+            )
 
     def _recovery_target(self, record: ReplicaRecord) -> str:
         """Return the value for ``recovery_target_timeline``, preferring "latest" where that is equivalent.
@@ -247,7 +278,14 @@ class PrimaryRole:
             f"alter role {ROLE} login superuser replication password '{scram_verifier(context.password)}';",
         )
         if error:
-            raise PermanentError(f"{context.cluster.data} cannot be opened: {error}")
+            raise PermanentError(
+                msg(
+                    "postgresql.single_user_failed",
+                    "cannot open {path} in single-user mode: {error}",
+                    path=context.cluster.data,
+                    error=error,
+                )
+            )
 
     async def _replay_all_wal(self, hosts: Sequence[str]) -> None:
         """Wait until every complete WAL record that was received is replayed.
@@ -275,17 +313,23 @@ class PrimaryRole:
                 await context.server.session.query(_TERMINATE_READERS)
             await anyio.sleep(0.005)
         if row["replayed"] < record.floor:
-            reached = (
-                f"{control_data.format_lsn(row['replayed'])}, and {control_data.format_lsn(record.floor)} was confirmed"
+            raise PermanentError(
+                msg(
+                    "postgresql.wal_ends_early",
+                    "the WAL in {path} ends at {replayed}, but {acknowledged} was acknowledged; this machine "
+                    "may have been restored to an earlier state",
+                    path=context.cluster.data,
+                    replayed=control_data.format_lsn(row["replayed"]),
+                    acknowledged=control_data.format_lsn(record.floor),
+                )
             )
-            raise PermanentError(f"{context.cluster.data} ends at {reached}: was this machine set back?")
 
     async def _promote(self) -> None:
         """Promote the server to a new timeline, then have the store record it as the only authoritative replica."""
         context = self._context
         context.set_state(ReplicaState.PROMOTING)
         control = await context.cluster.threads.run(control_data.read_control, context.cluster)
-        assert control is not None, "it runs"
+        assert control is not None, "a running server has a control file"
         histories = await context.cluster.threads.run(control_data.history_files, context.cluster)
         new_timeline = (await apply_with_retry(self._store, Begin(max(histories, default=control.timeline)))).number
         await context.cluster.threads.run(
@@ -302,7 +346,14 @@ class PrimaryRole:
         await unlogged.finish_promotion(context.server)
         timeline = await context.server.session.query_value(_TIMELINE_QUERY)
         if timeline != new_timeline:
-            raise TemporaryError(f"PostgreSQL began line {timeline} instead of {new_timeline}")
+            raise TemporaryError(
+                msg(
+                    "postgresql.unexpected_timeline",
+                    "PostgreSQL selected timeline {timeline} instead of {expected}",
+                    timeline=timeline,
+                    expected=new_timeline,
+                )
+            )
         min_position = await self._sync_names.emit_wal_record()
         await apply_with_retry(self._store, Lead(new_timeline, control.system_id, min_position))
         context.set_state(ReplicaState.PROMOTING, timeline=new_timeline, position=min_position)

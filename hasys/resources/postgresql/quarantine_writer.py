@@ -11,6 +11,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
+from hasys.model.text import msg
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql import data_directories, standalone_copy
 from hasys.resources.postgresql.atomic_file_io import write_file
@@ -54,7 +55,13 @@ class QuarantineWriter:
         origin = Origin("PostgreSQL", self.group, self.resource, str(path), reason)
         parent = self.cluster.data.with_name(f"{self.cluster.data.name}.quarantine")
         if parent.is_symlink() and parent.lstat().st_uid != 0:
-            raise PermanentError(f"{parent} is a symbolic link that root did not create; remove it")
+            raise PermanentError(
+                msg(
+                    "postgresql.quarantine_symlink",
+                    "{path} is a symbolic link that root did not create; remove it",
+                    path=parent,
+                )
+            )
         # The replica is changed only after its entry is complete, so an interrupted entry holds no unique data.
         for existing in self.quarantine.entries():
             if not existing.complete and existing.location.parent == parent:

@@ -9,6 +9,7 @@ import anyio
 from anyio import to_thread
 
 from hasys.model.errors import HasysError
+from hasys.model.text import concat, msg
 from hasys.resources.application.service_interface import ServiceExit, ServicePaths, StartFailed
 from hasys.resources.driver import PermanentError, TemporaryError
 from hasys.resources.postgresql import control_data, data_directories, rewind_and_clone, unlogged
@@ -131,7 +132,7 @@ class PostgresReplica:
             result = await self._diagnose_failure(e)
         except (OSError, SubprocessError) as e:
             context.set_state(ReplicaState.CRASHED, str(e))
-            raise TemporaryError(f"{context.cluster.data}: {e}") from None
+            raise TemporaryError(concat(context.cluster.data, ": ", e)) from None
         except HasysError as e:
             context.set_state(ReplicaState.BROKEN if isinstance(e, PermanentError) else context.status.state, str(e))
             raise
@@ -140,7 +141,14 @@ class PostgresReplica:
             if full_dir := await to_thread.run_sync(
                 data_directories.find_full_directory, context.cluster, abandon_on_cancel=True
             ):
-                raise TemporaryError(f"{result.cause}: the disk with {full_dir} is full")
+                raise TemporaryError(
+                    msg(
+                        "postgresql.disk_full",
+                        "{cause}; the disk that holds {path} is full",
+                        cause=result.cause,
+                        path=full_dir,
+                    )
+                )
         return result
 
     async def _diagnose_failure(self, error: QueryFailed) -> ServiceExit:

@@ -13,6 +13,7 @@ from pathlib import Path
 import anyio
 
 from hasys.model.errors import HasysError
+from hasys.model.text import msg
 from hasys.resources.driver import PermanentError, TemporaryError
 from hasys.resources.postgresql import (
     config_preservation,
@@ -45,7 +46,10 @@ async def rewind(context: ReplicaContext, peer: Peer, primary: Upstream) -> str:
     If the rewind fails before it changes anything, the marker identifies the replica as a former primary. The caller
     must have preserved the data.
     """
-    context.set_state(ReplicaState.REWINDING, f"takes out what {peer.name} does not have")
+    context.set_state(
+        ReplicaState.REWINDING,
+        msg("postgresql.rewinding", "running pg_rewind to remove changes that {node} does not have", node=peer.name),
+    )
     await context.server.ensure_stopped()
     fallback_marker = await context.cluster.threads.run(_former_primary_marker, context.cluster)
     await context.cluster.threads.run(config_preservation.save, context.cluster)
@@ -102,7 +106,9 @@ async def clone(context: ReplicaContext, peer: Peer, primary: Upstream, cause: s
 
     ``PermanentError`` is raised only before anything is removed. The caller must have preserved the data.
     """
-    message = f"is copied from {peer.name}: {cause}"
+    message = msg(
+        "postgresql.taking_base_backup", "taking a base backup from {node}: {cause}", node=peer.name, cause=cause
+    )
     context.set_state(ReplicaState.COPYING, message)
     await context.server.ensure_stopped()
     required_bytes = await upstream.query_size(context.cluster, peer, context.password)
@@ -160,10 +166,10 @@ def find_user_object(cluster: PostgresCluster) -> str:
     """Describe an object that a user created, judging by the files. Return "" for a freshly initialized cluster."""
     for database in _list_oids(cluster.data / "base"):
         if database >= FIRST_USER_OID:
-            return f"database {database}"
+            return msg("postgresql.object_database", "database {oid}", oid=database)
         if any(number >= FIRST_USER_OID for number in _list_oids(cluster.data / "base" / str(database))):
-            return f"a table in database {database}"
-    return "a tablespace" if _list_oids(cluster.data / "pg_tblspc") else ""
+            return msg("postgresql.object_table", "a table in database {oid}", oid=database)
+    return msg("postgresql.object_tablespace", "a tablespace") if _list_oids(cluster.data / "pg_tblspc") else ""
 
 
 def _list_oids(directory: Path) -> list[int]:
@@ -188,7 +194,13 @@ def _wipe(cluster: PostgresCluster, owned: Sequence[str], required: Sequence[str
         for path in sorted(directory.glob("*")):
             if not pattern.fullmatch(path.name) and not (path.is_dir() and not any(path.iterdir())):
                 raise PermanentError(
-                    f"{path} is not part of this replica, and a clone needs an empty {directory}; move it"
+                    msg(
+                        "postgresql.clone_target_not_empty",
+                        "{path} is not part of this replica, and a base backup requires {directory} to be "
+                        "empty; move it elsewhere",
+                        path=path,
+                        directory=directory,
+                    )
                 )
     config_preservation.save(cluster)
     control_data.write_marker(cluster, ReplicaMarker(MarkerKind.COPYING, spaces=tuple(owned), wal=str(wal or "")))

@@ -19,6 +19,7 @@ import anyio
 from hasys.linux.disks.process_holders import is_hung
 from hasys.linux.procfs import read_value, started_at
 from hasys.model.failure_reason_extraction import best_error_line
+from hasys.model.text import concat, msg
 from hasys.resources.application import output_files, process, script_runner
 from hasys.resources.application.cgroup import HUNG_AFTER_SECONDS
 from hasys.resources.application.process import CommandSpec, Process
@@ -111,7 +112,7 @@ class PostgresServer:
 
     async def wait_for_exit(self) -> ServiceExit:
         """Wait until the server exits by itself."""
-        assert self._process is not None, "nothing was started"
+        assert self._process is not None, "the server was not started"
         code = await self._process.wait()
         cause = await self._cause_of_exit() if code else ""
         return ServiceExit(process.describe_exit(code) + (f": {cause}" if cause else ""), code)
@@ -164,7 +165,7 @@ class PostgresServer:
         Return False if it is not ready after ``timeout`` seconds. Raise ``StartFailed`` with the server's own error
         message if it fails. ``on_progress`` receives the current recovery activity.
         """
-        assert self._process is not None, "nothing was started"
+        assert self._process is not None, "the server was not started"
         deadline = anyio.current_time() + timeout
         while (await self._read_pid_file())[7:8] != ["ready"]:
             with anyio.move_on_after(POLL_SECONDS) as scope:
@@ -172,7 +173,10 @@ class PostgresServer:
             if not scope.cancelled_caught:
                 result = await self.wait_for_exit()
                 self.check_limits = True
-                raise StartFailed(f"it did not start: {result.cause}", result.code)
+                raise StartFailed(
+                    msg("postgresql.start_failed", "PostgreSQL failed to start: {cause}", cause=result.cause),
+                    result.code,
+                )
             if anyio.current_time() >= deadline:
                 return False
             await self._check_progress(on_progress)
@@ -220,7 +224,12 @@ class PostgresServer:
         self._last_progress = progress, now, advanced_at
         if now > advanced_at + RECOVERY_STALL_SECONDS:
             raise StartFailed(
-                f"its recovery has not moved for {RECOVERY_STALL_SECONDS:g} s: {self.log_tail().strip()[-200:]}"
+                msg(
+                    "postgresql.recovery_stalled",
+                    "recovery has made no progress for {seconds:g} s: {output}",
+                    seconds=RECOVERY_STALL_SECONDS,
+                    output=self.log_tail().strip()[-200:],
+                )
             )
 
     def log_tail(self) -> str:
@@ -294,13 +303,26 @@ class PostgresServer:
         deadline, signalled = anyio.current_time() + FOREIGN_STOP_SECONDS, set[int]()
         while pids := await self.cluster.threads.run(find_postmasters, self.cluster.data):
             if not signalled:
-                self._on_foreign_start(f"process {pids[0]} ran it without hasys, and was asked to end")
+                self._on_foreign_start(
+                    msg(
+                        "postgresql.foreign_postmaster",
+                        "postmaster {pid} was started outside hasys; requested its shutdown",
+                        pid=pids[0],
+                    )
+                )
             for pid in set(pids) - signalled:
                 with suppress(ProcessLookupError):
                     os.kill(pid, signal.SIGINT)
             signalled.update(pids)
             if anyio.current_time() > deadline:
-                raise TemporaryError(f"process {pids[0]} uses {self.cluster.data} and does not end")
+                raise TemporaryError(
+                    msg(
+                        "postgresql.postmaster_not_exiting",
+                        "postmaster {pid} is using {path} and does not exit",
+                        pid=pids[0],
+                        path=self.cluster.data,
+                    )
+                )
             await anyio.sleep(0.1)
         await self.cluster.threads.run(self._remove_lock_files)
 
@@ -335,7 +357,7 @@ class PostgresServer:
         if result.code == 0:
             return ""
         lines = [line.strip() for line in self.tool_output.splitlines() if line.strip()]
-        return f"{tool}: {lines[-1] if lines else result.cause}"
+        return concat(tool, ": ", lines[-1] if lines else result.cause)
 
     async def run_single_user(self, *statements: str) -> str:
         """Run statements in single-user mode, while the server is down. Return an error message, or "" on success.

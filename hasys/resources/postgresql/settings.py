@@ -20,6 +20,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from hasys.linux import procfs
+from hasys.model.text import msg
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql import wal_retention
 from hasys.resources.postgresql.atomic_file_io import (
@@ -374,7 +375,12 @@ class ManagedConfig:
             )
             if result.returncode:
                 raise PermanentError(
-                    f"no certificate for {self.cluster.name} could be made: {result.stderr.strip()[-200:]}"
+                    msg(
+                        "postgresql.certificate_failed",
+                        "cannot create a certificate for {cluster}: {output}",
+                        cluster=self.cluster.name,
+                        output=result.stderr.strip()[-200:],
+                    )
                 )
             self._write(key, result.stdout.partition("-----BEGIN CERT")[0], 0o600)
             self._write(certificate, "-----BEGIN CERT" + result.stdout.partition("-----BEGIN CERT")[2])

@@ -13,6 +13,7 @@ import json
 from collections.abc import Callable
 from dataclasses import asdict, dataclass, field
 
+from hasys.model.text import msg
 from hasys.resources.postgresql.settings import ROLE
 from hasys.resources.postgresql.sql_session import QueryFailed, Session
 
@@ -68,12 +69,19 @@ class SlotTracker:
             current = await self._read_slots(timeline)
         if invalid := [name for name in current.invalid if name not in stored.invalid]:
             self._record_event(
-                "SlotsLost", f"{_format_names(invalid)} fell too far behind, and PostgreSQL removed the required WAL"
+                "SlotsLost",
+                msg(
+                    "postgresql.slots_invalidated",
+                    "replication slots {names} fell too far behind, and PostgreSQL removed the required WAL",
+                    names=_format_names(invalid),
+                ),
             )
         self.warning = ""
         if current.logical:
-            self.warning = (
-                f"a switchover or failover loses the logical replication slots {_format_names(current.logical)}"
+            self.warning = msg(
+                "postgresql.logical_slots_at_risk",
+                "a switchover or failover loses the logical replication slots {names}",
+                names=_format_names(current.logical),
             )
         if current != stored and (current.names or stored.names):
             # PostgreSQL allows only lower-case letters, digits and underscores in the name of a slot.
@@ -102,7 +110,14 @@ class SlotTracker:
         if recreated:
             self._record_event("SlotsRecreated", _format_names(recreated))
         if lost:
-            self._record_event("SlotsLost", f"{_format_names(lost)} existed only on the former primary")
+            self._record_event(
+                "SlotsLost",
+                msg(
+                    "postgresql.slots_lost",
+                    "replication slots {names} existed only on the former primary",
+                    names=_format_names(lost),
+                ),
+            )
 
     async def _create_slot(self, name: str) -> bool:
         """Create a physical slot. Return false if PostgreSQL refuses, as when max_replication_slots is too small."""

@@ -12,6 +12,7 @@ from typing import Any
 import anyio
 
 from hasys.model.errors import HasysError
+from hasys.model.text import msg
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.resources.postgresql.settings import DATABASE, FALLBACK_DATABASE, ROLE
 
@@ -90,7 +91,15 @@ class Session:
         except _error_types() as e:
             self.close()
             sqlstate = getattr(e, "sqlstate", None) or ""
-            raise QueryFailed(f"{self._cluster.name} does not answer: {str(e) or type(e).__name__}", sqlstate) from None
+            raise QueryFailed(
+                msg(
+                    "postgresql.query_failed",
+                    "query on PostgreSQL {cluster} failed: {output}",
+                    cluster=self._cluster.name,
+                    output=str(e) or type(e).__name__,
+                ),
+                sqlstate,
+            ) from None
         except BaseException:
             self.close()  # Cancelled in the middle of a response.
             raise

@@ -11,6 +11,7 @@ from typing import NoReturn
 
 import anyio
 
+from hasys.model.text import concat, msg
 from hasys.resources.application.service_interface import StartFailed
 from hasys.resources.driver import PermanentError, TemporaryError
 from hasys.resources.postgresql import (
@@ -117,14 +118,16 @@ class StandbyRole:
                 elif peer is not None:
                     await self._rejoin(peer)
                 else:
-                    self._context.set_state(ReplicaState.STOPPED, "no other copy is the primary")
+                    self._context.set_state(
+                        ReplicaState.STOPPED, msg("postgresql.no_primary", "no other replica is the primary")
+                    )
             except UpstreamUnavailable as e:
                 self._context.set_state(ReplicaState.STARTING, str(e))
                 # The port may have changed on all nodes.
                 await self._context.cluster.threads.run(self._context.cluster.refresh)
                 await self._stop_if_port_changed()
             except (OSError, SubprocessError, TemporaryError) as e:  # The disk is full or hangs.
-                self._context.set_state(ReplicaState.STARTING, f"{self._context.cluster.data}: {e}")
+                self._context.set_state(ReplicaState.STARTING, concat(self._context.cluster.data, ": ", e))
                 await anyio.sleep(RECHECK_SECONDS)
             except QueryFailed as e:
                 self._context.server.session.close()  # It is exiting or busy. The next check decides.
@@ -170,13 +173,24 @@ class StandbyRole:
             return
         if primary.version != context.cluster.version:
             raise PermanentError(
-                f"PostgreSQL {context.cluster.version} cannot follow {primary.version} on {peer.name}: "
-                "one major version on all nodes"
+                msg(
+                    "postgresql.major_version_mismatch",
+                    "PostgreSQL {version} cannot replicate from PostgreSQL {primary_version} on {node}; use "
+                    "the same major version on all nodes",
+                    version=context.cluster.version,
+                    primary_version=primary.version,
+                    node=peer.name,
+                )
             )
         if missing := await context.cluster.threads.run(find_missing_locale, primary.locales):
             raise PermanentError(
-                f"the databases on {peer.name} are in {missing}, which this node does not know: make it known "
-                "('dpkg-reconfigure locales' on Debian), or nobody could connect here"
+                msg(
+                    "postgresql.locale_missing",
+                    "the databases on {node} use locale {locale}, which this node lacks, so clients could not "
+                    "connect here; install it ('dpkg-reconfigure locales' on Debian)",
+                    node=peer.name,
+                    locale=missing,
+                )
             )
         if control is not None and not await context.cluster.threads.run(
             self._is_reusable, control, marker, peer, primary
@@ -189,10 +203,19 @@ class StandbyRole:
             await self._preserve(peer, primary, marker, rewrites=False)
             await self._resume(peer, primary, marker)
         elif method is RejoinMethod.WAIT:
-            context.set_state(ReplicaState.REWINDING, f"waits for the first checkpoint on {peer.name}")
+            context.set_state(
+                ReplicaState.REWINDING,
+                msg("postgresql.waiting_for_checkpoint", "waiting for the first checkpoint on {node}", node=peer.name),
+            )
         elif self._store.record.line != primary.timeline:  # An outdated record proves nothing about this data.
             context.set_state(
-                ReplicaState.STARTING, f"waits until the store confirms timeline {primary.timeline} of {peer.name}"
+                ReplicaState.STARTING,
+                msg(
+                    "postgresql.waiting_for_timeline",
+                    "waiting for the store to confirm timeline {timeline} of {node}",
+                    timeline=primary.timeline,
+                    node=peer.name,
+                ),
             )
         elif await self._request_release(peer, primary):
             await self._rebuild(peer, primary, method, marker, self._clone_reason(control, marker.note))
@@ -212,7 +235,10 @@ class StandbyRole:
         context = self._context
         if marker.note is MarkerKind.PRIMARY:
             await wal_archive_catchup.catch_up(context, primary)
-        context.set_state(ReplicaState.STARTING, f"keeps any data that {peer.name} lacks")
+        context.set_state(
+            ReplicaState.STARTING,
+            msg("postgresql.preserving_data", "quarantining any data that {node} lacks", node=peer.name),
+        )
         preserve = partial(
             divergence_quarantine.preserve, context.quarantine_writer, self._store.record, primary, peer.name
         )
@@ -255,8 +281,14 @@ class StandbyRole:
             return False
         if user_object := rewind_and_clone.find_user_object(cluster):
             raise PermanentError(
-                f"{cluster.data} is no copy of the cluster on {peer.name}, and holds {user_object}: "
-                "move the directory away if nobody needs it"
+                msg(
+                    "postgresql.unrelated_data",
+                    "{path} is not a replica of the cluster on {node} and contains {user_object}; move the "
+                    "directory elsewhere if it is not needed",
+                    path=cluster.data,
+                    node=peer.name,
+                    user_object=user_object,
+                )
             )
         return True
 
@@ -266,12 +298,12 @@ class StandbyRole:
 
     def _clone_reason(self, control: control_data.ControlData | None, kind: MarkerKind) -> str:
         if kind in (MarkerKind.COPYING, MarkerKind.REWINDING):
-            return "it was half-made"
+            return msg("postgresql.clone_reason_interrupted", "an earlier base backup or pg_rewind was interrupted")
         if control is None:
-            return "it has no data of this cluster"
+            return msg("postgresql.clone_reason_no_data", "this node has no data of the cluster")
         if self._wal_removed:
-            return "the primary has removed the log that it needs"
-        return "it was opened without hasys"
+            return msg("postgresql.clone_reason_wal_removed", "the primary has already removed the required WAL")
+        return msg("postgresql.clone_reason_opened", "the data was opened outside hasys")
 
     async def _request_release(self, peer: Peer, primary: Upstream) -> bool:
         """Return whether the replica's files may be changed. If not, ask the primary to drop this standby.
@@ -281,7 +313,14 @@ class StandbyRole:
         context = self._context
         if can_modify_data(context.node, self._store.record, primary):
             return True
-        context.set_state(ReplicaState.STARTING, f"waits until {peer.name} does without it")
+        context.set_state(
+            ReplicaState.STARTING,
+            msg(
+                "postgresql.waiting_for_release",
+                "waiting for {node} to release this replica as its synchronous standby",
+                node=peer.name,
+            ),
+        )
         await upstream.query_state(context.cluster, peer, context.node, context.password, release=True)
         return False
 
@@ -300,12 +339,22 @@ class StandbyRole:
         if error:
             error = await rewind_and_clone.clone(context, peer, primary, error)
         if error:
-            context.set_state(ReplicaState.COPYING, f"{error}: from the start")
+            context.set_state(
+                ReplicaState.COPYING,
+                msg("postgresql.base_backup_retry", "{error}; restarting the base backup", error=error),
+            )
             await anyio.sleep(RECHECK_SECONDS)
             return
         if verdict.keep is Preserve.WAL and verdict.commits:
             context.record_event(
-                "CommitsDropped", f"{verdict.commits} that nobody had confirmed; it follows {peer.name}"
+                "CommitsDropped",
+                msg(
+                    "postgresql.commits_dropped",
+                    "discarded {count} unacknowledged commit{en_s}; the replica now follows {node}",
+                    count=verdict.commits,
+                    en_s="s" * (verdict.commits != 1),
+                    node=peer.name,
+                ),
             )
         self._wal_removed, self._rebuilt = False, True
         await self._start(peer)
@@ -352,7 +401,10 @@ class StandbyRole:
         row = (await context.server.session.query(_STANDBY_STATUS_QUERY))[0]
         self._failed_queries = 0
         if not row["recovers"]:
-            context.set_state(ReplicaState.STARTING, "it was a primary: stops")
+            context.set_state(
+                ReplicaState.STARTING,
+                msg("postgresql.stopping_former_primary", "stopping the server because it was running as a primary"),
+            )
             await context.server.stop(STOP_TIMEOUT_SECONDS)
             return
         if (
@@ -396,11 +448,15 @@ class StandbyRole:
             "age": row["age"] if row["there"] > row["replayed"] else 0.0,
         }
         if is_sync_standby or is_streaming:
-            message = "its replay is paused: select pg_wal_replay_resume()" if self._paused else ""
+            message = (
+                msg("postgresql.replay_paused", "WAL replay is paused; resume it with select pg_wal_replay_resume()")
+                if self._paused
+                else ""
+            )
             message = (
                 (message or self._config_error or self._library_warning)
                 if is_streaming
-                else "the primary does not answer"
+                else msg("postgresql.primary_not_responding", "the primary is not responding")
             )
             context.set_state(ReplicaState.IN_SYNC if is_sync_standby else ReplicaState.FOLLOWING, message, **metrics)
         if peer is not None and self._is_outdated(now):
@@ -461,7 +517,9 @@ class StandbyRole:
     def _on_recovery(self, activity: str) -> None:
         if activity != self._recovery_activity[0]:
             self._recovery_activity = activity, anyio.current_time()
-        self._context.set_state(ReplicaState.STARTING, f"recovers: {activity}")
+        self._context.set_state(
+            ReplicaState.STARTING, msg("postgresql.in_recovery", "in recovery: {activity}", activity=activity)
+        )
 
     def _awaited_position(self, segment_size: int) -> int:
         """Return the start of the WAL segment for which the recovery has been waiting for a while, or 0."""
@@ -491,7 +549,9 @@ class StandbyRole:
         await restore_precedence(context.server, context.settings)  # Another tool may have rewritten the user's file.
         if self._store.record.partner != context.node:
             error = await context.server.last_error()
-            message = f"does not stream from {peer.name} yet{': ' if error else ''}{error}"
+            message = msg("postgresql.not_streaming_yet", "not yet streaming from {node}", node=peer.name) + (
+                ": " + error if error else ""
+            )
             # Ignore changing PIDs and positions.
             if _DIGITS.sub("", message) != _DIGITS.sub("", context.status.message):
                 context.set_state(ReplicaState.STARTING, message)

@@ -14,6 +14,7 @@ import anyio
 
 from hasys.model.database_replica_record import Pair
 from hasys.model.errors import Refused
+from hasys.model.text import concat, msg
 from hasys.resources.postgresql.config_maintenance import bypass_config_errors, restore_precedence
 from hasys.resources.postgresql.decisions import (
     MAX_LAG_SECONDS,
@@ -152,7 +153,13 @@ class SyncReplication:
         if not snapshot.is_overridden and snapshot.standby_names != (
             f'"{self.standby}"' if self.standby else self._no_standby_value
         ):
-            await self._drop_standby("another agent had begun to change the partner", ())
+            await self._drop_standby(
+                msg(
+                    "postgresql.standby_change_interrupted",
+                    "an earlier agent had begun to change the synchronous standby",
+                ),
+                (),
+            )
 
     async def _update_standby(self, snapshot: PrimarySnapshot, now: float) -> None:
         """Add, drop or replace the synchronous standby as the current state requires."""
@@ -169,15 +176,32 @@ class SyncReplication:
             self._stall = track_stall(self._stall, bool(snapshot.waiting), snapshot.flushed(self.standby), now)
             candidates = [name for name in eligible if name != self.standby]
             if f"{RELEASE_REQUEST_PREFIX}{self.standby}" in snapshot.session_names:
-                await self._drop_standby("its copy must be made anew", candidates)
+                await self._drop_standby(
+                    msg("postgresql.standby_needs_rebuild", "its replica must be rebuilt"), candidates
+                )
             elif self.standby not in nodes:
-                await self._drop_standby("its node has left the group", candidates)
+                await self._drop_standby(
+                    msg("postgresql.standby_left_group", "the node has left the group"), candidates
+                )
             elif destination in candidates and now >= self._retry_at:
-                await self._drop_standby(f"a planned move goes to {destination}", candidates)
+                await self._drop_standby(
+                    msg("postgresql.standby_switchover_target", "a switchover to {node} is planned", node=destination),
+                    candidates,
+                )
             elif self.standby in remote and self.standby != destination and candidates and candidates[0] not in remote:
-                await self._drop_standby(f"{candidates[0]} is back, at the site of the primary", candidates)
+                await self._drop_standby(
+                    msg(
+                        "postgresql.local_standby_returned",
+                        "{node} is available again at the site of the primary",
+                        node=candidates[0],
+                    ),
+                    candidates,
+                )
             elif self._stall is not None and self._stall.has_timed_out(now) and (candidates or self._allow_alone):
-                await self._drop_standby("commits wait, and it confirms nothing", candidates)
+                await self._drop_standby(
+                    msg("postgresql.standby_stalled", "commits are waiting, and the standby acknowledges no WAL"),
+                    candidates,
+                )
             elif now > self._recorded_at + POSITION_UPDATE_SECONDS:
                 await self._record_position()
         elif eligible and now >= self._retry_at:
@@ -193,7 +217,14 @@ class SyncReplication:
     def _report_unacknowledged(self, snapshot: PrimarySnapshot) -> None:
         self._commit_samples.append(CommitSample(snapshot.waiting, snapshot.flushed(self.standby)))
         if count := len(unacknowledged_commits(self._commit_samples) - self._waiting_at_join):
-            cause = f"{count} that {self.standby} had not confirmed: a query was cancelled, or its session ended"
+            cause = msg(
+                "postgresql.commits_unacknowledged",
+                "{count} commit{en_s} completed before {node} acknowledged the WAL: a query was cancelled, "
+                "or its session ended",
+                count=count,
+                en_s="s" * (count != 1),
+                node=self.standby,
+            )
             self._context.record_event("CommitUnconfirmed", cause)
         self._waiting_at_join &= snapshot.waiting
 
@@ -219,7 +250,14 @@ class SyncReplication:
             self.standby, self._stall = node, None
             self._commit_samples.clear()
             self._waiting_at_join = (await self._sync_names.snapshot()).waiting
-            self._context.record_event("PartnerJoined", f"{node} has every confirmed commit, and may take over")
+            self._context.record_event(
+                "PartnerJoined",
+                msg(
+                    "postgresql.synchronous_standby_added",
+                    "{node} is the synchronous standby; it has every acknowledged commit and can take over",
+                    node=node,
+                ),
+            )
         return True
 
     async def _drop_standby(self, cause: str, candidates: Sequence[str]) -> None:
@@ -232,7 +270,15 @@ class SyncReplication:
             return
         dropped, self.standby, self._stall = self.standby, "", None
         if dropped:
-            self._context.record_event("PartnerDropped", f"{dropped} may not take over any more: {cause}")
+            self._context.record_event(
+                "PartnerDropped",
+                msg(
+                    "postgresql.synchronous_standby_dropped",
+                    "{node} is no longer the synchronous standby and cannot take over: {cause}",
+                    node=dropped,
+                    cause=cause,
+                ),
+            )
         if not (candidates and await self._switch_to(candidates[0])):
             await self._continue_without_standby()
 
@@ -287,26 +333,58 @@ class SyncReplication:
             return
         dropped, self.standby, self._stall = self.standby, "", None
         cause = (
-            f"synchronous_standby_names was {snapshot.standby_names!r}"
+            msg(
+                "postgresql.standby_names_changed",
+                "synchronous_standby_names was set to {value!r}",
+                value=snapshot.standby_names,
+            )
             if snapshot.is_crash_safe
-            else "fsync or full_page_writes was off"
+            else msg("postgresql.not_crash_safe", "fsync or full_page_writes was off")
         )
-        self._context.record_event("PartnerDropped", f"{dropped or 'nobody'} may not take over any more: {cause}")
+        self._context.record_event(
+            "PartnerDropped",
+            (
+                msg(
+                    "postgresql.synchronous_standby_dropped",
+                    "{node} is no longer the synchronous standby and cannot take over: {cause}",
+                    node=dropped,
+                    cause=cause,
+                )
+                if dropped
+                else msg("postgresql.no_standby_can_take_over", "no standby can take over: {cause}", cause=cause)
+            ),
+        )
         await restore_precedence(self._context.server, self._context.settings)
         await self._continue_without_standby()
 
     def _report(self, snapshot: PrimarySnapshot) -> None:
         message, state = self._superseded or self._context.write_probe.error, ReplicaState.PRIMARY
         if not message and self._stall is not None and self._stall.has_timed_out(anyio.current_time()):
-            message = f"commits wait for {self.standby}, which confirms nothing"
+            message = msg(
+                "postgresql.commits_wait_for_standby",
+                "commits are waiting for synchronous standby {node}, which acknowledges no WAL",
+                node=self.standby,
+            )
         if self._config_error:
-            message = f"{message}; {self._config_error}" if message else self._config_error
+            message = concat(message, "; ", self._config_error) if message else self._config_error
         if not message and self._context.server.is_outdated():
-            message = "PostgreSQL was updated: a switchover ends what runs of the old one"
+            message = msg(
+                "postgresql.binaries_outdated",
+                "PostgreSQL was updated, but the old version is still running; a switchover stops it",
+            )
         if not message and snapshot.is_archive_failing:
-            message = "archive_command fails: the log grows until the disk is full; PostgreSQL's own log says why"
+            message = msg(
+                "postgresql.archiving_fails",
+                "archive_command is failing, so WAL will accumulate until the disk is full; see the PostgreSQL log",
+            )
         if self._slots.warning:
-            message = f"{message}; {self._slots.warning}" if message else self._slots.warning
+            message = concat(message, "; ", self._slots.warning) if message else self._slots.warning
         if not self.standby and not self._allow_alone:
-            message, state = "commits wait until another copy has joined", ReplicaState.PROMOTING
+            message, state = (
+                msg(
+                    "postgresql.commits_wait_for_any_standby",
+                    "commits are blocked until a synchronous standby is available",
+                ),
+                ReplicaState.PROMOTING,
+            )
         self._context.set_state(state, message, sync_standby=self.standby, position=snapshot.flush_lsn)

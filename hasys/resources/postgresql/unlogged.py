@@ -93,7 +93,12 @@ async def finish_promotion(server: PostgresServer) -> None:
         environment = {"PGDATABASE": name, "PGOPTIONS": _OPTIONS}
         result = await anyio.run_process([*argv, "-c", _REINDEX_SQL], env=environment, cwd="/", check=False)
         if result.returncode:
-            log.warning("%s: REINDEX the unlogged GiST indexes of %s: %r", cluster.name, name, result.stderr)
+            log.warning(
+                "%s: cannot rebuild the unlogged GiST indexes of database %s; run REINDEX on them: %r",
+                cluster.name,
+                name,
+                result.stderr,
+            )
 
 
 def has_hidden_forks(cluster: PostgresCluster) -> bool:

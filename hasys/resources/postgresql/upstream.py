@@ -16,6 +16,7 @@ from typing import Any
 from anyio import to_thread
 
 from hasys.model.errors import HasysError
+from hasys.model.text import join_texts, msg
 from hasys.resources.postgresql.control_data import parse_history
 from hasys.resources.postgresql.interfaces import Peer
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
@@ -140,11 +141,26 @@ async def compare_libraries(cluster: PostgresCluster, peer: Peer, password: str,
     )
     local, warnings = json.loads(local_json), []
     if missing := sorted(set(remote["extensions"]) - set(local["extensions"])):
-        warnings.append(f"install the extensions that {peer.name} has: {', '.join(missing)}")
+        warnings.append(
+            msg(
+                "postgresql.extensions_missing",
+                "install the extensions that {node} has: {names}",
+                node=peer.name,
+                names=", ".join(missing),
+            )
+        )
     if remote["sorts"] != local["sorts"]:
-        versions = f"by {local['sorts'] or 'bytes'} here, and by {remote['sorts'] or 'bytes'} on {peer.name}"
-        warnings.append(f"text is sorted {versions}: after a takeover, REINDEX what has text in it")
-    return "; ".join(warnings)
+        warnings.append(
+            msg(
+                "postgresql.collation_mismatch",
+                "collation versions differ ({local} here, {remote} on {node}); after a failover or "
+                "switchover, REINDEX all indexes on text",
+                local=local["sorts"] or "C",
+                remote=remote["sorts"] or "C",
+                node=peer.name,
+            )
+        )
+    return join_texts("; ", warnings)
 
 
 def conninfo(cluster: PostgresCluster, peer: Peer) -> str:
@@ -164,7 +180,9 @@ def _query_state(
     sql = ("select pg_sleep(0.3);" if release else "") + _STATE_QUERY.replace("{reached}", str(position))
     reply = json.loads(_psql(cluster, peer, application_name, password, sql, QUERY_TIMEOUT_SECONDS))
     if reply["recovers"] or reply["line"] is None:  # It may have been promoted during the query.
-        raise UpstreamUnavailable(f"the copy on {peer.name} is no primary yet")
+        raise UpstreamUnavailable(
+            msg("postgresql.upstream_not_primary", "the replica on {node} is not the primary yet", node=peer.name)
+        )
     return _parse_state(reply)
 
 
@@ -177,11 +195,23 @@ def _psql(cluster: PostgresCluster, peer: Peer, application_name: str, password:
             [*argv, "-c", sql], capture_output=True, text=True, timeout=timeout, env=environment, cwd="/"
         )
     except subprocess.TimeoutExpired:
-        raise UpstreamUnavailable(f"the copy on {peer.name} does not answer within {timeout:g} s") from None
+        raise UpstreamUnavailable(
+            msg(
+                "postgresql.upstream_timeout",
+                "query on the primary {node} timed out after {seconds:g} s",
+                node=peer.name,
+                seconds=timeout,
+            )
+        ) from None
     if result.returncode:
         errors = [line.strip() for line in result.stderr.splitlines() if line.strip()]
         raise UpstreamUnavailable(
-            f"the copy on {peer.name} does not answer: {errors[-1] if errors else result.returncode}"
+            msg(
+                "postgresql.upstream_query_failed",
+                "cannot query the primary {node}: {output}",
+                node=peer.name,
+                output=errors[-1] if errors else result.returncode,
+            )
         )
     return result.stdout.splitlines()[-1]
 

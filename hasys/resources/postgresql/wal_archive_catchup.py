@@ -12,6 +12,7 @@ from pathlib import Path
 
 import anyio
 
+from hasys.model.text import msg
 from hasys.resources.postgresql import control_data, divergence
 from hasys.resources.postgresql.atomic_file_io import write_file
 from hasys.resources.postgresql.interfaces import ReplicaState
@@ -46,7 +47,9 @@ async def catch_up(context: ReplicaContext, upstream: Upstream) -> None:
     command = await threads.run(_archive_command, context.cluster) if names else None
     if command is None:
         return
-    context.set_state(ReplicaState.STARTING, "archives the WAL that it wrote as the primary")
+    context.set_state(
+        ReplicaState.STARTING, msg("postgresql.archiving_wal", "archiving the WAL that this node wrote as the primary")
+    )
     remaining, failures = list(names), 0
     deadline = anyio.current_time() + TOTAL_TIMEOUT_SECONDS
     for name in names if command else ():
@@ -67,7 +70,10 @@ async def catch_up(context: ReplicaContext, upstream: Upstream) -> None:
         if failures >= MAX_FAILURES or now >= min(deadline, started + COMMAND_TIMEOUT_SECONDS):
             break
     if remaining:
-        reason = "the WAL archive lacks these files, and a restore stops there until you archive them"
+        reason = msg(
+            "postgresql.quarantine_unarchived_wal",
+            "the WAL archive lacks these files, and a restore stops there until you archive them",
+        )
         await threads.run(context.quarantine_writer.save_wal, reason, remaining, _INSTRUCTIONS)
         await threads.run(_mark_done, context.cluster, remaining)
 

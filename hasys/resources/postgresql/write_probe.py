@@ -15,6 +15,7 @@ from anyio import to_thread
 
 from hasys.linux.disks.device import SYS
 from hasys.linux.procfs import read_value
+from hasys.model.text import msg
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.resources.system_commands import CommandHung, CommandRunner
 
@@ -40,7 +41,11 @@ class WriteProbe:
     @property
     def error(self) -> str:
         """A message that names the hung disk, or "" if there is none."""
-        return f"the disk with {min(self._hung_dirs)} does not write any more" if self._hung_dirs else ""
+        return (
+            msg("postgresql.disk_hung", "writes to the disk that holds {path} are hanging", path=min(self._hung_dirs))
+            if self._hung_dirs
+            else ""
+        )
 
     def reset(self) -> None:
         """Forget the results after the server has stopped."""
