@@ -18,6 +18,7 @@ from hasys.api.schema.kinds.command import KIND
 from hasys.api.schema.protobuf_conversion import seconds_of
 from hasys.model.errors import HasysError
 from hasys.model.failure_reason_extraction import best_error_line
+from hasys.model.text import concat
 from hasys.resources.application import output_files, script_runner
 from hasys.resources.application.cgroup import KILL_TIMEOUT_SECONDS, Cgroup
 from hasys.resources.application.graceful_stop import DEFAULT_GRACE_SECONDS, terminate
@@ -104,7 +105,7 @@ class CommandDriver(Driver):
                     build_command(script, self._paths), cgroup, pipe, timeout, keep_children=keep_children
                 )
         except HasysError as e:
-            self.set_state(failure_state, f"{name}: {e}")
+            self.set_state(failure_state, concat(name, ": ", e))
             return None
         self._paths.outputs.drain(self._paths.output_file())
         output_tail = output_files.tail(self._paths.output_file())
@@ -112,7 +113,7 @@ class CommandDriver(Driver):
             self.set_state(self.condition.state, "", exit_code=0, output=output_tail)
             return result
         detail = best_error_line(output_tail)
-        message = f"{name} {result.cause}{': ' + detail if detail else ''}"
+        message = concat(name, ": ", result.describe(detail))
         self.set_state(failure_state, message, exit_code=result.code, output=output_tail)
         return result
 

@@ -20,6 +20,7 @@ from hasys.api.schema.protobuf_conversion import seconds_of
 from hasys.model.encodings import decode
 from hasys.model.errors import Refused
 from hasys.model.log_format import one_line
+from hasys.model.text import concat, join_texts, msg
 from hasys.resources.system_commands import CommandRunner
 from hasys.util.files import check_private, memory_file
 from hasys.v1 import objects_pb2 as pb
@@ -62,22 +63,43 @@ async def fence(spec: pb.FencingSpec) -> str:
         started_at = time.monotonic()
         result = await run_agent(program, {**options, "action": action}, timeout)
         if result.code == 0:
-            steps = [f"{action} {time.monotonic() - started_at:.1f} s"]
+            steps = [_describe_step(action, started_at)]
             if action == "off":
                 started_at = time.monotonic()
                 await _verify_power_off(program, options, timeout)
-                steps.append(f"status {time.monotonic() - started_at:.1f} s")
-            return f"{spec.agent}: {', '.join(steps)}" + (f", attempt {attempt}" if attempt > 1 else "")
-        error = f"{spec.agent} {action}: exit status {result.code}" + (f": {result.output}" if result.output else "")
+                steps.append(_describe_step("status", started_at))
+            return concat(spec.agent, ": ", join_texts(", ", steps)) + (
+                msg("fence_agent.attempt", ", attempt {attempt}", attempt=attempt) if attempt > 1 else ""
+            )
+        error = msg(
+            "fence_agent.action_failed",
+            "{agent} {action}: exit status {status}",
+            agent=spec.agent,
+            action=action,
+            status=result.code,
+        ) + (": " + result.output if result.output else "")
         if attempt < MAX_ATTEMPTS:
             await anyio.sleep(RETRY_SECONDS)
-    raise FenceFailed(f"{error} ({MAX_ATTEMPTS} attempts)")
+    raise FenceFailed(
+        msg("fence_agent.attempts_exhausted", "{error} ({count} attempts)", error=error, count=MAX_ATTEMPTS)
+    )
+
+
+def _describe_step(action: str, started_at: float) -> str:
+    seconds = time.monotonic() - started_at
+    return msg("fence_agent.step_duration", "{action} {seconds:.1f} s", action=action, seconds=seconds)
 
 
 async def _verify_power_off(program: str, options: dict[str, str], timeout: float) -> None:
     """Raise :class:`FenceFailed` if the agent reports that the power is on. An agent that cannot tell is trusted."""
     if (await run_agent(program, {**options, "action": "status"}, timeout)).code == 0:
-        raise FenceFailed(f"{program}: off succeeded, and yet the power is on")
+        raise FenceFailed(
+            msg(
+                "fence_agent.power_still_on",
+                "{program}: the off action succeeded, but the power is still on",
+                program=program,
+            )
+        )
 
 
 async def run_agent(program: str, options: dict[str, str], timeout: float) -> AgentResult:
@@ -89,7 +111,7 @@ async def run_agent(program: str, options: dict[str, str], timeout: float) -> Ag
     except OSError as e:
         raise FenceFailed(f"{program}: {e.strerror}") from None
     if code is None:
-        return AgentResult(124, f"no answer within {timeout:g} s")
+        return AgentResult(124, msg("fence_agent.timeout", "timed out after {seconds:g} s", seconds=timeout))
     return AgentResult(code, _redact(one_line(output.strip()[-_MAX_OUTPUT_CHARS:]), options))
 
 
@@ -108,7 +130,13 @@ def find_agent(agent: str) -> str:
     for directory in SEARCH_DIRS:
         if (Path(directory) / agent).is_file():
             return f"{directory}/{agent}"
-    raise FenceFailed(f"{agent} is not installed here: apt-get install fence-agents")
+    raise FenceFailed(
+        msg(
+            "fence_agent.not_installed",
+            "{agent} is not installed on this node; run 'apt-get install fence-agents'",
+            agent=agent,
+        )
+    )
 
 
 def read_secrets(path: Path) -> dict[str, str]:
@@ -126,6 +154,13 @@ def read_secrets(path: Path) -> dict[str, str]:
         name, equals, value = line.strip().partition("=")
         if name and not name.startswith("#"):
             if not equals or name == "action":
-                raise FenceFailed(f"{path}:{number}: expected a line like password=..., and no action")
+                raise FenceFailed(
+                    msg(
+                        "fence_agent.invalid_secret_line",
+                        "{path}:{line}: expected an option such as password=...; action is not allowed",
+                        path=path,
+                        line=number,
+                    )
+                )
             options[name] = value
     return options

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Generic
 import anyio
 
 from hasys.api.schema.kinds.base import ResourceKind, ResourceT
+from hasys.model.text import msg
 from hasys.resources.driver import Driver, DriverContext, FenceTarget, State
 
 if TYPE_CHECKING:
@@ -17,7 +18,9 @@ if TYPE_CHECKING:
     from hasys.resources.registry import DriverFactory
     from hasys.resources.systemd_unit.systemctl import Systemctl
 
-SWITCHOVER_HINT = "at a quiet time 'hasys switchover' tries the same for real"
+SWITCHOVER_HINT = msg(
+    "resource.test_with_switchover", "to test it for real, run 'hasys switchover' during off-peak hours"
+)
 """The advice that ends the reason why a group cannot be drilled."""
 
 

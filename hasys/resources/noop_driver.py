@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 import anyio
 
+from hasys.model.text import msg
 from hasys.resources.driver import Driver, DriverContext, FenceTarget, State
 
 
@@ -14,7 +15,7 @@ class NoopDriver(Driver):
 
     def __init__(self, context: DriverContext, nodes: Sequence[str]) -> None:
         super().__init__(context)
-        self._message = f"only on {', '.join(nodes)}"
+        self._message = msg("resource.only_on_nodes", "runs only on {names}", names=", ".join(nodes))
 
     def fence_targets(self) -> tuple[FenceTarget, ...]:
         return ()

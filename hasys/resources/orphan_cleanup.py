@@ -8,6 +8,7 @@ from pathlib import Path
 
 from hasys.linux.disks.device import Disk, number_of
 from hasys.linux.disks.related_mounts import is_mount_of
+from hasys.model.text import msg
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application.cgroup import GROUPS_DIR, HUNG_AFTER_SECONDS, Cgroup
 from hasys.resources.application.output_files import OutputFiles
@@ -101,8 +102,15 @@ class OrphanCleaner:
         if not point:
             return ""
         blocker, _ = await self._mounts.unmount(self._planned_disk(mount), mount.point, kill=False)
-        finding = f"{mount.device} was mounted on {point}"
-        return f"{finding} and stays: {blocker}: unmount it" if blocker else finding
+        if blocker:
+            return msg(
+                "shared_disk.foreign_mount_busy",
+                "{device} is mounted on {path} and cannot be unmounted: {cause}; unmount it manually",
+                device=mount.device,
+                path=point,
+                cause=blocker,
+            )
+        return msg("shared_disk.foreign_mount_found", "{device} was mounted on {path}", device=mount.device, path=point)
 
     async def kill_holders(self, mount: MountTarget) -> str:
         """Kill the processes that have the unmounted device itself open. Return a description of any that remain."""

@@ -11,6 +11,7 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
 
 from hasys.api.schema.kinds import Resource
+from hasys.model.text import concat, join_texts
 from hasys.resources.implementation import PreflightContext
 from hasys.resources.registry import implementation_of
 from hasys.resources.systemd_unit.systemctl import Systemctl
@@ -38,8 +39,8 @@ class Preflight:
             if check and resource.spec.on_start_failure != pb.Continue and not resource.metadata.HasField("deleting"):
                 independent = not _has_provider(resource, resources)
                 problem = await check(resource, PreflightContext(self, mount_points, independent))
-                problems += [f"{name}: {problem}"] if problem else []
-        return "; ".join(problems)
+                problems += [concat(name, ": ", problem)] if problem else []
+        return join_texts("; ", problems)
 
 
 def _has_provider(resource: Resource, resources: Mapping[str, Resource]) -> bool:

@@ -8,6 +8,7 @@ from pkgutil import resolve_name
 from typing import Any
 
 from hasys.api.schema.kinds import Resource, kind_name
+from hasys.model.text import msg
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application.cgroup import AGENT_DIR, GROUPS_DIR, Cgroup, CompositeCgroup
 from hasys.resources.application.output_files import OutputFiles
@@ -60,7 +61,7 @@ def implementation_of(resource: Resource) -> Implementation[Resource]:
 
 
 async def _save_without_store(request: api_pb2.SaveFileRequest) -> None:
-    raise TemporaryError("no store")
+    raise TemporaryError(msg("resource.no_store", "the store is not available"))
 
 
 async def _always_healthy() -> str:

@@ -23,6 +23,7 @@ from hasys.linux.disks.related_mounts import is_below
 from hasys.model.errors import HasysError
 from hasys.model.failure_reason_extraction import best_error_line
 from hasys.model.mount_table import Mount
+from hasys.model.text import concat, msg
 from hasys.resources.driver import Driver, DriverContext, FenceTarget, PermanentError, State, TemporaryError
 from hasys.resources.implementation import Implementation
 from hasys.resources.system_commands import CommandHung, CommandRunner
@@ -68,16 +69,26 @@ class ShareExporter(ABC):
         try:
             code, output = await self._runner.run(argv, COMMAND_TIMEOUT_SECONDS)
         except CommandHung as e:
-            raise TemporaryError(f"{argv[0]}: an earlier one hangs ({e})") from None
+            raise TemporaryError(
+                msg("share.command_hung", "an earlier {program} command is hanging ({error})", program=argv[0], error=e)
+            ) from None
         except OSError as e:
-            raise PermanentError(f"{argv[0]}: {e.strerror}: install {PACKAGES[argv[0]]} on this node") from None
+            raise PermanentError(
+                msg(
+                    "share.tool_missing",
+                    "cannot run {program}: {error}; install {package} on this node",
+                    program=argv[0],
+                    error=e.strerror,
+                    package=PACKAGES[argv[0]],
+                )
+            ) from None
         if code != 0:
             cause = (
-                f"no answer within {COMMAND_TIMEOUT_SECONDS:g} s"
+                msg("share.command_timeout", "timed out after {seconds:g} s", seconds=COMMAND_TIMEOUT_SECONDS)
                 if code is None
-                else best_error_line(output) or f"exit status {code}"
+                else best_error_line(output) or msg("application.exit_status", "exit status {status}", status=code)
             )
-            raise TemporaryError(f"{' '.join(argv[:2])}: {cause}")
+            raise TemporaryError(concat(" ".join(argv[:2]), ": ", cause))
         return output
 
 
@@ -142,14 +153,21 @@ class NfsExporter(ShareExporter):
         if error := self._server_error():
             return error
         exported = {line.split()[0] for line in (await self._run("exportfs", "-s")).splitlines() if line.strip()}
-        return "" if self._path in exported else f"{self._path} is not exported"
+        return "" if self._path in exported else msg("share.not_exported", "{path} is not exported", path=self._path)
 
     def _server_error(self) -> str:
         try:
             is_running = int((self.NFSD_DIR / "threads").read_text()) > 0
         except (OSError, ValueError):
             is_running = False
-        return "" if is_running else "no NFS server runs on this node: systemctl enable --now nfs-server"
+        return (
+            ""
+            if is_running
+            else msg(
+                "share.nfs_not_running",
+                "the NFS server is not running on this node; run 'systemctl enable --now nfs-server'",
+            )
+        )
 
 
 def _superblock_marker(path: str, mounts: Iterable[Mount]) -> str:
@@ -192,11 +210,17 @@ class SmbExporter(ShareExporter):
 
     async def check(self) -> str:
         if f"[{self._name}]" not in (await self._run("testparm", "-s")).splitlines():
-            return f"Samba does not know the share: put 'include = {self._index_file}' at the end of its smb.conf"
+            return msg(
+                "share.samba_include_missing",
+                "the share is missing from the Samba configuration; add 'include = {path}' at the end of smb.conf",
+                path=self._index_file,
+            )
         try:
             await self._run("smbcontrol", "smbd", "ping")
         except TemporaryError:
-            return "Samba does not run on this node: systemctl enable --now smbd"
+            return msg(
+                "share.samba_not_running", "Samba is not running on this node; run 'systemctl enable --now smbd'"
+            )
         return ""
 
     def _write_config(self) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from google.protobuf.message import Message
 
 from hasys.model.addresses import strip_prefix
+from hasys.model.text import msg
 from hasys.v1 import objects_pb2, rules_pb2
 
 
@@ -28,7 +29,11 @@ def retries(restart: objects_pb2.Restart) -> int:
 
 def no_interface_message(node: str) -> str:
     """Return the error message for a virtual IP that names no interface for ``node``."""
-    return f"no interface is named for {node}: add {node} to spec.interface"
+    return msg(
+        "virtual_ip.no_interface_for_node",
+        "no interface is configured for {node}; add {node} to spec.interface",
+        node=node,
+    )
 
 
 def address_of(spec: objects_pb2.VirtualIPSpec) -> str:

@@ -10,6 +10,8 @@ from typing import IO
 import anyio
 from anyio.abc import Process
 
+from hasys.model.text import msg
+
 KILL_TIMEOUT_SECONDS = 1.0
 """The time that a killed command may take to exit."""
 MAX_OUTPUT_BYTES = 256 * 1024
@@ -20,7 +22,7 @@ class CommandHung(Exception):
     """An earlier command with the same key hangs in the kernel and cannot be killed, so no other one is started."""
 
     def __init__(self, pid: int) -> None:
-        super().__init__(f"process {pid} has not ended")
+        super().__init__(msg("resource.command_not_exited", "process {pid} has not exited", pid=pid))
         self.pid = pid
 
 

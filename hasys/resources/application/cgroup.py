@@ -16,6 +16,7 @@ import anyio
 
 from hasys.linux import cgroup
 from hasys.linux.procfs import stat
+from hasys.model.text import join_texts, msg
 from hasys.resources.driver import PermanentError, TemporaryError
 
 AGENT_DIR = "agent"
@@ -35,7 +36,9 @@ def find_mount(mounts: Path = cgroup.MOUNTS) -> Path:
     """Return the mount point of the cgroup2 file system. Raise :class:`PermanentError` if there is none."""
     if mount_point := cgroup.mount_point(mounts):
         return mount_point
-    raise PermanentError("cgroup2 is not mounted: boot with systemd.unified_cgroup_hierarchy=1")
+    raise PermanentError(
+        msg("application.cgroup2_not_mounted", "cgroup2 is not mounted; boot with systemd.unified_cgroup_hierarchy=1")
+    )
 
 
 def node_cgroup_path(instance: str) -> Path:
@@ -61,7 +64,14 @@ class Cgroup:
         try:
             self.path.mkdir(parents=True, exist_ok=True)
         except OSError as e:
-            raise PermanentError(f"cgroup {self.path}: {e.strerror}: run as root with a writable cgroup2") from None
+            raise PermanentError(
+                msg(
+                    "application.cgroup_create_failed",
+                    "cannot create cgroup {path}: {error}; run as root with a writable cgroup2",
+                    path=self.path,
+                    error=e.strerror,
+                )
+            ) from None
 
     def join(self) -> None:
         """Move this process into the cgroup."""
@@ -69,7 +79,14 @@ class Cgroup:
         try:
             self.procs_file.write_text("0")
         except OSError as e:
-            raise PermanentError(f"cgroup {self.path}: cannot join: {e.strerror}") from None
+            raise PermanentError(
+                msg(
+                    "application.cgroup_join_failed",
+                    "cannot join cgroup {path}: {error}",
+                    path=self.path,
+                    error=e.strerror,
+                )
+            ) from None
 
     def pids(self) -> list[int]:
         """Return the processes in the cgroup and its descendants, as seen from our PID namespace."""
@@ -109,7 +126,12 @@ class Cgroup:
                 return
             if anyio.current_time() >= started_at + timeout:
                 raise TemporaryError(
-                    f"killed, but still there: {', '.join(_describe_processes(self.pids())) or 'unknown process'}"
+                    msg(
+                        "application.survived_kill",
+                        "still present after SIGKILL: {processes}",
+                        processes=join_texts(", ", _describe_processes(self.pids()))
+                        or msg("application.unknown_process", "unknown process"),
+                    )
                 )
             await anyio.sleep(delay)
             delay = min(delay * 2, 0.05)
@@ -161,4 +183,10 @@ def _describe_processes(pids: list[int]) -> Iterator[str]:
     """Yield a description such as ``process 123 (postgres, state D)`` for each of the first five processes."""
     for pid in pids[:5]:
         if info := stat(pid):
-            yield f"process {pid} ({info.name}, state {info.state})"
+            yield msg(
+                "application.process_with_state",
+                "process {pid} ({name}, state {process_state})",
+                pid=pid,
+                name=info.name,
+                process_state=info.state,
+            )

@@ -75,4 +75,4 @@ def _database_script(spec: pb.DatabaseSpec, action: str) -> pb.Script:
 def _remove_stale_pid_file(spec: pb.DatabaseSpec) -> None:
     directory = postmaster_pid.data_directory(spec.start, spec.env)
     if directory and postmaster_pid.remove_if_stale(os.path.join(spec.working_directory or "/", directory)):
-        log.info("%s/postmaster.pid named a process of another machine: removed", directory)
+        log.info("removed stale %s/postmaster.pid, which named a process of another machine", directory)

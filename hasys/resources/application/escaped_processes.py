@@ -8,6 +8,7 @@ from contextlib import suppress
 from fnmatch import fnmatchcase
 from pathlib import Path
 
+from hasys.model.text import join_texts, msg
 from hasys.resources.application.cgroup import Cgroup, find_mount
 from hasys.resources.driver import ResourceInstance
 
@@ -28,14 +29,21 @@ def describe_escaped(instance: ResourceInstance, cgroup: Cgroup, pipe: Path) -> 
     mount = find_mount()
     external = tuple(f"/{os.path.relpath(path, mount)}" for path in cgroup.external_paths)
     escaped = [
-        f"process {pid} ({name}) in {location}"
+        msg("application.process_in_cgroup", "process {pid} ({name}) in {cgroup}", pid=pid, name=name, cgroup=location)
         for pid, name, location in _find_descendants(instance, str(pipe))
         if not _is_below_any(location, (NODE_CGROUP_PATTERN, *external))
     ]
     if escaped:
-        return f"{', '.join(escaped[:MAX_LISTED])}: name that cgroup in runsIn"
+        return msg(
+            "application.escaped_processes",
+            "{processes}: add that cgroup to runsIn",
+            processes=join_texts(", ", escaped[:MAX_LISTED]),
+        )
     if not cgroup.is_populated():
-        return "no process is in its cgroup: if somebody else runs it (Docker, libvirt), name that cgroup in runsIn"
+        return msg(
+            "application.cgroup_empty",
+            "its cgroup has no processes; if another service runs it (Docker, libvirt), add that cgroup to runsIn",
+        )
     return ""
 
 

@@ -8,6 +8,7 @@ import anyio
 
 from hasys.api.schema.protobuf_conversion import seconds_of
 from hasys.model.failure_reason_extraction import best_error_line
+from hasys.model.text import msg
 from hasys.resources import spec_defaults
 from hasys.resources.application import output_files, process
 from hasys.resources.application.graceful_stop import terminate
@@ -49,14 +50,17 @@ class ForegroundService(Service):
         self.started_at = anyio.current_time()
 
     async def wait_for_exit(self) -> ServiceExit:
-        assert self._process is not None, "nothing was started"
+        assert self._process is not None, "the process was not started"
         code = await self._process.wait()
         return ServiceExit(self._describe_exit(code), code)
 
     def _describe_exit(self, code: int | None) -> str:
         """Describe how the process exited, with advice if it daemonized."""
         if code == 0 and self.paths.cgroup.is_populated():
-            return "went to the background: `run` needs its foreground mode; or write start, stop and status"
+            return msg(
+                "application.daemonized",
+                "the process daemonized; use its foreground mode in `run`, or define start, stop and status",
+            )
         detail = best_error_line(output_files.tail(self.log_file, self._log_offset)) if code and code > 0 else ""
         return process.describe_exit(code) + (f": {detail}" if detail else "")
 
@@ -70,7 +74,12 @@ class ForegroundService(Service):
             await self._process.wait()
             if await terminate(self.paths.cgroup, signum, deadline - anyio.current_time()):
                 return ""
-        return f"did not end within {self._stop_timeout:g} s of {self._signal}: killed"
+        return msg(
+            "application.killed_after_signal",
+            "killed because it did not exit within {seconds:g} s of {signal}",
+            seconds=self._stop_timeout,
+            signal=self._signal,
+        )
 
     def _attach(self) -> bool:
         """Attach to the process that was started last, even by an earlier agent, and return whether it still runs."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from hasys.api.schema.kinds import application, database
+from hasys.model.text import msg
 from hasys.resources.application.driver import create_application_driver, create_database_driver
 from hasys.resources.application.preflight import check_program
 from hasys.resources.implementation import (
@@ -28,7 +29,12 @@ def _drill_obstacle(resource: pb.Application | pb.Database) -> str:
     if not resource.spec.runs_in:
         return ""
     cgroups = ", ".join(resource.spec.runs_in)
-    return f"a service of the machine runs it ({cgroups}), and no drill may reach that; {SWITCHOVER_HINT}"
+    return msg(
+        "application.drill_external_service",
+        "a system service runs it ({cgroups}), and drills have no access to that service; {advice}",
+        cgroups=cgroups,
+        advice=SWITCHOVER_HINT,
+    )
 
 
 APPLICATION = Implementation(

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 import anyio
 from anyio import to_thread
 
+from hasys.model.text import msg
 from hasys.resources.driver import PermanentError, TemporaryError
 
 LOOKUP_TIMEOUT_SECONDS = 5.0
@@ -56,10 +57,17 @@ class AccountCache:
                 pass
             else:
                 if account is None:
-                    raise PermanentError(f"user {user} does not exist on this node")
+                    raise PermanentError(
+                        msg("application.user_not_found", "user {user} does not exist on this node", user=user)
+                    )
         if account is None:
             raise TemporaryError(
-                f"the user database does not answer within {LOOKUP_TIMEOUT_SECONDS:g} s: who is {user}?"
+                msg(
+                    "application.user_lookup_timeout",
+                    "lookup of user {user} in the user database timed out after {seconds:g} s",
+                    user=user,
+                    seconds=LOOKUP_TIMEOUT_SECONDS,
+                )
             )
         return account
 

@@ -21,6 +21,7 @@ from anyio import to_thread
 
 from hasys.linux import syscalls
 from hasys.linux.procfs import started_at, stat
+from hasys.model.text import concat, msg
 from hasys.resources.application.cgroup import HUNG_AFTER_SECONDS, Cgroup
 from hasys.resources.application.os_user_lookup import Account, AccountCache
 from hasys.resources.driver import PermanentError, TemporaryError
@@ -36,10 +37,10 @@ It runs as root, and setpriv then switches to the user. The program inherits nei
 umask.
 """
 LAUNCHER_ERRORS = {
-    124: "the working directory cannot be entered",
-    125: "the cgroup cannot be joined",
-    126: "the command cannot be executed",
-    127: "the command was not found",
+    124: msg("application.launch_chdir_failed", "cannot enter the working directory"),
+    125: msg("application.launch_cgroup_failed", "cannot join the cgroup"),
+    126: msg("application.launch_not_executable", "cannot execute the command"),
+    127: msg("application.launch_not_found", "command not found"),
 }
 """The exit statuses with which the launcher reports that the program never ran."""
 LOOKUP_TIMEOUT_SECONDS = 5.0
@@ -74,7 +75,13 @@ async def validate_command(command: CommandSpec) -> Account:
             await to_thread.run_sync(_check_executable, command, abandon_on_cancel=True)
     except TimeoutError:
         raise TemporaryError(
-            f"{command.directory} or {command.argv[0]} does not answer within {LOOKUP_TIMEOUT_SECONDS:g} s"
+            msg(
+                "application.path_timeout",
+                "access to {directory} or {program} timed out after {seconds:g} s",
+                directory=command.directory,
+                program=command.argv[0],
+                seconds=LOOKUP_TIMEOUT_SECONDS,
+            )
         ) from None
     return account
 
@@ -165,7 +172,11 @@ async def start(command: CommandSpec, cgroup: Cgroup, output: Path) -> Process:
             scheduler=(os.SCHED_OTHER, os.sched_param(0)),
         )
     except OSError as e:
-        raise TemporaryError(f"cannot start {command.argv[0]}: {e.strerror}") from None
+        raise TemporaryError(
+            msg(
+                "application.spawn_failed", "cannot start {program}: {error}", program=command.argv[0], error=e.strerror
+            )
+        ) from None
     return Process(pid, syscalls.pidfd_open(pid), started_at(pid) or 0)
 
 
@@ -197,14 +208,14 @@ async def wait_until_reaped(pids: Iterable[int]) -> None:
 def describe_exit(code: int | None) -> str:
     """Describe how a process exited."""
     if code is None:
-        return "ended"
+        return msg("application.exited", "exited")
     if code < 0:
         try:
-            return f"killed by {signal.Signals(-code).name}"
+            return msg("application.killed_by_signal", "killed by {signal}", signal=signal.Signals(-code).name)
         except ValueError:
-            return f"killed by signal {-code}"
-    explanation = f" ({LAUNCHER_ERRORS[code]})" if code in LAUNCHER_ERRORS else ""
-    return f"exit status {code}{explanation}"
+            return msg("application.killed_by_signal_number", "killed by signal {number}", number=-code)
+    explanation = concat(" (", LAUNCHER_ERRORS[code], ")") if code in LAUNCHER_ERRORS else ""
+    return msg("application.exit_status", "exit status {status}", status=code) + explanation
 
 
 def parse_signal(text: str) -> int:
@@ -216,7 +227,13 @@ def parse_signal(text: str) -> int:
             return signal.Signals(int(text)).value
         return signal.Signals["SIG" + text.upper().removeprefix("SIG")].value
     except (KeyError, ValueError):
-        raise PermanentError(f"stopSignal {text!r} is no signal: use SIGTERM, TERM or 15") from None
+        raise PermanentError(
+            msg(
+                "application.invalid_stop_signal",
+                "stopSignal {value!r} is not a valid signal; use a form such as SIGTERM, TERM or 15",
+                value=text,
+            )
+        ) from None
 
 
 def _build_environment(command: CommandSpec, account: Account) -> dict[str, str]:
@@ -230,18 +247,33 @@ def _build_environment(command: CommandSpec, account: Account) -> dict[str, str]
 def _check_executable(command: CommandSpec) -> None:
     """Raise :class:`PermanentError` with a clear message if the command is certain to fail."""
     if not os.path.isdir(command.directory):
-        raise PermanentError(f"working directory {command.directory} does not exist on this node")
+        raise PermanentError(
+            msg(
+                "application.working_directory_missing",
+                "working directory {directory} does not exist on this node",
+                directory=command.directory,
+            )
+        )
     name = command.argv[0]
     path = command.environment.get("PATH", DEFAULT_PATH)
     executable = os.path.join(command.directory, name) if "/" in name else shutil.which(name, path=path)
     if executable is None:
         raise PermanentError(
-            f"command {name} does not exist on this node in {path}: write its whole path, or PATH in env"
+            msg(
+                "application.command_not_in_path",
+                "command {name} was not found in {path} on this node; use its absolute path, or set PATH in env",
+                name=name,
+                path=path,
+            )
         )
     if not os.path.exists(executable):
-        raise PermanentError(f"command {name} does not exist on this node")
+        raise PermanentError(
+            msg("application.command_missing", "command {name} does not exist on this node", name=name)
+        )
     if not os.access(executable, os.X_OK):
-        raise PermanentError(f"command {executable} is not executable")
+        raise PermanentError(
+            msg("application.command_not_executable", "command {path} is not executable", path=executable)
+        )
     _check_interpreter(executable)
 
 
@@ -255,10 +287,23 @@ def _check_interpreter(script: str) -> None:
     if not first_line.startswith(b"#!"):
         return
     if first_line.endswith(b"\r\n"):
-        raise PermanentError(f"{script} has the line ends of Windows: sed -i 's/\\r$//' {script}")
+        raise PermanentError(
+            msg(
+                "application.script_crlf",
+                "{script} has Windows line endings; convert them with sed -i 's/\\r$//' {script}",
+                script=script,
+            )
+        )
     interpreter = os.fsdecode(first_line[2:].split(maxsplit=1)[0]) if first_line[2:].strip() else "/bin/sh"
     if not os.path.exists(interpreter):
-        raise PermanentError(f"{script} needs {interpreter}, which does not exist on this node")
+        raise PermanentError(
+            msg(
+                "application.interpreter_missing",
+                "{script} needs the interpreter {interpreter}, which does not exist on this node",
+                script=script,
+                interpreter=interpreter,
+            )
+        )
 
 
 def _reset_priority_args() -> list[str]:

@@ -14,6 +14,7 @@ from hasys.linux import cgroup
 from hasys.model.errors import HasysError
 from hasys.model.failure_reason_extraction import best_error_line
 from hasys.model.not_ready_detection import is_not_ready
+from hasys.model.text import msg
 from hasys.resources.application import output_files, process, script_runner
 from hasys.resources.application.graceful_stop import DEFAULT_GRACE_SECONDS, terminate
 from hasys.resources.application.service_interface import (
@@ -71,7 +72,7 @@ NO_STATUS_SCRIPT = _ScriptFailure("", None, is_starting=False)
 
 
 def _starting_message(failure: _ScriptFailure) -> str:
-    return f"it will serve by itself ({failure.cause})"
+    return msg("application.still_starting", "waiting for the service to become ready ({cause})", cause=failure.cause)
 
 
 class ScriptedService(Service):
@@ -125,7 +126,13 @@ class ScriptedService(Service):
             raise
         if failure is not None and not await self._wait_until_up(deadline):
             if failure.code is None:
-                raise StartFailed(f"{failure.cause}: it must return once the service runs")
+                raise StartFailed(
+                    msg(
+                        "application.start_script_must_exit",
+                        "{cause}; the script must exit once the service is running",
+                        cause=failure.cause,
+                    )
+                )
             self._record_failed_start(clean)
             raise StartFailed(failure.cause, failure.code)
 
@@ -164,7 +171,7 @@ class ScriptedService(Service):
             if self._config.status is None:
                 await anyio.sleep(self.CGROUP_POLL_SECONDS)
                 if self._had_processes and not self.paths.cgroup.is_populated():
-                    return ServiceExit("no process of it is left")
+                    return ServiceExit(msg("application.no_processes_left", "all of its processes have exited"))
                 continue
             await anyio.sleep(self._config.interval)
             result = await self._check_status(self._config.status)
@@ -197,7 +204,15 @@ class ScriptedService(Service):
         timeout = seconds_of(self._config.start, "timeout")
         if now < self._starting_since + timeout:
             return None
-        return ServiceExit(f"{failure.cause}: for longer than {timeout:g} s, which its start may take", failure.code)
+        return ServiceExit(
+            msg(
+                "application.start_timeout_exceeded",
+                "{cause}; still not ready after the start timeout of {seconds:g} s",
+                cause=failure.cause,
+                seconds=timeout,
+            ),
+            failure.code,
+        )
 
     def _set_status(self, state: State, message: str = "") -> None:
         if self.status != ServiceStatus(state, message):
@@ -217,7 +232,11 @@ class ScriptedService(Service):
         if not force and not error:
             await self._wait_for_shutdown(timeout / 2)
         if not force and not await terminate(self.paths.cgroup, signal.SIGTERM, deadline - anyio.current_time()):
-            error = error or f"did not end within {timeout:g} s: killed"
+            error = error or msg(
+                "application.killed_after_timeout",
+                "killed because it did not exit within {seconds:g} s",
+                seconds=timeout,
+            )
         await super().stop(force=True)
         return error
 
@@ -228,7 +247,11 @@ class ScriptedService(Service):
         try:
             failure = await self._run_script(self._config.stop, "stop")
         except PermanentError as e:
-            failure = _ScriptFailure(f"stop script: {e}", None, is_starting=False)
+            failure = _ScriptFailure(
+                msg("application.script_failed", "{script} script: {cause}", script="stop", cause=e),
+                None,
+                is_starting=False,
+            )
         if failure is None:
             return ""
         if self.paths.cgroup.is_populated():
@@ -240,7 +263,13 @@ class ScriptedService(Service):
             or await self._reports_stopped()
         ):
             return ""
-        raise TemporaryError(f"{failure.cause}; nothing else is known to stop it")
+        raise TemporaryError(
+            msg(
+                "application.no_other_stop_method",
+                "{cause}; there is no other way to stop the service",
+                cause=failure.cause,
+            )
+        )
 
     async def _wait_for_shutdown(self, timeout: float) -> None:
         """Wait while the service still reports that it runs, or while it has processes in an external cgroup.
@@ -291,6 +320,6 @@ class ScriptedService(Service):
             return None
         text = output_files.tail(self.log_file, offset)
         detail = best_error_line(text) if result.code is not None else ""
-        cause = f"{name} script{'' if result.code is None else ':'} {result.cause}{': ' + detail if detail else ''}"
+        cause = msg("application.script_failed", "{script} script: {cause}", script=name, cause=result.describe(detail))
         is_starting = name == "status" and is_not_ready(script.command, result.code, text)
         return _ScriptFailure(cause, result.code, is_starting)

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import anyio
 
+from hasys.model.text import msg
 from hasys.resources.application import process
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.process import CommandSpec, Process
@@ -24,8 +25,16 @@ class ScriptResult:
 
     @property
     def cause(self) -> str:
-        """A description of the outcome that can follow the name of the script in a message."""
-        return f"did not end within {self.timeout:g} s" if self.code is None else process.describe_exit(self.code)
+        """A description of how the script ended."""
+        return (
+            msg("application.script_timeout", "timed out after {seconds:g} s", seconds=self.timeout)
+            if self.code is None
+            else process.describe_exit(self.code)
+        )
+
+    def describe(self, detail: str) -> str:
+        """Return :attr:`cause`, followed by ``detail`` from the script's output if that is not empty."""
+        return self.cause + (f": {detail}" if detail else "")
 
 
 async def run(

@@ -11,6 +11,7 @@ from google.protobuf.message import Message
 
 from hasys.api.schema.protobuf_conversion import seconds_of
 from hasys.model.errors import HasysError
+from hasys.model.text import join_texts, msg
 from hasys.resources import spec_defaults
 from hasys.resources.application import output_files
 from hasys.resources.application.escaped_processes import describe_escaped
@@ -42,7 +43,9 @@ class RestartPolicy:
     @property
     def restarts_text(self) -> str:
         """The number of restarts used, as text for a message."""
-        return f"{self.used} restart{'' if self.used == 1 else 's'}"
+        return msg(
+            "application.restart_count", "{count} restart{en_s}", count=self.used, en_s="" if self.used == 1 else "s"
+        )
 
     def record_failure(self, ran_for: float) -> float | None:
         """Record an exit after ``ran_for`` seconds. Return the delay before a restart, or None if no retries remain.
@@ -109,7 +112,13 @@ class SupervisedDriver(Driver):
                 self.set_state(State.FAILED, self._give_up_message(result), exit_code=result.code, output=output_tail)
                 return
             count = self.condition.restarts + 1
-            message = f"{result.cause}: restart {self._policy.used} of {self._policy.retries}"
+            message = msg(
+                "application.restarting",
+                "{cause}; restart {attempt} of {retries}",
+                cause=result.cause,
+                attempt=self._policy.used,
+                retries=self._policy.retries,
+            )
             self.set_state(State.STARTING, message, restarts=count, exit_code=result.code, output=output_tail)
             self.context.record_event("ResourceRestarted", message)
             await anyio.sleep(delay)
@@ -152,7 +161,7 @@ class SupervisedDriver(Driver):
     def _report(self) -> None:
         """Update the condition from the status that the service reports."""
         status = self._service.status
-        message = "; ".join(filter(None, (status.message, self._escaped if self._start_time_passed else "")))
+        message = join_texts("; ", filter(None, (status.message, self._escaped if self._start_time_passed else "")))
         self.set_state(status.state if self._start_time_passed else State.STARTING, message)
 
     async def _check_for_escaped(self) -> None:
@@ -170,7 +179,12 @@ class SupervisedDriver(Driver):
     def _give_up_message(self, result: ServiceExit) -> str:
         if not self._policy.retries:
             return result.cause
-        return f"{result.cause}: gave up after {self._policy.restarts_text}"
+        return msg(
+            "application.gave_up",
+            "{cause}; gave up after {restarts}",
+            cause=result.cause,
+            restarts=self._policy.restarts_text,
+        )
 
 
 def command_fingerprint(message: Message) -> str:

@@ -22,6 +22,7 @@ from anyio import to_thread
 from hasys.api.schema.protobuf_conversion import seconds_of
 from hasys.model.errors import HasysError
 from hasys.model.failure_reason_extraction import best_error_line
+from hasys.model.text import concat, msg
 from hasys.resources.application import output_files, script_runner
 from hasys.resources.application.service_interface import ServicePaths, build_command
 from hasys.resources.config_file.managed_file import (
@@ -111,7 +112,11 @@ class ConfigFileDriver(Driver):
         if desired is None:
             if snapshot.content is None:
                 raise PermanentError(
-                    f"{self._file.path} does not exist here, so there is no text to take: set spec.content"
+                    msg(
+                        "config_file.no_initial_content",
+                        "{path} does not exist on this node, so there is no initial content; set spec.content",
+                        path=self._file.path,
+                    )
                 )
             await self._publish(snapshot.content)
             return ""
@@ -138,7 +143,15 @@ class ConfigFileDriver(Driver):
         ownership = self._desired_ownership()
         backup = await to_thread.run_sync(lambda: self._file.write(desired, ownership, keep_backup=keep_backup))
         if backup is not None:
-            self.context.record_event("ConfigFileReplaced", f"{self._file.path} was edited on this node: see {backup}")
+            self.context.record_event(
+                "ConfigFileReplaced",
+                msg(
+                    "config_file.local_edit_backed_up",
+                    "{path} was edited on this node; the edited version is saved as {backup}",
+                    path=self._file.path,
+                    backup=backup,
+                ),
+            )
             await to_thread.run_sync(self._register_backup, backup)
 
     def _register_backup(self, backup: Path) -> None:
@@ -147,7 +160,10 @@ class ConfigFileDriver(Driver):
             return
         instance, cause = (
             self.context.instance,
-            "the file was edited on this node and replaced by the cluster's version",
+            msg(
+                "config_file.local_edit_replaced",
+                "the file was edited on this node and replaced by the cluster's version",
+            ),
         )
         try:
             self._quarantine.forget(backup)  # The name was free, so an entry for it describes an earlier edit.
@@ -155,13 +171,13 @@ class ConfigFileDriver(Driver):
                 Origin("ConfigFile", instance.group, instance.name, str(self._file.path), cause), backup
             )
         except OSError as error:
-            log.warning("%s is not listed in the quarantine: %s", backup, error)
+            log.warning("cannot register %s in the quarantine: %s", backup, error)
 
     async def _roll_back(self, previous: bytes, rejected: bytes, error: str) -> None:
         """Restore the previous content for all nodes. Raise ``HasysError`` if it could not be saved to the store."""
         ownership = self._desired_ownership()
         await to_thread.run_sync(lambda: self._file.write(previous, ownership, rejected=rejected))
-        self.context.record_event("ConfigFileRefused", f"{self._file.path}: {error}")
+        self.context.record_event("ConfigFileRefused", concat(self._file.path, ": ", error))
         await self._publish(previous)
 
     async def _validate_and_publish(self, content: bytes) -> None:
@@ -201,7 +217,12 @@ class ConfigFileDriver(Driver):
             elif snapshot.content is not None and snapshot.digest != snapshot.written_digest:
                 await self._validate_and_publish(snapshot.content)
         except HasysError as e:
-            return f"the edit of {self._file.path} stays on this node: {e}"
+            return msg(
+                "config_file.edit_not_published",
+                "the edit of {path} exists only on this node: {error}",
+                path=self._file.path,
+                error=e,
+            )
         return ""
 
     async def _read_file(self) -> FileSnapshot:
@@ -226,7 +247,13 @@ class ConfigFileDriver(Driver):
                 mode=int(spec.mode, 8) if spec.mode else None,
             )
         except KeyError as e:
-            raise PermanentError(f"{e.args[0]}: make it on this node, or correct spec.owner and spec.group") from None
+            raise PermanentError(
+                msg(
+                    "config_file.unknown_owner",
+                    "{output}; create the user or group on this node, or correct spec.owner and spec.group",
+                    output=e.args[0],
+                )
+            ) from None
 
     async def _validate(self) -> str:
         """Return why the check command rejects the file, or "" if it passes or no check is configured."""
@@ -241,7 +268,7 @@ class ConfigFileDriver(Driver):
                 build_command(script, self._paths), self._paths.helper_cgroup, pipe, timeout
             )
         except HasysError as e:
-            return f"{name}: {e}"
+            return concat(name, ": ", e)
         self._paths.outputs.drain(self._paths.output_file())
         detail = best_error_line(output_files.tail(self._paths.output_file())) if result.code else ""
-        return "" if result.code == 0 else f"{name} {result.cause}{': ' + detail if detail else ''}"
+        return "" if result.code == 0 else concat(name, ": ", result.describe(detail))

@@ -17,6 +17,7 @@ from pathlib import Path
 
 from hasys.model.encodings import decode
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 from hasys.resources.driver import PermanentError
 from hasys.util.files import signature, sync_directory, write_new
 
@@ -64,14 +65,16 @@ def digest(content: bytes) -> str:
 def decode_losslessly(name: str, content: bytes) -> tuple[str, str]:
     """Return the text and a codec that encodes it back to the same bytes. Raise :class:`Refused` if there is none."""
     if not content:
-        raise Refused(f"{name} is empty")
+        raise Refused(msg("config_file.empty", "{name} is empty", name=name))
     with suppress(UnicodeDecodeError):
         return content.decode("utf-8"), "utf-8"
     decode(name, content)  # Raises a specific error if the encoding is neither.
     with suppress(UnicodeDecodeError):
         if (text := content.decode("cp949")).encode("cp949") == content:
             return text, "cp949"
-    raise Refused(f"{name}: save it as UTF-8")
+    raise Refused(
+        msg("config_file.encoding_not_lossless", "{name} cannot be decoded without loss; save it as UTF-8", name=name)
+    )
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,7 +122,7 @@ class ManagedFile:
             with open(os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK), "rb") as file:
                 info = os.fstat(file.fileno())
                 if not stat.S_ISREG(info.st_mode):
-                    raise PermanentError(f"{path} is no ordinary file")
+                    raise PermanentError(msg("config_file.not_regular_file", "{path} is not a regular file", path=path))
                 content = file.read(MAX_FILE_BYTES + 1)
                 written = _read_digest(file.fileno())
         except FileNotFoundError:
@@ -127,7 +130,14 @@ class ManagedFile:
         except OSError as e:
             raise PermanentError(f"{path}: {e.strerror}") from None
         if len(content) > MAX_FILE_BYTES:
-            raise PermanentError(f"{path} has more than {MAX_FILE_BYTES >> 10} KiB: too much for a file of settings")
+            raise PermanentError(
+                msg(
+                    "config_file.file_too_large",
+                    "{path} exceeds the limit of {limit} KiB for a configuration file",
+                    path=path,
+                    limit=MAX_FILE_BYTES >> 10,
+                )
+            )
         return FileSnapshot(content, written)
 
     def write(

@@ -16,6 +16,7 @@ import anyio
 from hasys.api.schema.protobuf_conversion import seconds_of
 from hasys.model.errors import HasysError
 from hasys.model.failure_reason_extraction import best_error_line
+from hasys.model.text import concat, join_texts, msg
 from hasys.resources.application import output_files, script_runner
 from hasys.resources.application.service_interface import ServicePaths, build_command
 from hasys.resources.dns_name import nameserver
@@ -95,7 +96,7 @@ class DnsNameDriver(Driver):
         if error and not self._errors.get(server):
             self.context.record_event("NameNotWritten", error)
         self._errors[server] = error
-        self.set_state(State.RUNNING, "; ".join(filter(None, self._errors.values())))
+        self.set_state(State.RUNNING, join_texts("; ", filter(None, self._errors.values())))
 
     async def _update_server(self, server: str, target: DnsTarget, stamp: OwnerStamp) -> bool:
         """Update the name at ``server`` unless a later owner has written it. Return whether anything changed."""
@@ -104,8 +105,15 @@ class DnsNameDriver(Driver):
         owner = records.owner()
         if owner is not None and owner != stamp and owner[:2] >= stamp[:2]:
             raise DnsError(
-                f"{self._name} at {server} belongs to {owner.node}, which took over later; if what wrote it is gone for"
-                f" good, delete its TXT record {OWNER_PREFIX}{self._name}"
+                msg(
+                    "dns_name.owned_by_later_node",
+                    "{name} on {server} belongs to {node}, which took over later; if that owner is permanently "
+                    "gone, delete the TXT record {prefix}{name}",
+                    name=self._name,
+                    server=server,
+                    node=owner.node,
+                    prefix=OWNER_PREFIX,
+                )
             )
         if owner == stamp and _resolves_to(records, target):
             return False
@@ -138,7 +146,7 @@ class DnsNameDriver(Driver):
         self._paths.outputs.drain(file)
         if result.code != 0:
             detail = best_error_line(output_files.tail(file))
-            raise DnsError(f"command {result.cause}{': ' + detail if detail else ''}")
+            raise DnsError(concat("command", ": ", result.describe(detail)))
         with contextlib.suppress(HasysError):  # If this fails, the command runs once more.
             self._paths.save_record(written=written)
         return True

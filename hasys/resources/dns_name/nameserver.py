@@ -19,12 +19,12 @@ from anyio import to_thread
 
 from hasys.model.errors import HasysError, Refused
 from hasys.model.log_format import one_line
+from hasys.model.text import concat, msg
 from hasys.resources.system_commands import CommandRunner
 from hasys.util.files import check_private, memory_file
 
 TIMEOUT_SECONDS = 5.0
 """The timeout for one request. A server that does not answer in time is tried again later."""
-NOT_INSTALLED_MESSAGE = "is not installed on this node: apt install bind9-dnsutils"
 OWNER_PREFIX = "_hasys."
 """The prefix that turns a name into the name of its owner record."""
 _QUERY_TYPES = ("SOA", "A", "AAAA", "TXT")
@@ -34,15 +34,22 @@ _FLAGS = re.compile(r"^;; flags:([^;]*);", re.M)
 _RECORD = re.compile(r"^([^;\s]\S*)\s+\d+\s+IN\s+([A-Z]+)\s+(.*)$", re.M)
 _UNVERIFIED = re.compile(r"could not be validated|Couldn't verify")
 _CLOCK_SKEW = re.compile(r"BADTIME|clocks are unsynchronized")
-_CLOCK_SKEW_MESSAGE = "its clock and this node's are more than 5 minutes apart"
+_CLOCK_SKEW_MESSAGE = msg("dns_name.clock_skew", "the clocks of the server and this node differ by more than 5 minutes")
 _BAD_KEY = re.compile(r"BADKEY|BADSIG")
 _UNREACHABLE = re.compile(r"timed out|connection refused|unreachable")
 _RCODE_MESSAGES = {
-    "NXRRSET": "somebody else has just changed it", "YXRRSET": "somebody else has just changed it",
-    "REFUSED": "it lets this node change nothing there: see its allow-update or update-policy",
-    "NOTAUTH": "it has no such zone, or does not know the key", "SERVFAIL": "it failed itself: see its log",
-    "NOTZONE": "the name is not in that zone", "NOTIMP": "it takes no updates",
-}  # fmt: skip
+    "NXRRSET": msg("dns_name.concurrent_update", "another client changed the record at the same time"),
+    "YXRRSET": msg("dns_name.concurrent_update", "another client changed the record at the same time"),
+    "REFUSED": msg(
+        "dns_name.update_refused", "the server refuses updates from this node; check its allow-update or update-policy"
+    ),
+    "NOTAUTH": msg(
+        "dns_name.not_authoritative", "the server is not authoritative for the zone, or does not know the key"
+    ),
+    "SERVFAIL": msg("dns_name.server_failure", "internal server failure; check the server's log"),
+    "NOTZONE": msg("dns_name.not_in_zone", "the name is not in the zone"),
+    "NOTIMP": msg("dns_name.updates_unsupported", "the server does not support dynamic updates"),
+}
 
 
 class DnsError(HasysError):
@@ -122,11 +129,24 @@ class _PrerequisiteFailed(DnsError):
 
 
 def _foreign_record_error(text: str) -> DnsError:
-    return DnsError(f"the record beside it says {one_line(text)[:60]!r}, which hasys never wrote")
+    return DnsError(
+        msg(
+            "dns_name.foreign_owner_record",
+            "the owner TXT record contains {text!r}, which hasys did not write",
+            text=one_line(text)[:60],
+        )
+    )
 
 
 def _alias_error(server: str, name: str) -> DnsError:
-    return DnsError(f"{name} is an alias (CNAME) at {server}: delete that record, or name what it leads to")
+    return DnsError(
+        msg(
+            "dns_name.is_alias",
+            "{name} is an alias (CNAME) on {server}; delete that record, or use the name of its target",
+            name=name,
+            server=server,
+        )
+    )
 
 
 async def query(server: str, name: str, credentials: DnsCredentials) -> NameRecords:
@@ -143,21 +163,43 @@ async def query(server: str, name: str, credentials: DnsCredentials) -> NameReco
 def parse_dig_output(server: str, name: str, output: str) -> NameRecords:
     """Parse the output of ``dig`` for the four queries. Raise :class:`DnsError` if it shows a failure."""
     if _CLOCK_SKEW.search(output):
-        raise DnsError(f"{server}: {_CLOCK_SKEW_MESSAGE}")
+        raise DnsError(concat(server, ": ", _CLOCK_SKEW_MESSAGE))
     if _UNVERIFIED.search(output):
-        raise DnsError(f"{server} does not know the key")
+        raise DnsError(msg("dns_name.query_key_unknown", "DNS server {server} does not know the key", server=server))
     answers = re.split(r"^(?=;; ->>HEADER<<-)", output, flags=re.M)[1:]
     if len(answers) != len(_QUERY_TYPES):
-        raise DnsError(f"{server} does not answer")
+        raise DnsError(msg("dns_name.query_no_response", "DNS server {server} does not respond", server=server))
     zone, values, aliases, existing = "", dict[str, list[str]](), set[str](), set[str]()
     for rtype, answer in zip(_QUERY_TYPES, answers, strict=True):
         status, flags = _STATUS.search(answer), _FLAGS.search(answer)
         if status is not None and status[1] == "REFUSED":
-            raise DnsError(f"{server} does not have the zone of {name}, or tells this node nothing of it")
+            raise DnsError(
+                msg(
+                    "dns_name.query_refused",
+                    "DNS server {server} is not authoritative for {name}, or refuses queries from this node",
+                    server=server,
+                    name=name,
+                )
+            )
         if status is None or status[1] not in ("NOERROR", "NXDOMAIN"):
-            raise DnsError(f"{server} answers {status[1] if status else 'nothing that dig understands'}")
+            raise DnsError(
+                msg("dns_name.query_failed", "DNS server {server} returned {rcode}", server=server, rcode=status[1])
+                if status
+                else msg(
+                    "dns_name.invalid_response",
+                    "dig cannot parse the response of DNS server {server}",
+                    server=server,
+                )
+            )
         if flags is None or "aa" not in flags[1].split():
-            raise DnsError(f"{server} does not have the zone of {name}")
+            raise DnsError(
+                msg(
+                    "dns_name.zone_missing",
+                    "DNS server {server} is not authoritative for {name}",
+                    server=server,
+                    name=name,
+                )
+            )
         records = [
             (owner.rstrip(".").lower(), record_type, data.strip())
             for owner, record_type, data in _RECORD.findall(answer)
@@ -175,7 +217,11 @@ def parse_dig_output(server: str, name: str, output: str) -> NameRecords:
     if is_alias and not may_be_wildcard:
         raise _alias_error(server, name)
     if not zone and not is_alias:
-        raise DnsError(f"{server} does not have the zone of {name}")
+        raise DnsError(
+            msg(
+                "dns_name.zone_missing", "DNS server {server} is not authoritative for {name}", server=server, name=name
+            )
+        )
     return NameRecords(zone, {rtype: values[rtype] for rtype in ("A", "AAAA")}, owner_texts, may_be_wildcard, is_alias)
 
 
@@ -204,7 +250,7 @@ async def replace_records(
     raise (
         _foreign_record_error(current.owner_texts[0])
         if current.owner_texts
-        else DnsError(f"{server}: {_RCODE_MESSAGES['YXRRSET']}")
+        else DnsError(concat(server, ": ", _RCODE_MESSAGES["YXRRSET"]))
     )
 
 
@@ -214,7 +260,7 @@ async def _send_update(server: str, lines: Iterable[str], credentials: DnsCreden
     code, output = await _run(argv, credentials.environment, "\n".join((*lines, "")))
     if code:
         error_type = _PrerequisiteFailed if re.search(r"update failed: [NY]XRRSET", output) else DnsError
-        raise error_type(f"{server}: {_explain_failure(output)}")
+        raise error_type(concat(server, ": ", _explain_failure(output)))
 
 
 def build_update(
@@ -259,12 +305,15 @@ def _explain_failure(output: str) -> str:
     if _CLOCK_SKEW.search(output):
         return _CLOCK_SKEW_MESSAGE
     if _BAD_KEY.search(output):
-        return "it does not know the key"
+        return msg("dns_name.update_key_unknown", "the server does not know the key")
     failed = re.search(r"update failed: (\w+)", output)
     if failed is not None:
         return _RCODE_MESSAGES.get(failed[1], failed[1])
     return (
-        "it does not answer" if _UNREACHABLE.search(output) else one_line(output)[:200] or "nsupdate does not say why"
+        msg("dns_name.update_no_response", "the server does not respond")
+        if _UNREACHABLE.search(output)
+        else one_line(output)[:200]
+        or msg("dns_name.update_failed_silently", "nsupdate failed without an error message")
     )
 
 
@@ -276,9 +325,22 @@ async def _run(argv: Sequence[str], environment: Mapping[str, str], input_text: 
                 argv, 2 * TIMEOUT_SECONDS, stdin=stdin, environment={"LC_ALL": "C", **environment}
             )
     except FileNotFoundError:
-        raise DnsError(f"{argv[0]} {NOT_INSTALLED_MESSAGE}") from None
+        raise DnsError(
+            msg(
+                "dns_name.tool_not_installed",
+                "{program} is not installed on this node; run 'apt install bind9-dnsutils'",
+                program=argv[0],
+            )
+        ) from None
     except OSError as e:
         raise DnsError(f"{argv[0]}: {e.strerror}") from None
     if code is None:
-        raise DnsError(f"{argv[0]} did not end within {2 * TIMEOUT_SECONDS:g} s")
+        raise DnsError(
+            msg(
+                "dns_name.tool_timeout",
+                "{program} timed out after {seconds:g} s",
+                program=argv[0],
+                seconds=2 * TIMEOUT_SECONDS,
+            )
+        )
     return code, output

@@ -19,6 +19,7 @@ import anyio
 from hasys.api.schema.protobuf_conversion import seconds_of
 from hasys.config import endpoint
 from hasys.model.errors import HasysError
+from hasys.model.text import msg
 from hasys.resources import spec_defaults
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.driver import Driver, DriverContext, FenceTarget, State, TemporaryError
@@ -157,7 +158,9 @@ class LoadBalancerDriver(Driver):
             while True:
                 await anyio.sleep(RECONCILE_SECONDS)
                 if await self._reconcile():
-                    self.context.record_event("DriftRepaired", "somebody had changed its rules of IPVS")
+                    self.context.record_event(
+                        "DriftRepaired", msg("load_balancer.rules_changed", "the IPVS rules were changed outside hasys")
+                    )
 
     async def _start(self) -> None:
         """Load IPVS, work out which servers start out excluded, and apply the rules."""
@@ -256,7 +259,13 @@ class LoadBalancerDriver(Driver):
     def _report(self) -> None:
         problems = sorted(problem for problem in self._unhealthy.values() if problem)
         summary = (
-            f"no new clients for {len(problems)} of {len(self._desired.servers)} servers: {problems[0]}"
+            msg(
+                "load_balancer.servers_unhealthy",
+                "{count} of {total} servers get no new clients: {reason}",
+                count=len(problems),
+                total=len(self._desired.servers),
+                reason=problems[0],
+            )
             if problems
             else ""
         )

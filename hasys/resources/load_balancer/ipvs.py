@@ -19,6 +19,7 @@ from typing import Any, NamedTuple
 
 from anyio import to_thread
 
+from hasys.model.text import msg
 from hasys.resources.driver import PermanentError, TemporaryError
 from hasys.resources.system_commands import CommandHung, CommandRunner
 
@@ -160,12 +161,24 @@ class KernelIpvs(Ipvs):
         if not _is_loaded():
             await self._modprobe("ip_vs")
         if not _is_loaded():
-            raise PermanentError("the kernel of this node has no IPVS: it needs the module ip_vs")
+            raise PermanentError(
+                msg(
+                    "load_balancer.ipvs_missing",
+                    "the kernel of this node has no IPVS support; the ip_vs module is required",
+                )
+            )
 
     async def preflight_error(self) -> str:
         """Return why this node cannot run a load balancer, or "" if it can. The module is not loaded."""
         available = _is_loaded() or await self._modprobe("--dry-run", "ip_vs")
-        return "" if available else "the kernel of this node has no IPVS: it needs the module ip_vs"
+        return (
+            ""
+            if available
+            else msg(
+                "load_balancer.ipvs_missing",
+                "the kernel of this node has no IPVS support; the ip_vs module is required",
+            )
+        )
 
     async def _modprobe(self, *args: str) -> bool:
         try:

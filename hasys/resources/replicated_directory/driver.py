@@ -12,14 +12,10 @@ from typing import Protocol
 
 from hasys.directories.control_protocol import Role
 from hasys.directories.control_protocol import State as WorkerState
+from hasys.model.text import msg
 from hasys.resources.application.service_interface import ServicePaths
 from hasys.resources.driver import CgroupTarget, Driver, DriverContext, FenceTarget, FuseTarget, State
 from hasys.v1 import objects_pb2 as pb
-
-RESTART_REQUIRED_MESSAGE = (
-    "it is new, and is replicated when the group starts again, with the files that lie there: "
-    "hasys stop {group}, then hasys start {group} --to {node}"
-)
 
 
 class WorkerHandle(Protocol):
@@ -84,7 +80,13 @@ class ReplicatedDirectoryDriver(Driver):
         else:
             self.set_state(
                 State.STARTING,
-                RESTART_REQUIRED_MESSAGE.format(group=self.context.instance.group, node=self.context.instance.node),
+                msg(
+                    "replicated_directory.restart_required",
+                    "the directory is new; replication begins at the group's next start, with the files on that "
+                    "node; run 'hasys stop {group}', then 'hasys start {group} --to {node}'",
+                    group=self.context.instance.group,
+                    node=self.context.instance.node,
+                ),
             )
 
     async def stop(self, *, force: bool) -> None:

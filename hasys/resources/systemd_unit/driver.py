@@ -25,6 +25,7 @@ from pathlib import Path
 import anyio
 
 from hasys.api.schema.protobuf_conversion import seconds_of
+from hasys.model.text import concat, join_texts, msg
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.graceful_stop import DEFAULT_GRACE_SECONDS, terminate
 from hasys.resources.application.service_interface import Service, ServiceExit, ServicePaths, ServiceStatus, StartFailed
@@ -130,14 +131,22 @@ class SystemdService(Service):
         with anyio.move_on_after(self._start_timeout):
             code, output = await self._systemctl.call("start", "--", *enabled_triggers, self._unit, timeout=math.inf)
         if code and not output:
-            output = f"did not start within {self._start_timeout:g} s"
+            output = msg(
+                "systemd_unit.start_timeout", "did not start within {seconds:g} s", seconds=self._start_timeout
+            )
             await self.stop_gracefully()  # The next start would join this job and might wait forever.
         if code:
             await self._capture_journal()
-            raise StartFailed(f"{self._unit}: {output}", code)
+            raise StartFailed(concat(self._unit, ": ", output), code)
         status = await self._query_unit()
         if status["ConditionResult"] == "no" and not status.is_active_or_pending:
-            raise StartFailed(f"{self._unit} was not started: a Condition...= of the unit does not hold on this node")
+            raise StartFailed(
+                msg(
+                    "systemd_unit.condition_failed",
+                    "{unit} was not started because one of its Condition...= checks failed on this node",
+                    unit=self._unit,
+                )
+            )
         await self._update_cgroup(status)
         if error := await self._check_cgroup(status):
             await self.stop_gracefully()
@@ -150,9 +159,12 @@ class SystemdService(Service):
         again = await self._query_unit()  # The cgroup also vanishes briefly when the unit exits or restarts.
         if again["SubState"] != "running" or (self._cgroup_root / again.cgroup_path(self._unit)).is_dir():
             return ""
-        return (
-            f"{self._unit} has no cgroup below {self._cgroup_root}, so a fence could not kill it: "
-            "boot with systemd.unified_cgroup_hierarchy=1"
+        return msg(
+            "systemd_unit.no_cgroup",
+            "{unit} has no cgroup below {path}, so a fence could not kill it; boot with "
+            "systemd.unified_cgroup_hierarchy=1",
+            unit=self._unit,
+            path=self._cgroup_root,
         )
 
     async def _expedite_exit(self) -> None:
@@ -228,14 +240,30 @@ class SystemdService(Service):
             status = await self._query_unit()
         except TemporaryError as e:
             if not self.paths.cgroup.is_populated():
-                return ServiceExit(f"no process of {self._unit} is left; {e}")
+                return ServiceExit(
+                    msg(
+                        "systemd_unit.no_processes_left",
+                        "all processes of {unit} have exited; {error}",
+                        unit=self._unit,
+                        error=e,
+                    )
+                )
             self._set_message(str(e))
             return None
         if status.is_restarting or status.is_exiting or not status.is_active_or_pending:
             exit_status = status["ExecMainStatus"]
             code = int(exit_status) if exit_status.isdecimal() else None
             await self._capture_journal()
-            return ServiceExit(f"{self._unit} is {status['ActiveState']} ({status['Result'] or 'unknown'})", code)
+            return ServiceExit(
+                msg(
+                    "systemd_unit.not_active",
+                    "{unit} is {active_state} ({result})",
+                    unit=self._unit,
+                    active_state=status["ActiveState"],
+                    result=status["Result"] or "unknown",
+                ),
+                code,
+            )
         try:
             await self._reconcile_unit(status)
         except (PermanentError, TemporaryError) as e:  # The unit still serves, so report and retry.
@@ -256,10 +284,11 @@ class SystemdService(Service):
         if await self._install_drop_in(status):
             status = await self._query_unit()
         self._triggers = self._triggers or await self._triggers_of(status)
-        risks = "; ".join(
+        risks = join_texts(
+            "; ",
             filter(
                 None, (await self._check_cgroup(status), *unit_checks_and_drop_in.find_risks(status, self._triggers))
-            )
+            ),
         )
         self._set_message(risks)
         if risks not in ("", self._risks):
@@ -300,7 +329,12 @@ class SystemdService(Service):
                 *stop_args, *status.get_list("TriggeredBy"), self._unit, timeout=math.inf
             )
             return f"{self._unit}: {output}" if code else ""
-        return f"{self._unit} did not stop within {self._stop_timeout:g} s: killed"
+        return msg(
+            "systemd_unit.killed_after_timeout",
+            "{unit} was killed because it did not stop within {seconds:g} s",
+            unit=self._unit,
+            seconds=self._stop_timeout,
+        )
 
     async def _is_node_stopping(self) -> bool:
         """Return whether the unit of this node is being stopped or is about to be."""
@@ -322,7 +356,9 @@ class SystemdService(Service):
                 await terminate(self.paths.cgroup, signal.SIGTERM, self._stop_timeout)
         if self.paths.cgroup.is_populated():
             self.paths.cgroup.kill()
-            raise TemporaryError(f"processes of {self._unit} are still there")
+            raise TemporaryError(
+                msg("systemd_unit.processes_remain", "processes of {unit} are still running", unit=self._unit)
+            )
         self._allow_start()
         self.paths.delete_record()
         return error
@@ -374,7 +410,7 @@ async def clean_up_after_fence(systemctl: Systemctl, records: Iterable[Mapping[s
             try:
                 await systemctl.call("stop", "--", *_recorded_triggers(record), unit)
             except TemporaryError as e:
-                log.warning("%s stays forbidden to systemd: %s", unit, e)
+                log.warning("cannot stop %s, so systemd remains blocked from starting it: %s", unit, e)
             else:
                 _retarget_start_link(systemctl, unit, Path("/"))
 

@@ -8,6 +8,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from hasys.model.text import concat, msg
 from hasys.resources.driver import TemporaryError
 from hasys.resources.system_commands import CommandHung, CommandRunner
 
@@ -131,7 +132,9 @@ class Systemctl:
     def availability_error(self) -> str:
         """Return why systemd is not available on this node, or "" if it is."""
         return (
-            "" if self.runtime_dir.is_dir() else "systemd is not process 1 on this node: a SystemdUnit cannot run here"
+            ""
+            if self.runtime_dir.is_dir()
+            else msg("systemd_unit.no_systemd", "a SystemdUnit cannot run on this node because systemd is not PID 1")
         )
 
     async def show(self, *units: str) -> Sequence[UnitStatus]:
@@ -173,7 +176,14 @@ class Systemctl:
         except OSError as e:
             raise TemporaryError(f"{self.program}: {e.strerror}") from None
         except CommandHung as e:
-            raise TemporaryError(f"systemctl {args[0]}: {e}") from None
+            raise TemporaryError(concat("systemctl ", args[0], ": ", e)) from None
         if code is None:
-            raise TemporaryError(f"systemd does not answer: systemctl {args[0]} took more than {timeout:g} s")
+            raise TemporaryError(
+                msg(
+                    "systemd_unit.systemctl_timeout",
+                    "systemd is not responding: systemctl {command} timed out after {seconds:g} s",
+                    command=args[0],
+                    seconds=timeout,
+                )
+            )
         return code, output

@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
+from hasys.model.text import msg
 from hasys.resources.systemd_unit.systemctl import UnitStatus
 
 DROP_IN_NAME = "zzz-hasys.conf"
@@ -14,11 +15,6 @@ DROP_IN_NAME = "zzz-hasys.conf"
 This name sorts after ``override.conf``, which ``systemctl edit`` writes.
 """
 
-_LOAD_STATE_FIXES = {
-    "masked": "systemctl unmask {unit}",
-    "bad-setting": "systemd-analyze verify {unit} says what systemd refuses",
-    "error": "systemctl status {unit} says why",
-}
 """The suggested fix for each ``LoadState``."""
 _POSTGRESQL_UNIT = re.compile(r"postgresql@(\d+(?:\.\d+)?)-(.+)\.service")
 
@@ -30,14 +26,26 @@ def find_obstacle(unit: str, status: UnitStatus, generator_link: Path | None) ->
     """
     load_state = status["LoadState"]
     if load_state != "loaded":
-        fix = _LOAD_STATE_FIXES.get(load_state, "install it there").format(unit=unit)
-        return f"{unit} is {load_state or 'unknown'} on this node: {fix}"
+        return msg(
+            "systemd_unit.not_loaded",
+            "{unit} is {load_state} on this node; {advice}",
+            unit=unit,
+            load_state=load_state or "unknown",
+            advice=_load_state_advice(unit, load_state),
+        )
     if is_enabled(status):
-        return f"{unit} would start at boot on every node: {_disable_advice(unit, status, generator_link)}"
+        return msg(
+            "systemd_unit.enabled_at_boot",
+            "{unit} would start at boot on every node; {advice}",
+            unit=unit,
+            advice=_disable_advice(unit, status, generator_link),
+        )
     if status["Type"] == "oneshot" and status["RemainAfterExit"] == "no":
-        return (
-            f"{unit} runs to its end, and nothing of it is left to keep up (Type=oneshot): make it a Command, "
-            "or give it RemainAfterExit=yes"
+        return msg(
+            "systemd_unit.oneshot",
+            "{unit} exits when it is done and leaves nothing to supervise (Type=oneshot); use a Command "
+            "resource, or set RemainAfterExit=yes",
+            unit=unit,
         )
     return ""
 
@@ -47,17 +55,33 @@ def is_enabled(status: UnitStatus) -> bool:
     return status["UnitFileState"] in ("enabled", "enabled-runtime")
 
 
+def _load_state_advice(unit: str, load_state: str) -> str:
+    if load_state == "masked":
+        return msg("systemd_unit.advice_unmask", "run 'systemctl unmask {unit}'", unit=unit)
+    if load_state == "bad-setting":
+        return msg("systemd_unit.advice_verify", "run 'systemd-analyze verify {unit}' to find the error", unit=unit)
+    if load_state == "error":
+        return msg("systemd_unit.advice_status", "run 'systemctl status {unit}' for details", unit=unit)
+    return msg("systemd_unit.advice_install", "install the unit")
+
+
 def _disable_advice(unit: str, status: UnitStatus, generator_link: Path | None) -> str:
     if generator_link is None:
-        return f"systemctl disable {'--runtime ' if status['UnitFileState'] == 'enabled-runtime' else ''}{unit}"
+        flags = "--runtime " if status["UnitFileState"] == "enabled-runtime" else ""
+        return msg("systemd_unit.advice_disable", "run '{command}'", command=f"systemctl disable {flags}{unit}")
     cluster = _POSTGRESQL_UNIT.fullmatch(status["Id"] or unit)
     if cluster:
         file = f"/etc/postgresql/{cluster[1]}/{cluster[2]}/start.conf"
-        return f"write 'manual' into {file} instead of 'auto', then systemctl daemon-reload"
-    return (
-        f"a generator of systemd enables it ({generator_link}), which 'systemctl disable' does not change: "
-        "switch it off in "
-        "what that generator reads, then systemctl daemon-reload"
+        return msg(
+            "systemd_unit.advice_start_conf",
+            "replace 'auto' with 'manual' in {path}, then run 'systemctl daemon-reload'",
+            path=file,
+        )
+    return msg(
+        "systemd_unit.advice_generator",
+        "a systemd generator enables it ({path}), so 'systemctl disable' has no effect; disable it in the "
+        "generator's configuration, then run 'systemctl daemon-reload'",
+        path=generator_link,
     )
 
 
@@ -66,15 +90,31 @@ def find_risks(status: UnitStatus, triggers: Iterable[UnitStatus]) -> list[str]:
     risks = []
     if status["Restart"] not in ("", "no"):
         overriding = [path for path in status.get_list("DropInPaths") if Path(path).name > DROP_IN_NAME]
-        location = f" in {overriding[-1]}" if overriding else ""
-        risks.append(f"systemd restarts it behind hasys (Restart={status['Restart']}{location}): take that line out")
+        location = f", {overriding[-1]}" if overriding else ""
+        risks.append(
+            msg(
+                "systemd_unit.restart_configured",
+                "systemd restarts the unit independently of hasys ({setting}); remove that setting",
+                setting=f"Restart={status['Restart']}{location}",
+            )
+        )
     if status["SubState"] == "exited" and not status["ControlGroup"]:
         parts = [name for name in status.get_list("ConsistsOf") if name.endswith(".service")]
-        instead = f": use {' or '.join(parts)} instead" if parts else ""
-        risks.append(f"it has no process of its own, so it would never fail and never be fenced{instead}")
+        risk = msg(
+            "systemd_unit.no_own_process", "the unit has no process of its own, so it can neither fail nor be fenced"
+        )
+        if parts:
+            risk += "; " + msg(
+                "systemd_unit.advice_use_parts", "use one of these instead: {names}", names=", ".join(parts)
+            )
+        risks.append(risk)
     risks += [
-        f"{trigger['Id']} starts it on every node, also where the group is not: systemctl disable {trigger['Id']}; "
-        f"if the service needs it, write Requires={trigger['Id']} into its unit"
+        msg(
+            "systemd_unit.trigger_enabled",
+            "{trigger} starts the unit on every node, even where the group is not running; run 'systemctl "
+            "disable {trigger}', and if the service needs it, add Requires={trigger} to the unit",
+            trigger=trigger["Id"],
+        )
         for trigger in triggers
         if is_enabled(trigger)
     ]

@@ -25,6 +25,7 @@ from anyio import to_thread
 
 from hasys.linux import netlink
 from hasys.linux.netlink import InterfaceAddress, Link, RouteNetlink
+from hasys.model.text import msg
 from hasys.resources.driver import PermanentError, TemporaryError
 from hasys.resources.virtual_ip import source_address_avoidance, tcp_reset
 from hasys.resources.virtual_ip.netlink_listener import POLL_SECONDS, POLLS_PER_WAIT, NetlinkListener
@@ -65,9 +66,16 @@ class _AddressWrite:
     done: anyio.Event = field(default_factory=anyio.Event)
     error: Exception | None = None
 
-    def __str__(self) -> str:
-        verb, preposition = ("add", "to") if self.present else ("remove", "from")
-        return f"{verb} {self.assigned.address} {preposition} {self.assigned.interface}"
+    def describe(self) -> str:
+        """Describe the write as an action that can follow "cannot" in a message."""
+        address, interface = self.assigned.address, self.assigned.interface
+        return (
+            msg("virtual_ip.action_add", "add {address} to {interface}", address=address, interface=interface)
+            if self.present
+            else msg(
+                "virtual_ip.action_remove", "remove {address} from {interface}", address=address, interface=interface
+            )
+        )
 
 
 class AddressTable:
@@ -153,7 +161,11 @@ class AddressTable:
     async def add(self, assigned: AssignedAddress) -> None:
         """Add the address unless it is already present. Raise ``PermanentError`` or ``TemporaryError`` on failure."""
         if assigned.interface not in self._links:
-            raise TemporaryError(f"interface {assigned.interface} does not exist")
+            raise TemporaryError(
+                msg(
+                    "virtual_ip.interface_missing", "interface {interface} does not exist", interface=assigned.interface
+                )
+            )
         await self._submit(_AddressWrite(assigned, present=True))
 
     async def remove(self, assigned: AssignedAddress, *, reset_connections: bool = False) -> None:
@@ -185,11 +197,13 @@ class AddressTable:
         """Apply all queued writes in order, as one batch."""
         batch, self._queue = self._queue, []
         for write in batch:
-            write.error = TemporaryError(f"cannot {write}: interrupted")
-        suffix = f" and {len(batch) - 1} more" if len(batch) > 1 else ""
+            write.error = TemporaryError(
+                msg("virtual_ip.netlink_interrupted", "cannot {action}: interrupted", action=write.describe())
+            )
+        suffix = msg("virtual_ip.action_more", " and {count} more", count=len(batch) - 1) if len(batch) > 1 else ""
         try:
             codes = await self._call_netlink(
-                lambda rtnetlink: self._apply_batch(rtnetlink, batch), f"{batch[0]}{suffix}"
+                lambda rtnetlink: self._apply_batch(rtnetlink, batch), batch[0].describe() + suffix
             )
         except (PermanentError, TemporaryError) as e:
             for write in batch:
@@ -200,7 +214,14 @@ class AddressTable:
                 write.error = None
                 if code:
                     error_type = PermanentError if code in PERMANENT_ERRNOS else TemporaryError
-                    write.error = error_type(f"cannot {write}: {_explain_errno(write.assigned, code)}")
+                    write.error = error_type(
+                        msg(
+                            "virtual_ip.netlink_failed",
+                            "cannot {action}: {error}",
+                            action=write.describe(),
+                            error=_explain_errno(write.assigned, code),
+                        )
+                    )
                 elif write.present:
                     assigned.add(write.assigned)
                 else:
@@ -267,11 +288,15 @@ class AddressTable:
                 self._update_links(
                     {
                         link.name: link
-                        for link in await self._call_netlink(lambda _: list_interfaces(), "list interfaces")
+                        for link in await self._call_netlink(
+                            lambda _: list_interfaces(), msg("virtual_ip.action_list_interfaces", "list interfaces")
+                        )
                     }
                 )
             names = {link.index: link.name for link in self._links.values()}
-            dump = await self._call_netlink(self._dump_addresses, "list addresses")
+            dump = await self._call_netlink(
+                self._dump_addresses, msg("virtual_ip.action_list_addresses", "list addresses")
+            )
             current = {
                 AssignedAddress(names[entry.index], entry.address, entry.prefix): entry
                 for entry in dump
@@ -311,7 +336,7 @@ class AddressTable:
                 await self.refresh(links=links)
             except TemporaryError as e:
                 if not self.error:
-                    log.warning("%s: asked again until it answers", e)
+                    log.warning("%s; retrying until the kernel responds", e)
                 self.error, links = str(e), True
                 await anyio.sleep(RETRY_SECONDS)
             else:
@@ -347,7 +372,7 @@ class AddressTable:
         try:
             return hint.result()
         except OSError as e:
-            log.warning("cannot hear of changes of addresses: %s", e.strerror or e)
+            log.warning("cannot receive address change notifications: %s", e.strerror or e)
             await anyio.sleep(RETRY_SECONDS)
             return True
 
@@ -389,7 +414,14 @@ class AddressTable:
                 return await to_thread.run_sync(self._run_in_thread, operation, description, abandon_on_cancel=True)
         except TimeoutError:
             self._netlink = None  # The stuck thread keeps the old socket.
-            raise TemporaryError(f"the kernel did not {description} within {NETLINK_TIMEOUT_SECONDS:g} s") from None
+            raise TemporaryError(
+                msg(
+                    "virtual_ip.netlink_timeout",
+                    "cannot {action}: the kernel did not respond within {seconds:g} s",
+                    action=description,
+                    seconds=NETLINK_TIMEOUT_SECONDS,
+                )
+            ) from None
 
     def _run_in_thread(self, operation: Callable[[RouteNetlink], T], description: str) -> T:
         rtnetlink, self._netlink = self._netlink, None
@@ -399,7 +431,9 @@ class AddressTable:
         except OSError as e:
             if rtnetlink is not None:
                 rtnetlink.close()
-            raise TemporaryError(f"cannot {description}: {e.strerror or e}") from None
+            raise TemporaryError(
+                msg("virtual_ip.netlink_failed", "cannot {action}: {error}", action=description, error=e.strerror or e)
+            ) from None
         other, self._netlink = self._netlink, rtnetlink
         if other is not None:  # Left by a retry that started because this call was slow.
             other.close()
@@ -428,7 +462,15 @@ class AddressTable:
 def _explain_errno(assigned: AssignedAddress, code: int) -> str:
     """Return the kernel's error text, or the underlying cause where that text would not help."""
     if ":" in assigned.address and code == errno.EACCES:
-        return f"IPv6 is off there: echo 0 >/proc/sys/net/ipv6/conf/{assigned.interface}/disable_ipv6"
+        return msg(
+            "virtual_ip.ipv6_disabled",
+            "IPv6 is disabled on the interface; run 'echo 0 >/proc/sys/net/ipv6/conf/{interface}/disable_ipv6'",
+            interface=assigned.interface,
+        )
     if ":" in assigned.address and code in (errno.EINVAL, errno.EOPNOTSUPP):
-        return "IPv6 is off there: it needs an MTU of at least 1280, and a kernel that was not started without it"
+        return msg(
+            "virtual_ip.ipv6_unavailable",
+            "IPv6 is unavailable on the interface; it requires an MTU of at least 1280 and a kernel booted "
+            "with IPv6 enabled",
+        )
     return os.strerror(code)

@@ -20,6 +20,7 @@ import anyio
 from hasys.api.schema.protobuf_conversion import seconds_of
 from hasys.api.schema.virtual_ip_interfaces import interface_on
 from hasys.linux.netlink import INFINIBAND, Link
+from hasys.model.text import msg
 from hasys.resources import spec_defaults
 from hasys.resources.driver import AddressTarget, Driver, DriverContext, FenceTarget, RelayTarget, State, TemporaryError
 from hasys.resources.virtual_ip import announce
@@ -77,8 +78,14 @@ class LinkChecker:
         if self._lost_at is None:
             self._lost_at = now
         if link is None:
-            return f"interface {self._name} does not exist", max(0.0, self._lost_at + LINK_GRACE_SECONDS - now)
-        return f"interface {self._name} is down: ip link set {self._name} up", 0.0
+            return msg(
+                "virtual_ip.interface_missing", "interface {interface} does not exist", interface=self._name
+            ), max(0.0, self._lost_at + LINK_GRACE_SECONDS - now)
+        return msg(
+            "virtual_ip.interface_down",
+            "interface {interface} is down; run 'ip link set {interface} up'",
+            interface=self._name,
+        ), 0.0
 
     def reset(self) -> None:
         """Reset the grace period when the resource stops, so that it begins again at the next start."""
@@ -201,7 +208,11 @@ class VirtualIPDriver(Driver):
             self._schedule.started_at = None  # Announce again when the link is back.
             # This is not a failure of the resource. The leader decides whether another node is better.
             tolerated = grace > 0 and self.condition.state is State.RUNNING
-            self.set_state(State.RUNNING if tolerated else State.STARTING, f"waiting: {error}", degraded=False)
+            self.set_state(
+                State.RUNNING if tolerated else State.STARTING,
+                msg("resource.waiting_because", "waiting: {reason}", reason=error),
+                degraded=False,
+            )
             return grace if tolerated else None
         try:
             await self._ensure_address()
@@ -215,7 +226,12 @@ class VirtualIPDriver(Driver):
             self._announce_if_due(now)
         due, claim_ends = self._schedule.next_due(), self._claimed_at + CLAIM_DEGRADED_SECONDS
         if now < claim_ends:
-            claim = f"the machine {self._claimant} also answers for {self.desired.address}; remove the address there"
+            claim = msg(
+                "virtual_ip.address_conflict",
+                "host {mac} also answers for {address}; remove the address from that host",
+                mac=self._claimant,
+                address=self.desired.address,
+            )
             self.set_state(State.RUNNING, claim, degraded=True)
             due = min(due or claim_ends, claim_ends)
         else:
@@ -228,12 +244,23 @@ class VirtualIPDriver(Driver):
         for assigned in assignments:
             if assigned != self.desired:
                 await self._addresses.remove(assigned)
-                message = f"{assigned.address}/{assigned.prefix} was on {assigned.interface}"
+                message = msg(
+                    "virtual_ip.foreign_address",
+                    "{address}/{prefix} was assigned to {interface}",
+                    address=assigned.address,
+                    prefix=assigned.prefix,
+                    interface=assigned.interface,
+                )
                 self.context.record_event("ForeignAddressRemoved", message)
         if self.desired not in assignments:
             await self._addresses.add(self.desired)
             if self.condition.state is State.RUNNING:
-                missing = f"{self.desired.address} was missing on {self.desired.interface}"
+                missing = msg(
+                    "virtual_ip.address_was_missing",
+                    "{address} was missing from {interface}",
+                    address=self.desired.address,
+                    interface=self.desired.interface,
+                )
                 self.context.record_event("DriftRepaired", missing)
             self._schedule.started_at = None
 
@@ -268,14 +295,30 @@ class VirtualIPDriver(Driver):
         if (mac != reported_mac or is_new_claim) and now >= reported_at + CLAIM_EVENT_INTERVAL_SECONDS:
             self._reported_claim = mac, now
             self.context.record_event(
-                "AddressTaken", f"{mac} on {self.desired.interface} claims {self.desired.address}"
+                "AddressTaken",
+                msg(
+                    "virtual_ip.address_claimed",
+                    "{mac} on {interface} claims {address}",
+                    mac=mac,
+                    interface=self.desired.interface,
+                    address=self.desired.address,
+                ),
             )
 
 
 def link_warning(link: Link | None) -> str:
     """Return why an address on this link may be unreachable even though it is assigned, or ""."""
     if link is not None and not link.carrier:
-        return f"interface {link.name} has no carrier: cable or switch port"
+        return msg(
+            "virtual_ip.no_carrier",
+            "interface {interface} has no carrier; check the cable and the switch port",
+            interface=link.name,
+        )
     if link is not None and link.port_of:
-        return f"{link.name} is a port of {link.port_of}, which has its traffic: write interface: {link.port_of}"
+        return msg(
+            "virtual_ip.interface_is_port",
+            "{interface} is a port of {master}, which receives its traffic; set interface: {master}",
+            interface=link.name,
+            master=link.port_of,
+        )
     return ""

@@ -22,6 +22,7 @@ from hasys.api.schema.virtual_ip_interfaces import interface_on
 from hasys.linux.netlink import ETHERNET, Link
 from hasys.model import compat
 from hasys.model.farm_names import is_instance, multicast_mac
+from hasys.model.text import msg
 from hasys.resources import spec_defaults
 from hasys.resources.driver import Driver, DriverContext, FenceTarget, SharedAddressTarget, State, TemporaryError
 from hasys.resources.virtual_ip.addresses import AddressTable, AssignedAddress
@@ -135,7 +136,11 @@ class FarmInstanceIP(Driver):
         if not self.interface:
             return spec_defaults.no_interface_message(self.context.instance.node)
         return self._conflict() or (
-            "" if self._farm.seed else "this node does not know yet how the farm shares clients"
+            ""
+            if self._farm.seed
+            else msg(
+                "virtual_ip.farm_seed_unknown", "this node has not yet received the farm's client distribution settings"
+            )
         )
 
     def _lo_assignments(self) -> tuple[AssignedAddress, ...]:
@@ -146,7 +151,15 @@ class FarmInstanceIP(Driver):
     async def _ensure_address(self) -> None:
         async with self._lo_lock:
             if await self._reconcile_lo() and self.condition.state is State.RUNNING:
-                self.context.record_event("DriftRepaired", f"{self.desired.address} was missing on lo")
+                self.context.record_event(
+                    "DriftRepaired",
+                    msg(
+                        "virtual_ip.address_was_missing",
+                        "{address} was missing from {interface}",
+                        address=self.desired.address,
+                        interface="lo",
+                    ),
+                )
 
     async def _reconcile_lo(self) -> bool:
         """Add or remove the address as desired, and return whether it was added.
@@ -172,25 +185,40 @@ class FarmInstanceIP(Driver):
         if error:
             self._close_probe()
             if not (grace > 0 and self.condition.state is State.RUNNING):
-                self.set_state(State.STARTING, f"waiting: {error}")
+                self.set_state(State.STARTING, msg("resource.waiting_because", "waiting: {reason}", reason=error))
             return
         link = self._addresses.link(self.interface)
         if link is None or self.spec.way_in == pb.Balancer:
             self.set_state(State.RUNNING, link_warning(link))
         elif link.hardware != ETHERNET:
             self.set_state(
-                State.FAILED, f"interface {link.name} is no Ethernet: write wayIn: Balancer, with one in front"
+                State.FAILED,
+                msg(
+                    "virtual_ip.not_ethernet",
+                    "interface {interface} is not Ethernet; set wayIn: Balancer and use an external load balancer",
+                    interface=link.name,
+                ),
             )
         elif (silent_nodes := self._silent_nodes(link, now)) is None:
             self.set_state(State.RUNNING, link_warning(link) or _conntrack_warning())
         elif silent_nodes:
             mac = multicast_mac(self.desired.address).hex(":")
-            cause = (
-                f"no frame for {mac} came to {link.name} from {silent_nodes}: let switches and hypervisors pass them"
+            cause = msg(
+                "virtual_ip.multicast_not_received",
+                "{interface} received no frames for {mac} from {names}; configure switches and hypervisors "
+                "to forward them",
+                interface=link.name,
+                mac=mac,
+                names=silent_nodes,
             )
             if self._probe is not None and self._probe.is_ip_blocked:
-                cause = f"multicast snooping holds clients back from {link.name}: switch it off in the bridge or switch"
-            self.set_state(State.STARTING, compat.NO_MULTICAST + cause, probing=True)
+                cause = msg(
+                    "virtual_ip.multicast_snooping",
+                    "multicast snooping blocks client traffic to {interface}; disable it on the bridge or switch",
+                    interface=link.name,
+                )
+            message = msg("virtual_ip.no_multicast", "{en_phrase}{cause}", en_phrase=compat.NO_MULTICAST, cause=cause)
+            self.set_state(State.STARTING, message, probing=True)
 
     def _silent_nodes(self, link: Link, now: float) -> str | None:
         """Exchange probes and return the names of the other nodes if none has been received for too long.
@@ -229,4 +257,9 @@ def _conntrack_warning() -> str:
         return ""
     if used < CONNTRACK_WARNING_RATIO * limit:
         return ""
-    return f"the kernel follows {used} connections of at most {limit}: raise net.netfilter.nf_conntrack_max"
+    return msg(
+        "virtual_ip.conntrack_nearly_full",
+        "the connection tracking table is nearly full ({used} of {limit}); raise net.netfilter.nf_conntrack_max",
+        used=used,
+        limit=limit,
+    )

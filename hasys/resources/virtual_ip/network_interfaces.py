@@ -11,6 +11,7 @@ import os
 from typing import Any
 
 from hasys.linux.netlink import IFF_LOWER_UP, IFF_UP, MAX_DUMP_ATTEMPTS, NLM_F_DUMP_INTR, Link
+from hasys.model.text import msg
 
 MASTER_KINDS = ("bridge", "bond", "team")
 
@@ -37,7 +38,7 @@ def list_interfaces() -> list[Link]:
                     return [_parse_link(message, names) for message in messages]
     except NetlinkError as e:
         raise OSError(e.code, os.strerror(e.code)) from None
-    raise OSError(errno.EAGAIN, "the interfaces change all the time")
+    raise OSError(errno.EAGAIN, msg("virtual_ip.interfaces_keep_changing", "the interface list keeps changing"))
 
 
 def _parse_link(message: Any, names: dict[int, str]) -> Link:
@@ -62,7 +63,12 @@ def alternative_name_fault(name: str, link: Link) -> str:
     """Return why ``name`` cannot carry a virtual IP if it is only an alternative name of the link, and else ""."""
     if name not in link.alternative_names:
         return ""
-    return f"{name} is an alternative name of interface {link.name}; write interface: {link.name}"
+    return msg(
+        "virtual_ip.alternative_name",
+        "{name} is an alternative name of interface {interface}; set interface: {interface}",
+        name=name,
+        interface=link.name,
+    )
 
 
 def _parse_mac(address: str | None) -> bytes:

@@ -48,7 +48,7 @@ def reset_connections(addresses: Iterable[str]) -> int:
                 for payload in sockets[start : start + MAX_BATCH_REQUESTS]
             ]
             if errno.EOPNOTSUPP in kernel.change(requests):
-                raise OSError(errno.EOPNOTSUPP, "this kernel ends no connections")
+                raise OSError(errno.EOPNOTSUPP, "this kernel cannot destroy sockets (CONFIG_INET_DIAG_DESTROY)")
             if time.monotonic() > deadline:
                 break
     finally:

@@ -8,6 +8,7 @@ from hasys.linux import drbd
 from hasys.linux.drbd import DrbdPaths
 from hasys.model.drbd_status import Volume
 from hasys.model.errors import HasysError
+from hasys.model.text import msg
 from hasys.resources.system_commands import CommandHung, CommandRunner
 
 STATUS_TIMEOUT_SECONDS = 10.0
@@ -40,8 +41,18 @@ class DrbdAdmin:
         if code == 0:
             return ""
         lines = [line.strip() for line in output.splitlines()]
-        error = next((line for line in reversed(lines) if line and not line.startswith("Command '")), "no reason given")
-        return f"drbdadm {role} {resource}: {error[:200]} (exit status {code})"
+        error = next(
+            (line for line in reversed(lines) if line and not line.startswith("Command '")),
+            msg("replicated_volume.no_error_output", "no error message"),
+        )
+        return msg(
+            "replicated_volume.drbdadm_failed",
+            "drbdadm {command} {resource}: {output} (exit status {status})",
+            command=role,
+            resource=resource,
+            output=error[:200],
+            status=code,
+        )
 
     async def demote_stray(
         self, resource: str, device: str, kill_holders: Callable[[], Awaitable[object]] | None = None
@@ -61,16 +72,34 @@ class DrbdAdmin:
                 error = await self.set_role("secondary", resource, DEMOTE_TIMEOUT_SECONDS)
         except HasysError:  # The volume is down, or its state is unknown.
             return ""
-        return f"{resource} was Primary" + (f" and stays so: {error}" if error else "")
+        return msg("replicated_volume.stray_primary", "{resource} was Primary", resource=resource) + (
+            ("; " + msg("replicated_volume.demote_failed", "cannot demote it: {error}", error=error)) if error else ""
+        )
 
     async def _run(self, argv: tuple[str, ...], timeout: float = STATUS_TIMEOUT_SECONDS) -> tuple[int | None, str]:
         """Run a DRBD tool. Raise ``HasysError`` on a timeout; a process that hangs in the kernel is abandoned."""
         try:
             code, output = await self._runner.run(argv, timeout)
         except CommandHung as e:
-            raise HasysError(f"an earlier question to DRBD ({e})") from None
+            raise HasysError(
+                msg("replicated_volume.command_hung", "an earlier DRBD command is hanging ({error})", error=e)
+            ) from None
         except OSError as e:
-            raise HasysError(f"{argv[0]}: {e.strerror}: install drbd-utils on this node") from None
+            raise HasysError(
+                msg(
+                    "replicated_volume.tool_missing",
+                    "cannot run {program}: {error}; install drbd-utils on this node",
+                    program=argv[0],
+                    error=e.strerror,
+                )
+            ) from None
         if code is None:
-            raise HasysError(f"{argv[0]} did not answer within {timeout:g} s")
+            raise HasysError(
+                msg(
+                    "replicated_volume.command_timeout",
+                    "{program} timed out after {seconds:g} s",
+                    program=argv[0],
+                    seconds=timeout,
+                )
+            )
         return code, output

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.kinds import replicated_volume, shared_disk
+from hasys.model.text import msg
 from hasys.resources.driver import Driver, DriverContext
 from hasys.resources.implementation import (
     SWITCHOVER_HINT,
@@ -22,7 +23,11 @@ if TYPE_CHECKING:
 
 async def _check_device(resource: pb.SharedDisk, context: PreflightContext) -> str:
     if context.independent and not context.host.mounts.disk(resource.spec.device).number:
-        return f"{resource.spec.device} is no block device on this node: connect it or correct spec.device"
+        return msg(
+            "shared_disk.not_block_device",
+            "{device} is not a block device on this node; attach it or correct spec.device",
+            device=resource.spec.device,
+        )
     return ""
 
 
@@ -35,7 +40,11 @@ def _create_volume_driver(resource: pb.ReplicatedVolume, context: DriverContext,
 
 
 def _drill_obstacle(resource: pb.SharedDisk | pb.ReplicatedVolume) -> str:
-    return f"its files can be seen on one node at a time; {SWITCHOVER_HINT}"
+    return msg(
+        "shared_disk.drill_unsupported",
+        "its file system can be mounted on only one node at a time; {advice}",
+        advice=SWITCHOVER_HINT,
+    )
 
 
 SHARED_DISK = Implementation(

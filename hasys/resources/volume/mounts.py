@@ -18,6 +18,7 @@ from hasys.linux.disks.device import Disk
 from hasys.linux.disks.related_mounts import is_mount_of
 from hasys.model import compat, mount_table
 from hasys.model.mount_table import Mount
+from hasys.model.text import msg
 from hasys.resources.system_commands import CommandHung, CommandRunner
 
 PROBE_TIMEOUT_SECONDS = 1.0
@@ -89,13 +90,17 @@ class MountManager:
         for path in await self._claimed_devices({device, *aliases}):
             upper = non_process_holders.claiming_device(devices.number_of(path))
             if upper:
-                return f"it belongs to {upper}: name that one as spec.device"
+                return msg(
+                    "shared_disk.claimed_by_device",
+                    "it is part of {device}; use that device as spec.device",
+                    device=upper,
+                )
             points = [m.point for m in self.table() if is_mount_of(m, {devices.number_of(path)}, devices.number_of)]
-            alias_note = "" if path == device else f" as {path}"
+            alias_note = "" if path == device else (" " + msg("shared_disk.claim_alias", "(as {path})", path=path))
             return (
-                f"mounted{alias_note} on {', '.join(points[:3])}"
+                (msg("shared_disk.claim_mounted", "mounted on {paths}", paths=", ".join(points[:3])) + alias_note)
                 if points
-                else f"claimed{alias_note}, and mounted nowhere here"
+                else (msg("shared_disk.claim_exclusive", "opened exclusively but not mounted here") + alias_note)
             )
         return ""
 
@@ -152,7 +157,9 @@ class MountManager:
         code, output = await self._run((sys.executable, "-I", "-m", "hasys.guard.unmount", *options, disk.path, point))
         if code == 0:
             return UnmountResult()
-        lines = output.strip().splitlines() or ["its unmount waits for the disk"]
+        lines = output.strip().splitlines() or [
+            msg("shared_disk.unmount_blocked_on_io", "the unmount is waiting for the disk")
+        ]
         blocker = lines[-1][:MAX_ERROR_CHARS]
         return UnmountResult(blocker, mount_table.PROCESSES_LINE in lines or compat.has_processes(blocker))
 
@@ -188,9 +195,13 @@ class MountManager:
         if current in ("", disk.current_number, *devices.aliases(disk.current_number)):
             return ""
         mounted = devices.node_path(disk.current_number)
-        return (
-            f"{disk.path} is another disk now, {devices.node_path(current)}: {mounted} is mounted, "
-            "let it lead there again"
+        return msg(
+            "shared_disk.path_renamed",
+            "{path} now refers to another disk, {current}, but {mounted} is mounted; make the path refer "
+            "to the mounted disk again",
+            path=disk.path,
+            current=devices.node_path(current),
+            mounted=mounted,
         )
 
     async def _run(self, argv: tuple[str, ...], timeout: float | None = None) -> tuple[int | None, str]:

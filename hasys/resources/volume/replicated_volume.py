@@ -23,6 +23,7 @@ from hasys.api.schema.protobuf_conversion import seconds_of
 from hasys.linux.drbd import VolumeDown
 from hasys.model.drbd_status import FAILED_DISK_STATES, Volume
 from hasys.model.errors import HasysError
+from hasys.model.text import concat, msg
 from hasys.resources.driver import DriverContext, PermanentError, TemporaryError
 from hasys.resources.volume.drbd import DrbdAdmin
 from hasys.resources.volume.in_sync_replicas import InSyncRecorder
@@ -69,14 +70,29 @@ class DrbdReplica:
         deadline = anyio.current_time() + self._timeout
         while error := await self._try_promote():
             if anyio.current_time() >= deadline:
-                raise PermanentError(f"{self.resource} is not promoted: {error} (for {self._timeout:g} s)")
-            on_wait(f"waiting: {self.resource}: {error}")
+                raise PermanentError(
+                    msg(
+                        "replicated_volume.promote_timeout",
+                        "cannot promote {resource} within {seconds:g} s: {error}",
+                        resource=self.resource,
+                        seconds=self._timeout,
+                        error=error,
+                    )
+                )
+            on_wait(
+                msg(
+                    "replicated_volume.waiting_to_promote",
+                    "waiting to promote {resource}: {reason}",
+                    resource=self.resource,
+                    reason=error,
+                )
+            )
             await anyio.sleep(RETRY_SECONDS)
         if self._recorder is not None:  # Before anything is written that only this replica has.
             try:
                 await self._recorder.update(await self._drbd.status(self.resource, self._device))
             except HasysError as e:
-                raise PermanentError(f"{self.resource}: {e}") from None
+                raise PermanentError(concat(self.resource, ": ", e)) from None
 
     async def _try_promote(self) -> str:
         """Try once to promote. Return the obstacle, or "" if the volume is Primary.
@@ -90,7 +106,14 @@ class DrbdReplica:
         except HasysError as e:
             return str(e)
         if volume.disk in FAILED_DISK_STATES:
-            raise PermanentError(f"{self.resource} is not promoted: {volume.start_blocker()}")
+            raise PermanentError(
+                msg(
+                    "replicated_volume.promote_failed",
+                    "cannot promote {resource}: {reason}",
+                    resource=self.resource,
+                    reason=volume.start_blocker(),
+                )
+            )
         if (error := volume.start_blocker()) or volume.is_primary:
             return error
         await self._context.wait_for_permit()
@@ -100,7 +123,14 @@ class DrbdReplica:
         except HasysError as e:
             return str(e)
         if not promoted:
-            raise PermanentError(f"{self.resource} was promoted, and {self._device} is not: correct spec.device")
+            raise PermanentError(
+                msg(
+                    "replicated_volume.device_mismatch",
+                    "{resource} was promoted, but {device} is not Primary; correct spec.device",
+                    resource=self.resource,
+                    device=self._device,
+                )
+            )
         return error
 
     async def check_replication(self) -> str:
@@ -118,6 +148,21 @@ class DrbdReplica:
         before = recorder.in_sync_peer
         await recorder.update(volume)
         if before and not recorder.in_sync_peer:
-            self._context.record_event("PartnerDropped", f"{before} may not take over any more: {problem}")
+            self._context.record_event(
+                "PartnerDropped",
+                msg(
+                    "replicated_volume.replica_dropped",
+                    "{node} can no longer take over: {reason}",
+                    node=before,
+                    reason=problem,
+                ),
+            )
         elif recorder.in_sync_peer != before:
-            self._context.record_event("PartnerJoined", f"{recorder.in_sync_peer} has everything, and may take over")
+            self._context.record_event(
+                "PartnerJoined",
+                msg(
+                    "replicated_volume.replica_in_sync",
+                    "{node} is in sync and can take over",
+                    node=recorder.in_sync_peer,
+                ),
+            )

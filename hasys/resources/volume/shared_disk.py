@@ -20,6 +20,7 @@ from hasys.linux.disks.related_mounts import is_mount_of
 from hasys.model import compat
 from hasys.model import mount_table as tables
 from hasys.model.mount_table import Mount
+from hasys.model.text import concat, join_texts, msg
 from hasys.resources import spec_defaults
 from hasys.resources.application import output_files, script_runner
 from hasys.resources.application.process import CommandSpec
@@ -157,13 +158,29 @@ class SharedDiskDriver(Driver):
                 self._set_running()
                 await self._watch(mount)
             if self._find_mount() is None:
-                self.context.record_event("DriftRepaired", f"{self._device} was unmounted from {self._point}")
+                self.context.record_event(
+                    "DriftRepaired",
+                    msg(
+                        "shared_disk.was_unmounted",
+                        "{device} was unmounted from {path}",
+                        device=self._device,
+                        path=self._point,
+                    ),
+                )
 
     async def _rescan_size(self) -> bool:
         """Rescan the disk, which may have grown while another node had it. Return whether its size changed."""
         size = await self._mounts.rescan_size(self._device, seconds_of(self._spec, "mount_timeout"))
         if size:
-            self.context.record_event("DriftRepaired", f"{self._device} has another size: {size} bytes")
+            self.context.record_event(
+                "DriftRepaired",
+                msg(
+                    "shared_disk.resized",
+                    "the size of {device} changed to {size} bytes",
+                    device=self._device,
+                    size=size,
+                ),
+            )
         return size > 0
 
     async def flush(self) -> None:
@@ -194,7 +211,15 @@ class SharedDiskDriver(Driver):
             try:
                 await self._unmount(force=True)
             except TemporaryError as e:
-                self.set_state(State.FAILED, f"{self._point} stopped writing before and cannot be unmounted: {e}")
+                self.set_state(
+                    State.FAILED,
+                    msg(
+                        "shared_disk.failed_mount_busy",
+                        "{path} is no longer writable and cannot be unmounted: {error}",
+                        path=self._point,
+                        error=e,
+                    ),
+                )
                 return False
         return True
 
@@ -205,17 +230,36 @@ class SharedDiskDriver(Driver):
             await self._replica.promote(lambda message: self.set_state(State.STARTING, message))
         disk = self._mounts.disk(self._device)
         if not disk.number:
-            raise PermanentError(f"{self._device} is no block device on this node: connect it or correct spec.device")
+            raise PermanentError(
+                msg(
+                    "shared_disk.not_block_device",
+                    "{device} is not a block device on this node; attach it or correct spec.device",
+                    device=self._device,
+                )
+            )
         await self._resolve_mount_point()
         other = tables.mount_at(self._mounts.table(), self._real_point)
         if other is not None and other.type != "autofs":
-            raise PermanentError(f"{other.source} is mounted on {self._point} already: unmount it there")
+            raise PermanentError(
+                msg(
+                    "shared_disk.mount_point_occupied",
+                    "{device} is already mounted on {path}; unmount it first",
+                    device=other.source,
+                    path=self._point,
+                )
+            )
         # Otherwise it was only unmounted lazily.
         if not (self._mounted_by_us and await self._mounts.is_in_use(self._current_disk)):
             await self._wait_until_unclaimed()
             await self._fsck()
         elif self._current_disk.number != disk.number:
-            raise PermanentError(f"{self._device} is another disk now, and the one before it is still in use here")
+            raise PermanentError(
+                msg(
+                    "shared_disk.previous_disk_in_use",
+                    "{device} now refers to another disk, and the previous disk is still in use on this node",
+                    device=self._device,
+                )
+            )
         self._disk = disk
         with suppress(TemporaryError):  # Only a later agent needs the record.
             self._paths.save_record(disk=disk.number, seq=disk.seq)
@@ -225,7 +269,14 @@ class SharedDiskDriver(Driver):
         self._mounted_by_us = True
         await self._mount_with_retry()
         if self._find_mount() is None:
-            raise PermanentError(f"mount ended well, but {self._device} is not on {self._point}")
+            raise PermanentError(
+                msg(
+                    "shared_disk.mount_missing",
+                    "mount succeeded, but {device} is not mounted on {path}",
+                    device=self._device,
+                    path=self._point,
+                )
+            )
 
     @property
     def _mount_command(self) -> tuple[str, ...]:
@@ -240,12 +291,29 @@ class SharedDiskDriver(Driver):
                 await to_thread.run_sync(make, abandon_on_cancel=True)
         except TimeoutError:
             raise PermanentError(
-                f"the folder above {self._point} does not answer: is it on a disk that hangs?"
+                msg(
+                    "shared_disk.parent_timeout",
+                    "access to the parent directory of {path} timed out; its disk may be hanging",
+                    path=self._point,
+                )
             ) from None
         except FileExistsError as e:
-            raise PermanentError(f"{e.filename} is a file: move it away, or correct spec.mountPoint") from None
+            raise PermanentError(
+                msg(
+                    "shared_disk.mount_point_is_file",
+                    "{path} is a file; move it elsewhere, or correct spec.mountPoint",
+                    path=e.filename,
+                )
+            ) from None
         except OSError as e:
-            raise PermanentError(f"{self._point} cannot be made: {e.strerror}: make this folder yourself") from None
+            raise PermanentError(
+                msg(
+                    "shared_disk.mkdir_failed",
+                    "cannot create {path}: {error}; create the directory manually",
+                    path=self._point,
+                    error=e.strerror,
+                )
+            ) from None
 
     async def _resolve_mount_point(self) -> None:
         """Resolve symbolic links in the mount point.
@@ -260,10 +328,25 @@ class SharedDiskDriver(Driver):
         claim = ""
         with anyio.move_on_after(seconds_of(self._spec, "mount_timeout")):
             while claim := await self._mounts.describe_claim(self._device):
-                self.set_state(State.STARTING, f"waiting: {self._device} is in use on this machine ({claim})")
+                self.set_state(
+                    State.STARTING,
+                    msg(
+                        "shared_disk.waiting_for_device",
+                        "waiting: {device} is in use on this node ({reason})",
+                        device=self._device,
+                        reason=claim,
+                    ),
+                )
                 await anyio.sleep(BUSY_RETRY_SECONDS)
             return
-        raise PermanentError(f"{self._device} stays in use on this machine ({claim}): a second mount is refused")
+        raise PermanentError(
+            msg(
+                "shared_disk.device_in_use",
+                "{device} is still in use on this node ({reason}); refusing to mount it twice",
+                device=self._device,
+                reason=claim,
+            )
+        )
 
     async def _fsck(self) -> None:
         """Check the file system as the spec requires.
@@ -277,7 +360,7 @@ class SharedDiskDriver(Driver):
             await self._rescan_size()
         if self._spec.check == objects_pb2.SharedDiskSpec.Never:
             return
-        self.set_state(State.STARTING, f"checking {self._device}")
+        self.set_state(State.STARTING, msg("shared_disk.checking", "checking {device}", device=self._device))
         full = self._spec.check == objects_pb2.SharedDiskSpec.Full
         if full and self._fs_type == "xfs":
             await self._replay_journal()
@@ -305,12 +388,16 @@ class SharedDiskDriver(Driver):
             output_tail, detail = output_files.tail(file), output_files.last_line(file)
             if "MMP: device currently active" in output_tail:
                 raise PermanentError(self._mmp_message)
-            message = f"{argv[0]} {result.cause}{': ' + detail if detail else ''}"
+            message = concat(argv[0], ": ", result.describe(detail))
             raise (DeviceBusy if "already mounted or mount point busy" in output_tail else PermanentError)(message)
 
     @property
     def _mmp_message(self) -> str:
-        return f"{self._device} is in use on another node: its multi-mount protection says so"
+        return msg(
+            "shared_disk.mmp_active",
+            "multi-mount protection reports that {device} is in use on another node",
+            device=self._device,
+        )
 
     async def _mount_with_retry(self) -> None:
         """Mount the file system, retrying while the device is only briefly busy.
@@ -347,17 +434,26 @@ class SharedDiskDriver(Driver):
 
     def _set_running(self, replication: str = "") -> None:
         """Report that the disk is mounted, with the state of its replication and the known risks."""
-        findings = "; ".join(filter(None, self._risks.values()))
+        findings = join_texts("; ", filter(None, self._risks.values()))
         is_blocked = bool(self._risks.get("CannotLetGo"))
-        warning = findings and f"runs; {compat.MOVE_BLOCKED if is_blocked else ''}{findings}"
-        message = "; ".join(filter(None, [replication, warning]))
+        warning = findings and (
+            msg(
+                "shared_disk.running_move_blocked",
+                "running; {en_phrase}{reason}",
+                en_phrase=compat.MOVE_BLOCKED,
+                reason=findings,
+            )
+            if is_blocked
+            else msg("shared_disk.running_with_risks", "running; {reason}", reason=findings)
+        )
+        message = join_texts("; ", filter(None, [replication, warning]))
         self.set_state(State.RUNNING, message, move_blocker=findings if is_blocked else "")
 
     def _check_risks(self) -> None:
         """Report in advance anything that would make the next move fail."""
         risks = {
-            "CannotLetGo": "; ".join(self._mounts.unmount_blockers(self._current_disk, self._real_point)),
-            "OthersMayMount": "; ".join(self._mounts.mounted_by_others(self._current_disk, self._real_point)),
+            "CannotLetGo": join_texts("; ", self._mounts.unmount_blockers(self._current_disk, self._real_point)),
+            "OthersMayMount": join_texts("; ", self._mounts.mounted_by_others(self._current_disk, self._real_point)),
             "RiskFound": self._mounts.rename_warning(self._current_disk),
         }
         for reason, finding in risks.items():
@@ -369,8 +465,16 @@ class SharedDiskDriver(Driver):
         """Mark the resource as failed if its file system has failed, and return whether it has."""
         if "ro" in self._spec.options or await self._is_writable(mount):
             return False
-        symptom = "lost its disk" if is_removed(mount.device) else "became read-only"
-        message = f"{self._point} {symptom}: the kernel's log says why; the next start checks it"
+        symptom = (
+            msg("shared_disk.disk_removed", "{path} lost its disk", path=self._point)
+            if is_removed(mount.device)
+            else msg("shared_disk.became_read_only", "{path} became read-only", path=self._point)
+        )
+        message = msg(
+            "shared_disk.file_system_failed",
+            "{cause}; see the kernel log; the file system is checked at the next start",
+            cause=symptom,
+        )
         self.set_state(State.FAILED, message)
         return True
 
@@ -395,7 +499,10 @@ class SharedDiskDriver(Driver):
             self.set_state(State.STOPPING, self._busy_message(blocker))
         if blocker and (force or anyio.current_time() - self._busy_since >= self._kill_after):
             if blocker != self._killed_holders and has_processes:
-                self.context.record_event("MountUsersKilled", f"{self._point} is used by {blocker}")
+                self.context.record_event(
+                    "MountUsersKilled",
+                    msg("shared_disk.mount_in_use", "{path} is in use by {cause}", path=self._point, cause=blocker),
+                )
             self._killed_holders = blocker
             blocker, _ = await self._mounts.unmount(
                 self._current_disk, self._real_point, kill=True, include_device=include_device
@@ -404,7 +511,13 @@ class SharedDiskDriver(Driver):
             raise TemporaryError(self._busy_message(blocker))
 
     def _busy_message(self, blocker: str) -> str:
-        return f"{self.context.instance.node} still uses {self._device}: {blocker}"
+        return msg(
+            "shared_disk.node_still_uses_device",
+            "{node} is still using {device}: {cause}",
+            node=self.context.instance.node,
+            device=self._device,
+            cause=blocker,
+        )
 
     # ------------------------------------------------------------------------------------------------ mount table
 
