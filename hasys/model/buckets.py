@@ -19,7 +19,7 @@ def to_hex(buckets: int) -> str:
 def from_hex(text: str) -> int:
     """Decode the output of :func:`to_hex`. Raise ``ValueError`` if the text is malformed."""
     if len(text) != BUCKET_COUNT // 4 or not all(char in "0123456789abcdef" for char in text):
-        raise ValueError(f"{text[:80]!r} is no set of buckets")
+        raise ValueError(f"{text[:80]!r} is not a set of buckets")
     return int(text, 16)
 
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 import re
 from fnmatch import fnmatchcase
 
+from hasys.model.text import msg
+
 _COMPONENT = re.compile(r"[\w.@:+*?\\-]{1,255}", re.ASCII)
 _STRIP_WILDCARDS = str.maketrans("", "", "*?")
 _MIN_LITERAL_CHARS = 3
@@ -20,12 +22,18 @@ def path_error(path: str) -> str:
     path = path.strip("/")
     parts = path.split("/")
     if not all(map(_COMPONENT.fullmatch, parts)) or {".", ".."} & set(parts):
-        return "is no control group: write it like machine.slice/machine-qemu*guest1.scope"
+        return msg(
+            "cgroup_path.invalid",
+            "is not a valid cgroup path; use a path such as machine.slice/machine-qemu*guest1.scope",
+        )
     if any(part.startswith("hasys") for part in parts):
-        return "belongs to hasys itself"
+        return msg("cgroup_path.owned_by_hasys", "is a cgroup of hasys itself")
     literal = parts[-1].translate(_STRIP_WILDCARDS)
     if (literal != parts[-1] and len(literal) < _MIN_LITERAL_CHARS) or any(
         fnmatchcase(shared, path) for shared in _SHARED_CGROUPS
     ):
-        return "holds more than one program, and all of it would be killed: name that of the program"
+        return msg(
+            "cgroup_path.shared",
+            "contains more than one program, and all of them would be killed; specify the program's own cgroup",
+        )
     return ""

@@ -15,6 +15,8 @@ would receive data that it does not understand.
 
 from __future__ import annotations
 
+from hasys.model.text import msg
+
 BASE_LEVEL = 1
 """The level of a version that does not report one."""
 
@@ -64,7 +66,10 @@ def operation_level(operation_type: str) -> int:
 
 def unsupported_message(feature: str, level: int) -> str:
     """Return the message that tells a user that a feature is unavailable until the upgrade is complete."""
-    return (
-        f"{feature} needs every member to run a version that knows it (level {level}): "
-        "finish the upgrade first, see 'hasys docs upgrade'"
+    return msg(
+        "cluster_level.unsupported",
+        "{feature} requires cluster level {level}, which not every member supports yet; finish the upgrade "
+        "first (see 'hasys docs upgrade')",
+        feature=feature,
+        level=level,
     )

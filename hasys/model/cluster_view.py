@@ -16,6 +16,7 @@ from hasys.model.network_faults import InterfaceFault, LostNetworks
 from hasys.model.operation_requests import Operation as Operation
 from hasys.model.operation_requests import OperationType as OperationType
 from hasys.model.placement_records import Assignment, FencingRecord, GroupRecord, NodeRecord, Phase
+from hasys.model.text import join_texts, msg
 from hasys.model.timing import Timing
 
 
@@ -410,14 +411,25 @@ class Group:
 
         Empty if there is no such reason.
         """
-        return "; ".join(r.move_blocker for r in self.resources if r.move_blocker and self.is_current(r))
+        return join_texts("; ", (r.move_blocker for r in self.resources if r.move_blocker and self.is_current(r)))
 
     def candidate(self, node: str) -> Candidate | None:
         return next((c for c in self.candidates if c.node == node), None)
 
     def monitor_failures(self, node: str, action: MonitorAction = MonitorAction.FAILOVER) -> str:
         """Describe the failed monitors with this action that count against the node, or return ""."""
-        return "; ".join(f"monitor {f.monitor}: {f.message or 'failed'}" for f in self.findings_against(node, action))
+        return join_texts(
+            "; ",
+            (
+                msg(
+                    "placement.monitor_failed",
+                    "monitor {monitor}: {message}",
+                    monitor=f.monitor,
+                    message=f.message or msg("placement.monitor_failed_no_detail", "failed"),
+                )
+                for f in self.findings_against(node, action)
+            ),
+        )
 
     def findings_against(self, node: str, action: MonitorAction = MonitorAction.FAILOVER) -> list[Finding]:
         """Return the findings with this action that currently count against the node."""

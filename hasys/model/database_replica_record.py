@@ -12,6 +12,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,22 +102,62 @@ def apply_change(record: ReplicaRecord, change: Change, node: str, epoch: int, g
     Raise ``Refused`` if the change is not allowed.
     """
     if generation != record.generation:
-        raise Refused(f"the record of the copies has changed: generation {record.generation}, not {generation}")
+        raise Refused(
+            msg(
+                "replica_record.changed",
+                "the replica record has changed: its generation is {generation}, not {expected}",
+                generation=record.generation,
+                expected=generation,
+            )
+        )
     if not record.can_serve(node):
-        raise Refused(f"the copy on {node} may be older than that on {record.primary}")
+        raise Refused(
+            msg(
+                "replica_record.outdated",
+                "the replica on {node} may be older than the replica on {primary}",
+                node=node,
+                primary=record.primary,
+            )
+        )
     match change:
         case Begin(known):
             updated = replace(record, number=max(record.number, known) + 1)
         case Lead(number, system, floor):
             if number != record.number:
-                raise Refused(f"line {number} was not the last to begin: {record.number} was")
+                raise Refused(
+                    msg(
+                        "replica_record.timeline_not_latest",
+                        "timeline {number} is not the latest; timeline {latest} is",
+                        number=number,
+                        latest=record.number,
+                    )
+                )
             if record.system not in ("", system) and node != record.primary:
-                raise Refused(f"{node} has another database cluster ({system}) than {record.primary} ({record.system})")
+                raise Refused(
+                    msg(
+                        "replica_record.different_cluster",
+                        "{node} has a different database cluster ({system}) than {primary} ({primary_system})",
+                        node=node,
+                        system=system,
+                        primary=record.primary,
+                        primary_system=record.system,
+                    )
+                )
             updated = replace(record, system=system, primary=node, epoch=epoch, partner="", line=number, floor=floor)
         case Pair(partner, floor):
             if (record.primary, record.epoch) != (node, epoch):
-                raise Refused(f"{node} does not lead line {record.line}: {record.primary} does")
+                raise Refused(
+                    msg(
+                        "replica_record.not_primary",
+                        "{node} is not the primary of timeline {timeline}; {primary} is",
+                        node=node,
+                        timeline=record.line,
+                        primary=record.primary,
+                    )
+                )
             if partner == node:
-                raise Refused(f"{node} cannot be its own partner")
+                raise Refused(
+                    msg("replica_record.own_standby", "{node} cannot be its own synchronous standby", node=node)
+                )
             updated = replace(record, partner=partner, floor=floor)
     return replace(updated, floor=max(record.floor, updated.floor), generation=record.generation + 1)

@@ -16,6 +16,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from hasys.model.errors import HasysError
+from hasys.model.text import join_texts, msg
 
 PRIMARY, UP_TO_DATE = "Primary", "UpToDate"
 STAND_ALONE = "StandAlone"
@@ -39,8 +40,8 @@ _STATES = re.compile(
 )
 _PEER_NAME = re.compile(r'^\s*_name\s+"?([^";\n]*)"?;', re.ASCII | re.MULTILINE)
 _PROTOCOL = re.compile(r"^\s*protocol\s+([ABC]);", re.ASCII | re.MULTILINE)
-_NO_QUORUM = "writes are blocked because DRBD has no quorum"
-_SUSPENDED = "writes are blocked because DRBD has suspended I/O"
+_NO_QUORUM = msg("drbd_status.no_quorum", "writes are blocked because DRBD has no quorum")
+_SUSPENDED = msg("drbd_status.suspended", "writes are blocked because DRBD has suspended I/O")
 _OUT_OF_SYNC = re.compile(r" oos:([0-9]{1,16})\b", re.ASCII)
 _FINISH = re.compile(r"\tfinish: ([0-9]{1,9}):([0-9]{2}):([0-9]{2}) ", re.ASCII)
 _STATE_NAME = re.compile(r"[A-Za-z]{1,32}", re.ASCII)
@@ -86,7 +87,7 @@ class Peer:
         return self.is_connected and self.disk == UP_TO_DATE and self.protocol == "C"
 
     def __str__(self) -> str:
-        return self.name or "the other node"
+        return self.name or msg("drbd_status.unnamed_peer", "the other node")
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,10 +130,15 @@ class Volume:
         The local data may be outdated, or another node may be using the volume.
         """
         if self.disk != UP_TO_DATE:
-            return f"the local disk is {self.disk}, not {UP_TO_DATE}"
+            return msg(
+                "drbd_status.local_disk_not_up_to_date",
+                "the local disk is {disk}, not {expected}",
+                disk=self.disk,
+                expected=UP_TO_DATE,
+            )
         for peer in self.peers:
             if peer.is_connected and peer.role == PRIMARY:
-                return f"{peer} is {PRIMARY}"
+                return msg("drbd_status.peer_primary", "{peer} is {primary}", peer=str(peer), primary=PRIMARY)
             if peer.state == STAND_ALONE and not peer.client:
                 return _stand_alone_message(peer)
         return ""
@@ -141,21 +147,48 @@ class Volume:
         """Describe what keeps the replicas from being in sync, or return "". The text has no changing numbers."""
         problems = [self.blocked] if self.blocked else []
         if self.disk != UP_TO_DATE:
-            problems.append(f"the local disk is {self.disk}")
+            problems.append(msg("drbd_status.local_disk_state", "the local disk is {disk}", disk=self.disk))
         for peer in self.replicas:
             if peer.state == STAND_ALONE:
                 problems.append(_stand_alone_message(peer))
             elif not peer.is_connected:
-                problems.append(f"not connected to {peer} ({peer.state})")
+                problems.append(
+                    msg(
+                        "drbd_status.peer_disconnected",
+                        "not connected to {peer} ({connection})",
+                        peer=str(peer),
+                        connection=peer.state,
+                    )
+                )
             elif peer.disk != UP_TO_DATE:
-                problems.append(f"the disk of {peer} is {peer.disk} ({peer.state})")
+                problems.append(
+                    msg(
+                        "drbd_status.peer_disk_state",
+                        "the disk of {peer} is {disk} ({connection})",
+                        peer=str(peer),
+                        disk=peer.disk,
+                        connection=peer.state,
+                    )
+                )
             elif not peer.is_in_sync:
-                problems.append(f"protocol {peer.protocol}: {peer} may lack the last writes")
-        return "; ".join(problems)
+                problems.append(
+                    msg(
+                        "drbd_status.peer_asynchronous",
+                        "protocol {protocol}: {peer} may lack the latest writes",
+                        protocol=peer.protocol,
+                        peer=str(peer),
+                    )
+                )
+        return join_texts("; ", problems)
 
 
 def _stand_alone_message(peer: Peer) -> str:
-    return f"{STAND_ALONE}: DRBD gave the connection to {peer} up: a split brain, or it was told to disconnect"
+    return msg(
+        "drbd_status.stand_alone",
+        "{connection}: DRBD dropped the connection to {peer} because of a split brain or a disconnect command",
+        connection=STAND_ALONE,
+        peer=str(peer),
+    )
 
 
 # ---------------------------------------------------------------- parsing
@@ -163,7 +196,7 @@ def major_version(text: str) -> int:
     """Return DRBD's major version from the text of ``/proc/drbd``. Raise :class:`StatusParseError` if it has none."""
     match = _VERSION.search(text)
     if match is None:
-        raise StatusParseError("/proc/drbd does not tell its version")
+        raise StatusParseError(msg("drbd_status.no_version", "/proc/drbd does not contain a version"))
     return int(match[1])
 
 
@@ -182,7 +215,11 @@ def from_proc(text: str, minor: int, size: int) -> Volume | None:
         end = blocks[index + 1].start() if index + 1 < len(blocks) else len(text)
         oos_match = _OUT_OF_SYNC.search(text, block.end(), end)
         if states is None or oos_match is None:
-            raise StatusParseError(f"/proc/drbd says of minor {minor} what is not understood")
+            raise StatusParseError(
+                msg(
+                    "drbd_status.proc_unparsable", "cannot parse the status of minor {minor} in /proc/drbd", minor=minor
+                )
+            )
         connection, role, peer_role, disk, peer_disk, protocol, suspended = states.groups()
         out_of_sync = min(int(oos_match[1]), _MAX_NUMBER)
         finish = _FINISH.search(text, block.end(), end)
@@ -205,7 +242,9 @@ def from_json(text: str, resource: str, minor: int) -> Volume | None:
     try:
         status = json.loads(text)
     except (ValueError, RecursionError):
-        raise StatusParseError(f"drbdsetup status {resource}: no JSON") from None
+        raise StatusParseError(
+            msg("drbd_status.not_json", "drbdsetup status {resource}: the output is not JSON", resource=resource)
+        ) from None
     try:
         entry = next((r for r in _as_list(status) if r["name"] == resource), None)
         device = (
@@ -220,7 +259,11 @@ def from_json(text: str, resource: str, minor: int) -> Volume | None:
             _get_state(entry, "role"), _get_state(device, "disk-state"), _get_number(device, "size", 0), peers, blocked
         )
     except (KeyError, TypeError, ValueError):
-        raise StatusParseError(f"drbdsetup status {resource}: not understood") from None
+        raise StatusParseError(
+            msg(
+                "drbd_status.json_unparsable", "drbdsetup status {resource}: cannot parse the output", resource=resource
+            )
+        ) from None
 
 
 def with_protocols(volume: Volume, show_output: str) -> Volume:

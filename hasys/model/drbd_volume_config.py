@@ -13,6 +13,7 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 
 FIRST_PORT, LAST_PORT = 7788, 7988
 """The range of TCP ports for replication. DRBD's manual starts at the same port."""
@@ -79,7 +80,12 @@ def from_json(text: str) -> VolumePlan:
         fields = json.loads(text)
         return VolumePlan(**{**fields, "sides": tuple(ReplicaPlan(**replica) for replica in fields["sides"])})
     except (ValueError, TypeError, KeyError):
-        raise Refused("the plan in the resource file of DRBD cannot be read: somebody changed it") from None
+        raise Refused(
+            msg(
+                "volume_plan.unreadable",
+                "cannot read the plan in the DRBD resource file: it was modified outside hasys",
+            )
+        ) from None
 
 
 def from_resource_file(text: str) -> VolumePlan | None:
@@ -98,7 +104,14 @@ def allocate_numbers(minors: Collection[int], ports: Collection[int]) -> tuple[i
     port = next((n for n in range(FIRST_PORT, LAST_PORT) if n not in ports), None)
     if minor is None or port is None:
         raise Refused(
-            f"no number is free for another volume ({MINOR_LIMIT} devices, ports {FIRST_PORT} to {LAST_PORT})"
+            msg(
+                "volume_plan.no_free_number",
+                "no minor number or port is free for another volume ({minor_limit} devices, ports {first_port} "
+                "to {last_port})",
+                minor_limit=MINOR_LIMIT,
+                first_port=FIRST_PORT,
+                last_port=LAST_PORT,
+            )
         )
     return minor, port
 
@@ -106,14 +119,23 @@ def allocate_numbers(minors: Collection[int], ports: Collection[int]) -> tuple[i
 def find_conflicts(requested: VolumePlan, existing: VolumePlan) -> Iterable[str]:
     """Yield the ways in which a partly created volume differs from the one that is requested now."""
     if existing.fs != requested.fs:
-        yield f"its file system is {existing.fs}"
+        yield msg("volume_plan.other_file_system", "its file system is {fs}", fs=existing.fs)
     if sorted(replica.node for replica in existing.sides) != sorted(replica.node for replica in requested.sides):
-        yield f"its nodes are {' and '.join(replica.node for replica in existing.sides)}"
+        yield msg(
+            "volume_plan.other_nodes",
+            "its nodes are {names}",
+            names=", ".join(replica.node for replica in existing.sides),
+        )
         return
     for replica in requested.sides:
         current = existing.replica_on(replica.node)
         if (current.image or current.disk) != (replica.image or replica.disk):
-            yield f"on {replica.node} it is on {current.image or current.disk}"
+            yield msg(
+                "volume_plan.other_disk",
+                "its disk on {node} is {path}",
+                node=replica.node,
+                path=current.image or current.disk,
+            )
 
 
 def render_resource_file(plan: VolumePlan) -> str:

@@ -11,6 +11,7 @@ import codecs
 from collections.abc import Callable
 
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 
 _BOM = "\ufeff"
 """A decoded byte order mark. It appears at the start of a file, and wherever files were concatenated."""
@@ -24,7 +25,9 @@ def decode(name: str, data: bytes, on_inferred: Callable[[str], object] | None =
     """
     text, inferred = _detect_and_decode(name, data)
     if inferred and on_inferred is not None:
-        on_inferred(f"{name}: read as Korean text ({inferred})")
+        on_inferred(
+            msg("encoding.inferred_korean", "{path}: read as Korean text ({encoding})", path=name, encoding=inferred)
+        )
     text = text.removeprefix(_BOM).replace("\r\n", "\n").replace("\r", "\n")
     return text.replace(f"\n{_BOM}", "\n")
 
@@ -36,19 +39,31 @@ def _detect_and_decode(name: str, data: bytes) -> tuple[str, str]:
         try:
             return data.decode(codec), ""
         except UnicodeDecodeError:
-            raise Refused(f"{name}: {codec[:6].upper()} text that is cut or damaged: save it again, as UTF-8") from None
+            raise Refused(
+                msg(
+                    "encoding.damaged",
+                    "{path}: the {encoding} text is truncated or corrupt; save the file again as UTF-8",
+                    path=name,
+                    encoding=codec[:6].upper(),
+                )
+            ) from None
     try:
         return data.decode("utf-8"), ""
     except UnicodeDecodeError as error:
         bad_offset = error.start
     if b"\0" in data:
-        raise Refused(f"{name}: not a text file")
+        raise Refused(msg("encoding.not_text", "{path}: not a text file", path=name))
     korean = _decode_korean(data)
     if korean is None:
         line = data.count(b"\n", 0, bad_offset) + 1
         raise Refused(
-            f"{name}:{line}: not UTF-8, nor certainly Korean (CP949): save it as UTF-8, or, if Korean Windows"
-            f" wrote it: iconv -f CP949 -t UTF-8 {name}"
+            msg(
+                "encoding.unknown",
+                "{path}:{line}: not UTF-8, and not clearly Korean (CP949); save the file as UTF-8, or, if it "
+                "was written on Korean Windows, run: iconv -f CP949 -t UTF-8 {path}",
+                path=name,
+                line=line,
+            )
         )
     return korean, "CP949"
 

@@ -55,374 +55,393 @@ N, W, C = Severity.NORMAL, Severity.WARNING, Severity.CRITICAL
 _REASONS = (
     # Group events, recorded by the controllers.
     EventReason(
-        "GroupAssigned", N, "{group} goes to {node}: {cause}",
-        meaning="A group without a node was given one.",
-        measures="how long what caused it had lasted when it was decided; 0 for an order",
+        "GroupAssigned", N, "{group} is assigned to {node}: {cause}",
+        meaning="A group that had no node was assigned to one.",
+        measures="how long the cause had lasted when the decision was made; 0 for a command",
     ),
     EventReason(
-        "FailoverStarted", W, "{group} fails over from {previous} to {node}: {cause}",
-        meaning="The holder was lost, gave up, or is cut off from clients: the group goes elsewhere as soon as can be.",
-        advice="Find out why the old node was lost or gave up; `hasys history GROUP` shows how the failover went.",
-        measures="how long what caused it had lasted when it was decided; 0 for an order",
+        "FailoverStarted", W, "{group} is failing over from {previous} to {node}: {cause}",
+        meaning="The Active was lost, fenced the group, or is cut off from its clients. The group starts on another "
+        "node as soon as possible.",
+        advice="Find out why the previous node was lost or gave up the group. `hasys history GROUP` shows the steps of "
+        "the failover.",
+        measures="how long the cause had lasted when the decision was made; 0 for a command",
     ),
     EventReason(
-        "MoveStarted", N, "{group} moves from {previous} to {node}: {cause}",
-        meaning="A planned move: the old node stops first, in order.",
-        no_advice="Nothing, if you asked for it; else mend what the text names.",
-        measures="how long what caused it had lasted when it was decided; 0 for an order",
+        "MoveStarted", N, "{group} is moving from {previous} to {node}: {cause}",
+        meaning="A planned move has started. The group first stops gracefully on the previous node.",
+        no_advice="Nothing, if you requested the move. Otherwise fix the problem in the message.",
+        measures="how long the cause had lasted when the decision was made; 0 for a command",
     ),
     EventReason(
-        "RestartOnNode", W, "{group} starts again on {node}: {cause}",
-        meaning="The same node runs the group anew.",
-        advice="Look why its guard gave it up: the text, and the log of the guard on that node.",
-        measures="how long what caused it had lasted when it was decided; 0 for an order",
+        "RestartOnNode", W, "{group} is restarting on {node}: {cause}",
+        meaning="The group is restarted on the same node.",
+        advice="Check the message and the guard's log on that node to find out why the guard fenced the group.",
+        measures="how long the cause had lasted when the decision was made; 0 for a command",
     ),
     EventReason(
-        "GroupUnassigned", N, "{group} leaves {node}: {cause}",
-        meaning="The group is stopped in order, nobody runs it.",
-        measures="how long what caused it had lasted when it was decided; 0 for an order",
+        "GroupUnassigned", N, "{group} is stopping on {node}: {cause}",
+        meaning="The group is stopped gracefully and is not assigned to another node.",
+        measures="how long the cause had lasted when the decision was made; 0 for a command",
     ),
     EventReason(
-        "StopOverdue", W, "{group} did not stop on {node}: {cause}",
-        meaning="The stop time of a planned move passed: the group is fenced on its old node. The text names the "
-        "blocker.",
-        advice="Mend the stop of the resource that the text names, or give it more time: `failover.stopTimeout`.",
-        measures="since the group was given to this node",
+        "StopOverdue", W, "{group} did not stop in time on {node}: {cause}",
+        meaning="The stop timeout of a planned move expired, so the group is fenced on the previous node. The message "
+        "names the blocker.",
+        advice="Fix the stop of the resource in the message, or increase `failover.stopTimeout`.",
+        measures="the time since the group was assigned to this node",
     ),
     EventReason(
-        "GroupGranted", N, "{node} may run {group}: {cause}",
-        meaning="The leader's first grant to a new holder: the text says what it waited for.",
+        "GroupGranted", N, "{node} was granted the lease for {group}: {cause}",
+        meaning="The leader sent its first grant to the new Active. The message says what it waited for.",
     ),
     EventReason(
-        "GroupPermitted", N, "the guard of {node} lets {group} act",
-        meaning="The grant has arrived: addresses speak and programs start from here on.",
-        measures="since the node read its assignment",
+        "GroupPermitted", N, "the guard of {node} permitted {group} to start",
+        meaning="The grant has arrived. From now on the group's addresses are unblocked and its programs can start.",
+        measures="the time since the node read its assignment",
     ),
     EventReason(
-        "FirstAnswer", N, "monitor {resource} got the first answer on {node}",
-        meaning="After a start of its group a monitor that asks the service itself (TCP, HTTP, script) found it well.",
-        measures="since the monitor began to look",
+        "FirstAnswer", N, "monitor {resource} received its first response on {node}",
+        meaning="After the group started, a monitor that queries the service itself (TCP, HTTP or script) passed for "
+        "the first time.",
+        measures="the time since the monitor started checking",
     ),
     EventReason(
-        "GroupRunning", N, "{group} runs on {node}",
-        meaning="Every resource of the group runs.",
-        measures="since the group was given to this node",
+        "GroupRunning", N, "{group} is running on {node}",
+        meaning="Every resource of the group is running.",
+        measures="the time since the group was assigned to this node",
     ),
     EventReason(
         "GroupDegraded", W, "{group} is degraded on {node}: {cause}",
-        meaning="It serves, but not all of it.",
-        advice="`hasys status GROUP` shows which resource or monitor is not well.",
-        measures="since the group was given to this node",
+        meaning="The group is serving, but part of it is unhealthy.",
+        advice="Run `hasys status GROUP` to see which resource or monitor is unhealthy.",
+        measures="the time since the group was assigned to this node",
     ),
     EventReason(
         "GroupInterrupted", N, "{group} is interrupted on {node}: {cause}",
-        meaning="A required resource that was running has failed or restarts. The availability report counts downtime "
-        "from here.",
-        no_advice="Nothing; other events say what follows.",
+        meaning="A required resource that was running has failed or is restarting. The availability report counts "
+        "downtime from this event.",
+        no_advice="Nothing. Later events report the outcome.",
     ),
     EventReason(
         "GroupRestored", N, "{group} is no longer interrupted on {node}",
-        meaning="Every required resource that was running runs again on the same node.",
+        meaning="Every required resource that was interrupted is running again on the same node.",
     ),
     EventReason(
-        "RedundancyLost", W, "{group} runs on {node} alone: {cause}",
-        meaning="The loss of that node would not be survived.",
-        advice="Mend what the text names; `hasys status` shows when it is mended.",
-        measures="since the group was given to this node",
+        "RedundancyLost", W, "{group} on {node} is not redundant: {cause}",
+        meaning="The group would not survive the loss of this node.",
+        advice="Fix the problem in the message. `hasys status` shows when the group is redundant again.",
+        measures="the time since the group was assigned to this node",
     ),
     EventReason(
         "RedundancyBack", N, "{group} on {node} is redundant again",
-        meaning="The loss of its node would be survived.",
-        measures="since the group was given to this node",
+        meaning="The group would survive the loss of its node.",
+        measures="the time since the group was assigned to this node",
     ),
     EventReason(
         "GroupFailed", C, "{group} failed: {cause}",
-        meaning="The group does not run and no move would help now; it is tried again with back-off.",
-        advice="`hasys describe` the failed resource: exit status and output. Mend it, then `hasys retry GROUP`.",
-        measures="since the group was given to this node",
+        meaning="The group is not running, and moving it would not help now. It is retried with backoff.",
+        advice="Run `hasys describe` on the failed resource to see its exit status and output. Fix the problem, then "
+        "run `hasys retry GROUP`.",
+        measures="the time since the group was assigned to this node",
     ),
     EventReason(
         "GroupBlocked", C, "{group} is blocked: {cause}",
-        meaning="Automatic action is switched off or impossible; the text says what to do.",
-        advice="Do what the text says.",
-        measures="since the group was given to this node",
+        meaning="Automatic recovery is disabled or impossible. The message says what to do.",
+        advice="Follow the instructions in the message.",
+        measures="the time since the group was assigned to this node",
     ),
     EventReason(
         "GroupStopped", N, "{group} is stopped: {cause}",
-        meaning="Nobody runs it, as asked or for lack of a node.",
-        no_advice="Nothing, if you asked for it; else bring one of its nodes back.",
-        measures="since the group was given to this node",
+        meaning="No node runs the group, either on request or because no node is available.",
+        no_advice="Nothing, if you requested the stop. Otherwise bring one of the group's nodes back.",
+        measures="the time since the group was assigned to this node",
     ),
     EventReason(
-        "StartFailed", W, "{group} gives up on {node}: {cause}",
-        meaning="A resource failed there after its restarts in place; counted against that node.",
-        advice="`hasys describe` the resource that the text names.",
-        measures="since the group was given to this node",
+        "StartFailed", W, "{group} failed on {node}: {cause}",
+        meaning="A resource failed on the node after its local restarts. The failure is recorded against that node.",
+        advice="Run `hasys describe` on the resource in the message.",
+        measures="the time since the group was assigned to this node",
     ),
     EventReason(
-        "Retrying", N, "{group} is tried again on {node}: {cause}",
-        meaning="Only what failed is started again.",
-        measures="since the group was given to this node",
+        "Retrying", N, "retrying {group} on {node}: {cause}",
+        meaning="Only the failed resources are restarted.",
+        measures="the time since the group was assigned to this node",
     ),
     EventReason(
-        "GroupPaused", N, "{group}: automatic failover is off",
-        meaning="Nothing moves by itself until it is resumed.",
-        advice="`hasys resume GROUP` when the maintenance is over.",
+        "GroupPaused", N, "{group}: automatic failover is paused",
+        meaning="The group does not move automatically until it is resumed.",
+        advice="Run `hasys resume GROUP` when the maintenance is finished.",
     ),
     EventReason(
-        "GroupResumed", N, "{group}: automatic failover is on",
-        meaning="As the group's failover mode says.",
+        "GroupResumed", N, "{group}: automatic failover is resumed",
+        meaning="The group's failover mode applies again.",
     ),
     EventReason(
         "MoveTurnedBack", W, "{group} stays on {node}: {cause}",
-        meaning="A switchover whose disk could not leave in the stop time. Everything else was stopped and starts "
-        "there again.",
-        advice="End what the text names, then move it again; or `hasys failover GROUP --force --to NODE`.",
+        meaning="A switchover was rolled back because a disk could not be released within the stop timeout. The other "
+        "resources had stopped, and are restarted on the same node.",
+        advice="Remove the blocker in the message and repeat the move, or run `hasys failover GROUP --force --to "
+        "NODE`.",
     ),
     EventReason(
-        "ClientsShared", N, "{group} shares its clients anew: {cause}",
-        meaning="A node of the farm began or ceased to serve, or a weight changed.",
+        "ClientsShared", N, "{group} redistributed its clients: {cause}",
+        meaning="A node of the farm started or stopped serving, or a weight changed.",
     ),
     EventReason(
-        "GroupDeleted", N, "{group} is deleted",
-        meaning="No node can hold it any more.",
+        "GroupDeleted", N, "{group} was deleted",
+        meaning="The deletion is complete: no node can still hold the group.",
     ),
     # Node events, recorded by the controllers.
     EventReason(
         "NodeReady", N, "{node} is ready",
-        meaning="Its guard is heard, hears us, and its agent works.",
-        measures="how long the state before lasted",
+        meaning="The node's guard and the leader reach each other, and the node's agent is running.",
+        measures="how long the previous state lasted",
     ),
     EventReason(
         "NodeNotReady", W, "{node} is not ready: {cause}",
-        meaning="Heard, but not fit to take a group over.",
-        advice="Mend what the text names: until then the node takes no group.",
-        measures="how long the state before lasted",
+        meaning="The node is reachable, but cannot take over a group.",
+        advice="Fix the problem in the message. Until then the node takes no groups.",
+        measures="how long the previous state lasted",
     ),
     EventReason(
         "NodeLost", W, "{node} is lost: {cause}",
-        meaning="Silent for longer than the suspicion time.",
-        advice="Look at the machine and its networks. If it is off for good: `hasys fence-confirm NODE`.",
-        measures="how long it had been silent",
+        meaning="The node has been unreachable for longer than the suspicion timeout.",
+        advice="Check the machine and its networks. If it is powered off and will stay off, run `hasys fence-confirm "
+        "NODE`.",
+        measures="how long the node had been unreachable",
     ),
     EventReason(
         "InterfaceLost", W, "{node}: {cause}",
-        meaning="An interface that groups use there. What it serves moves if another node is better off.",
-        advice="Look at cable, switch port and interface.",
+        meaning="An interface that groups use on the node has failed. Those groups move if another node is better "
+        "connected.",
+        advice="Check the cable, the switch port and the interface.",
     ),
     EventReason(
-        "InterfaceBack", N, "{node}: {interface} works again",
-        meaning="And has done so for a while: a bouncing link counts as lost.",
+        "InterfaceBack", N, "{node}: {interface} has recovered",
+        meaning="The interface has been stable for a while. A flapping link counts as failed.",
     ),
     EventReason(
-        "NodeStopped", N, "{node} is off: it was shut down in order",
-        meaning="It had handed everything over before.",
+        "NodeStopped", N, "{node} was shut down gracefully",
+        meaning="The node handed over all of its groups before it shut down.",
     ),
     EventReason(
-        "NetworkLost", W, "{node} is not reached at {address} any more: what it has to say goes over its other network",
-        meaning="One of two networks between the members is gone; nothing moves, but the next loss may cost the node.",
-        advice="Mend that network soon: the next loss may cost the node.",
+        "NetworkLost", W, "{node} is unreachable at {address}; its traffic uses the other network",
+        meaning="One of the two networks between the members has failed. No group moves, but another failure may "
+        "isolate the node.",
+        advice="Repair the network soon, because another failure may isolate the node.",
     ),
     EventReason(
-        "NetworkBack", N, "{node} is reached at {address} again",
-        meaning="Both networks carry again.",
+        "NetworkBack", N, "{node} is reachable at {address} again",
+        meaning="Both networks work again.",
     ),
     EventReason(
-        "PacketsLost", W, "{node} is not reached at {address}",
-        meaning="The members reach each other there by TCP; datagrams, or packets of full size, do not arrive.",
-        advice="Open that UDP port in the firewall of the machine; for large packets give the whole way the same MTU.",
+        "PacketsLost", W, "{node} is unreachable at {address}",
+        meaning="The members reach each other at this address over TCP, but UDP datagrams or full-size packets are "
+        "lost.",
+        advice="Open the UDP port in the machine's firewall. If large packets are lost, set the same MTU along the "
+        "whole path.",
     ),
     EventReason(
-        "PacketsPass", N, "{node} is reached at {address} again",
-        meaning="What was lost on the way arrives again.",
+        "PacketsPass", N, "{node} is reachable at {address} again",
+        meaning="The packets that were being lost arrive again.",
     ),
     EventReason(
-        "NodeDrained", N, "{node} takes no groups: {cause}",
-        meaning="Drained by an operator, or shutting down in order.",
-        advice="`hasys undrain NODE` when the maintenance is over.",
+        "NodeDrained", N, "{node} is drained and takes no groups: {cause}",
+        meaning="An operator drained the node, or it is shutting down gracefully.",
+        advice="Run `hasys undrain NODE` when the maintenance is finished.",
     ),
     EventReason(
-        "NodeUndrained", N, "{node} may take groups again: {cause}",
-        meaning="The end of a drain or of a shutdown.",
+        "NodeUndrained", N, "{node} can take groups again: {cause}",
+        meaning="A drain or a shutdown has ended.",
     ),
     EventReason(
-        "NodeRebooting", W, "{node} is asked to reboot: {cause}",
-        meaning="A group with rebootFailedNode has left it, its release is confirmed, and it has no other group.",
-        advice="Look why the group failed there.",
+        "NodeRebooting", W, "a reboot of {node} was requested: {cause}",
+        meaning="A group with rebootFailedNode has left the node, its release is confirmed, and the node has no other "
+        "group.",
+        advice="Find out why the group failed on that node.",
     ),
     EventReason(
-        "NodeNotRebooted", W, "{node} is not rebooted after a failover: {cause}",
-        meaning="rebootFailedNode asked for it. It has other groups, or its reboot command failed or is not "
-        "configured.",
-        advice="Do what the text asks for, or reboot the node by hand when that suits.",
+        "NodeNotRebooted", W, "{node} was not rebooted after a failover: {cause}",
+        meaning="rebootFailedNode requested a reboot, but the node has other groups, or its reboot command failed or "
+        "is not configured.",
+        advice="Follow the instructions in the message, or reboot the node manually at a convenient time.",
     ),
     EventReason(
-        "FenceConfirmed", W, "{node} counts as off: {cause}",
-        meaning="An operator swore that the node is off; its grants count as over. Wrong, this breaks S1.",
-        advice="Make sure that the machine is and stays off until it is mended.",
+        "FenceConfirmed", W, "{node} is treated as powered off: {cause}",
+        meaning="An operator confirmed that the node is powered off, so its leases are treated as expired. A false "
+        "confirmation violates S1.",
+        advice="Make sure that the machine is powered off and stays off until it is repaired.",
     ),
     EventReason(
         "FenceStarted", W, "{node} is being fenced by {cause}",
-        meaning="It was lost for as long as its Fencing says while it may still have held a group.",
+        meaning="The node has been lost for the delay set in its Fencing object, and may still hold a group.",
         advice="Wait for NodeFenced or FenceFailed.",
     ),
     EventReason(
-        "NodeFenced", W, "{node} was switched off: {cause}",
-        meaning="A fence agent said so: its grants count as over.",
+        "NodeFenced", W, "{node} was powered off: {cause}",
+        meaning="A fence agent reported success, so the node's leases are treated as expired.",
         advice="Find out why the node was lost.",
     ),
     EventReason(
         "FenceFailed", C, "{node} could not be fenced: {cause}",
-        meaning="Nothing more is tried until it is heard again.",
-        advice="Switch it off by hand, then `hasys fence-confirm NODE`; test its fence agent.",
+        meaning="Fencing is not retried until the node has been reachable again.",
+        advice="Power off the machine manually, then run `hasys fence-confirm NODE`. Test its fence agent.",
     ),
     EventReason(
-        "OathSworn", C, "{group} is held by {node} without a majority: {cause}",
-        meaning="resolve or failover --force without a majority, or a policy of two nodes: the group runs there until "
-        "a majority answers. Recorded when the store is back; the time is that of the beginning.",
-        advice="Bring a majority back.",
+        "OathSworn", C, "{node} is running {group} under a quorum override: {cause}",
+        meaning="resolve or failover --force was run without quorum, or a two-node policy applied. The group runs on "
+        "the node until quorum returns. The event is recorded when the store is available again, with the time at "
+        "which the override began.",
+        advice="Restore quorum.",
     ),
     EventReason(
-        "OathEnded", W, "{group} is no longer held by {node} without a majority: {cause}",
-        meaning="A majority took the group over or gave it to another node, the operator gave it up, or the node "
-        "slept.",
+        "OathEnded", W, "the quorum override for {group} on {node} has ended: {cause}",
+        meaning="A majority adopted the group or assigned it to another node, the operator ended the override, or the "
+        "node was suspended.",
     ),
     EventReason(
-        "OathAdopted", W, "{group} stays on {node}, which held it without a majority: {cause}",
-        meaning="The majority is back and found nobody else running the group: it goes on under a new epoch, without "
-        "a stop.",
-        measures="since the group was given to this node",
+        "OathAdopted", W, "{group} stays on {node}, which ran it under a quorum override: {cause}",
+        meaning="Quorum has returned and no other node is running the group. The group continues at a new epoch "
+        "without stopping.",
+        measures="the time since the group was assigned to this node",
     ),
     EventReason(
-        "FenceCleared", N, "{node} is back with another boot",
-        meaning="The earlier fence-confirm no longer counts.",
+        "FenceCleared", N, "{node} is back after a reboot",
+        meaning="The earlier fence-confirm no longer applies.",
     ),
     # Operation and cluster events.
     EventReason(
         "OperationSucceeded", N, "{operation}: {cause}",
-        meaning="The end of an operator's command.",
+        meaning="An operator's command has finished.",
         measures="how long the command took",
     ),
     EventReason(
         "OperationFailed", W, "{operation}: {cause}",
-        meaning="The end of an operator's command; the text says why.",
-        advice="Read the reason in the text, mend it, give the command again.",
+        meaning="An operator's command has failed. The message says why.",
+        advice="Fix the problem in the message, then run the command again.",
         measures="how long the command took",
     ),
     EventReason(
-        "ClusterCreated", N, "cluster {name} begins with profile {profile}",
-        meaning="The first leader ever.",
+        "ClusterCreated", N, "cluster {name} was created with profile {profile}",
+        meaning="The cluster has elected its first leader.",
     ),
     EventReason(
-        "SiteMoved", N, "all goes on at another site, where {node} leads: {cause}",
-        meaning="The last word of a site: `hasys site move`.",
+        "SiteMoved", N, "the cluster is switching over to another site, with {node} as leader: {cause}",
+        meaning="This is the last event that the previous site records during `hasys site move`.",
     ),
     EventReason(
-        "LevelRaised", N, "cluster {name}: every member understands level {level}; what is new in it can be used",
-        meaning="An upgrade is complete: each member's store told that it runs the new version.",
-        no_advice="Nothing. From now on no member may go back to the version before.",
+        "LevelRaised", N, "cluster {name}: every member supports level {level}; its features are now available",
+        meaning="An upgrade is complete: the store of every member has reported the new version.",
+        no_advice="Nothing. From now on, no member may be downgraded to the previous version.",
     ),
     EventReason(
         "MembersChanged", N, "{node}: addresses or role changed",
-        meaning="node.yaml of the leader differs from the store.",
+        meaning="The leader's node.yaml differs from the stored members.",
     ),
     # Configuration changes, recorded with each apply and delete.
     EventReason(
         "ObjectCreated", N, "{actor} created {object}",
-        meaning="By `hasys apply`.",
+        meaning="The object was created with `hasys apply`.",
     ),
     EventReason(
         "ObjectChanged", N, "{actor} changed {object}: {cause}",
-        meaning="Each field with its value before and after; of the environment of programs only the names.",
-        no_advice="Nothing; the way back: `hasys get KIND/NAME --previous`, piped into `hasys apply -f -`.",
+        meaning="The message lists each changed field with its old and new value. For environment variables it lists "
+        "only the names.",
+        no_advice="Nothing. To undo the change, pipe `hasys get KIND/NAME --previous` into `hasys apply -f -`.",
     ),
     EventReason(
         "ObjectDeleted", N, "{actor} deleted {object}",
-        meaning="Asked for; a group takes its resources along, and is gone when no node can hold it.",
-        no_advice="Nothing; the way back is the same.",
+        meaning="The deletion was requested. A group is deleted with its resources, and disappears when no node can "
+        "still hold it.",
+        no_advice="Nothing. To undo the deletion, proceed as for ObjectChanged.",
     ),
     EventReason(
         "MoreChanged", N, "{actor} created, changed or deleted {count} more objects",
-        meaning="Of one request the first 50 have an event of their own.",
+        meaning="Only the first 50 objects of a request get their own event.",
     ),
     # Resource events, reported by agents.
     EventReason(
-        "ResourceStarted", N, "{resource} runs on {node}",
+        "ResourceStarted", N, "{resource} is running on {node}",
         meaning="A resource reached Running.",
         measures="how long the start took",
     ),
     EventReason(
         "ResourceStopped", N, "{resource} stopped on {node}",
-        meaning="A resource was stopped as asked.",
+        meaning="A resource was stopped on request.",
         measures="how long the stop took",
     ),
     EventReason(
-        "StopFailed", W, "{resource} did not stop by itself on {node}: {cause}",
-        meaning="What was left of it was killed.",
-        advice="Give it a longer stop timeout, or a stop command that ends it.",
+        "StopFailed", W, "{resource} did not stop gracefully on {node}: {cause}",
+        meaning="The remaining processes of the resource were killed.",
+        advice="Increase the resource's stop timeout, or configure a stop command that terminates it.",
     ),
     EventReason(
         "ResourceFailed", W, "{resource} failed on {node}: {cause}",
-        meaning="After its restarts in place.",
-        advice="`hasys describe` it: exit status and output.",
-        measures="since its start began",
+        meaning="The resource failed after its local restarts.",
+        advice="Run `hasys describe` on the resource to see its exit status and output.",
+        measures="the time since its start began",
     ),
     EventReason(
         "ResourceRestarted", W, "{resource} was restarted on {node}: {cause}",
-        meaning="It died and was started in place.",
-        advice="If it happens again and again, find out why it dies: `hasys describe` shows how it ended.",
+        meaning="The resource exited and was restarted on the same node.",
+        advice="If this happens repeatedly, find out why the resource exits. `hasys describe` shows its exit status.",
     ),
     EventReason(
         "ResourceAdopted", N, "{resource} was found running on {node}",
-        meaning="A new agent took over what runs.",
+        meaning="A restarted agent adopted a resource that was already running.",
     ),
     EventReason(
-        "RiskFound", W, "{resource} runs on {node}, but {cause}",
-        meaning="It serves. At a failover it could run twice, or go on where it must not.",
-        advice="Do what the text says, before the first failover.",
+        "RiskFound", W, "{resource} is running on {node}, but {cause}",
+        meaning="The resource is serving, but after a failover it could run on two nodes, or keep running where it "
+        "must not.",
+        advice="Follow the instructions in the message before the first failover.",
     ),
     EventReason(
         "DriftRepaired", W, "{resource} was repaired on {node}: {cause}",
-        meaning="Somebody changed it behind hasys.",
-        advice="Find out who changed it: hasys will always change it back.",
+        meaning="The resource was changed outside hasys.",
+        advice="Find out what changed it. hasys always reverts such changes.",
     ),
     EventReason(
         "ForeignAddressRemoved", W, "{resource} was removed from {node}: {cause}",
-        meaning="An address of a group was on a node that must not have it.",
-        advice="Find out who added it.",
+        meaning="A group's address was configured on a node that must not have it.",
+        advice="Find out what added the address.",
     ),
     EventReason(
         "ForeignMount", C, "{resource} must not be mounted on {node}: {cause}",
-        meaning="A shared disk was mounted by hand on a node that does not have the group. It is unmounted unless in "
-        "use.",
-        advice="Unmount it there at once: two nodes that write to one file system destroy it.",
+        meaning="A shared disk was mounted manually on a node that does not hold the group. hasys unmounts it unless "
+        "it is in use.",
+        advice="Unmount the disk on that node immediately. A file system is corrupted if two nodes write to it.",
     ),
     EventReason(
         "ForeignPrimary", W, "{resource} must not be Primary on {node}: {cause}",
-        meaning="A replicated volume was Primary on a node that does not have its group: after a fence, which "
-        "unmounts it and does not demote it, or by hand. It is demoted unless something has it open.",
-        no_advice="Nothing, if it was demoted; else end what has it open there: no other connected node can be "
-        "promoted before.",
+        meaning="A replicated volume was Primary on a node that does not hold its group. It was promoted manually, or "
+        "a fence unmounted it without demoting it. hasys demotes it unless a process has it open.",
+        no_advice="Nothing, if it was demoted. Otherwise stop the process that has it open. Until then, no other "
+        "connected node can be promoted.",
     ),
     EventReason(
         "PartnerJoined", N, "{resource} on {node}: {cause}",
-        meaning="From now on nothing is confirmed that the named copy does not have: the group may move there.",
+        meaning="From now on, writes are acknowledged only when the named replica has them, so the group can move to "
+        "its node.",
     ),
     EventReason(
         "PartnerDropped", W, "{resource} on {node}: {cause}",
-        meaning="What is written now is not on the named copy: the group does not go there.",
-        advice="Mend what the text names. The copy catches up by itself.",
+        meaning="Writes no longer wait for the named replica, so the group cannot move to its node.",
+        advice="Fix the problem in the message. The replica catches up automatically.",
     ),
     EventReason(
         "CopyOutdated", W, "{resource}: {cause}",
-        meaning="The copy at another site is as the files were ten minutes ago or earlier. So much would be lost with "
-        "this site.",
-        advice="Mend what the text names: the line, or room on the disk. The copy catches up by itself.",
+        meaning="An asynchronous replica at another site is at least ten minutes behind. The changes since then would "
+        "be lost with this site.",
+        advice="Fix the problem in the message, such as the WAN link or a full disk. The replica catches up "
+        "automatically.",
     ),
     EventReason(
-        "FilesSetAside", W, "{resource}: {node} had files of its own, and keeps them in {cause}",
-        meaning="Both nodes wrote while neither heard the other; the one that stopped keeps there what differs.",
-        advice="Look whether something in that folder is still needed, then delete it.",
+        "FilesSetAside", W, "{resource}: {node} had diverging files, which are preserved in {cause}",
+        meaning="Both nodes wrote while they could not reach each other. The node that stopped preserves the files "
+        "that differ.",
+        advice="Check whether you still need any file in that directory, then delete the directory.",
     ),
     EventReason(
         "ReplicaModified", W, "{group}: the replica on {node} was modified outside hasys: {cause}",
@@ -438,15 +457,15 @@ _REASONS = (
         "delete ID`.",
     ),
     EventReason(
-        "CommitUnconfirmed", W, "{resource} on {node} shows commits that only it has: {cause}",
-        meaning="A client stopped waiting before the other copy had its commit. The row is there, and a failover now "
-        "loses it.",
-        advice="Let clients wait, and repeat a write whose answer came with a warning.",
+        "CommitUnconfirmed", W, "{resource} on {node} has visible commits that are not replicated: {cause}",
+        meaning="A client stopped waiting before the synchronous standby had its commit. The commit is visible, and a "
+        "failover now would lose it.",
+        advice="Let clients wait for their commits, and repeat any write that returned a warning.",
     ),
     EventReason(
-        "CommitsGivenUp", C, "{group} goes on with the copy on {node}: {cause}",
-        meaning="An operator typed `hasys failover --force --accept-loss`: what the lost copy alone had is missing "
-        "now.",
+        "CommitsGivenUp", C, "{group} continues with the replica on {node}: {cause}",
+        meaning="An operator ran `hasys failover --force --accept-loss`. Writes that only the lost replica had are now "
+        "missing.",
         advice="When the lost node returns, hasys quarantines its PostgreSQL data and resyncs it; `hasys quarantine "
         "list` on that node shows the entry. For a replicated volume, run `hasys volume resolve`.",
     ),
@@ -470,142 +489,147 @@ _REASONS = (
         "consumer, because it retains WAL.",
     ),
     EventReason(
-        "ForeignStart", W, "{resource} ran on {node} without its group: {cause}",
-        meaning="The server of a copied database runs, and not by hasys. It is stopped: two would write.",
-        advice="Leave its start to hasys: disable its unit, and do not start it by hand.",
+        "ForeignStart", W, "{resource} was running on {node} without its group: {cause}",
+        meaning="The server of a replicated database was started outside hasys. hasys stops it, so that two servers do "
+        "not accept writes.",
+        advice="Let hasys start the server: disable its unit, and do not start it manually.",
     ),
     EventReason(
-        "MountUsersKilled", W, "{resource} was unmounted by force on {node}: {cause}",
-        meaning="Processes kept the file system busy beyond killAfter, or at a stop with force: they were killed.",
-        advice="Let what used the file system be stopped with the group: make it one of its resources.",
+        "MountUsersKilled", W, "{resource} was forcibly unmounted on {node}: {cause}",
+        meaning="Processes kept the file system busy beyond killAfter, or during a forced stop, and were killed.",
+        advice="Make the program that used the file system a resource of the group, so that it stops with the group.",
     ),
     EventReason(
-        "CannotLetGo", W, "{resource} could not leave {node}: {cause}",
-        meaning="It runs, and something keeps its disk in use that no kill ends: a move would fail.",
-        advice="End what is named, in the way that is named.",
+        "CannotLetGo", W, "{resource} cannot be released on {node}: {cause}",
+        meaning="The resource is running, but its disk is in use by something that killing processes does not remove. "
+        "A move would fail.",
+        advice="Remove the blocker as the message describes.",
     ),
     EventReason(
-        "NotFenceable", W, "{resource} runs where a fence on {node} does not reach: {cause}",
-        meaning="It left the control group in which hasys started it, or somebody else runs it (Docker, libvirt). "
-        "When the node is cut off it goes on there, while the group starts elsewhere.",
-        advice="Name its control group in `runsIn`, or start it without a login session.",
+        "NotFenceable", W, "{resource} on {node} cannot be fenced: {cause}",
+        meaning="The program left the cgroup in which hasys started it, or another manager such as Docker or libvirt "
+        "runs it. If the node is cut off, the program keeps running while the group starts on another node.",
+        advice="Specify its cgroup in `runsIn`, or start it without a login session.",
     ),
     EventReason(
-        "OthersMayMount", W, "{resource} may be mounted on {node} behind hasys: {cause}",
-        meaning="Something else on this machine mounts the disk too, whether the group is here or not.",
-        advice="Take it out there: two nodes that write to one file system destroy it.",
+        "OthersMayMount", W, "{resource} may be mounted on {node} outside hasys: {cause}",
+        meaning="Something else on this machine also mounts the disk, whether or not the node holds the group.",
+        advice="Remove that mount configuration. A file system is corrupted if two nodes write to it.",
     ),
     EventReason(
         "CommonStartFailed", C, "common start failed on {node}: {cause}",
-        meaning="The node's commonStart ended badly: it is tried again and the node gets no group, unless onFailure: "
-        "Continue.",
-        advice="Mend the command: its output is in the log of the agent.",
+        meaning="The node's commonStart command failed. It is retried, and the node takes no groups unless onFailure "
+        "is Continue.",
+        advice="Fix the command. Its output is in the agent's log.",
     ),
     EventReason(
         "ConfigFileReplaced", W, "{resource}: {cause}",
-        meaning="The file says what the store does; the text that somebody wrote on that node lies beside it.",
-        advice="Compare the two; edit the file where the group runs, and every node gets it.",
+        meaning="The file was replaced with the stored content. The version that was edited on that node is saved next "
+        "to it.",
+        advice="Compare the two versions. To change the file on every node, edit it on the node that runs the group.",
     ),
     EventReason(
-        "ConfigFileRefused", W, "{resource}: a new text is not used: {cause}",
-        meaning="Its `check` failed on the node where the group runs. The text from before counts again, on every "
-        "node.",
-        advice="Correct the text, and apply it again.",
+        "ConfigFileRefused", W, "{resource}: the new content was rejected: {cause}",
+        meaning="The file's `check` failed on the node that runs the group. Every node reverts to the previous "
+        "content.",
+        advice="Correct the content and apply it again.",
     ),
     EventReason(
-        "ServerLeftOut", W, "{resource} on {node} sends no new clients to a server: {cause}",
-        meaning="The server did not answer its check; the others get its clients.",
-        advice="Mend the server. It gets clients again by itself.",
+        "ServerLeftOut", W, "{resource} on {node} stopped sending new clients to a server: {cause}",
+        meaning="The server failed its health check. The other servers get its clients.",
+        advice="Repair the server. It gets clients again automatically.",
     ),
     EventReason(
-        "ServerTakenIn", N, "{resource} on {node} sends clients to {cause} again",
-        meaning="The server answers its check again.",
+        "ServerTakenIn", N, "{resource} on {node} is sending clients to {cause} again",
+        meaning="The server passes its health check again.",
     ),
     EventReason(
-        "NameWritten", N, "{resource} on {node} leads clients there: {cause}",
-        meaning="The name in the DNS has the addresses of that node now.",
+        "NameWritten", N, "{resource} now points to {node}: {cause}",
+        meaning="The DNS name now resolves to the addresses of that node.",
     ),
     EventReason(
-        "NameNotWritten", W, "{resource} on {node} does not lead clients there: {cause}",
-        meaning="A name server did not take the address: who asks it is led elsewhere. The group runs.",
-        advice="Mend what the text names. It is tried again every 5 s.",
+        "NameNotWritten", W, "{resource} could not be pointed to {node}: {cause}",
+        meaning="A name server did not accept the update, so its clients get another address. The group keeps running.",
+        advice="Fix the problem in the message. The update is retried every 5 s.",
     ),
     EventReason(
-        "UndoFailed", W, "{resource}: its undo failed on {node}: {cause}",
-        meaning="The stop is tried again, or goes on if the command says onStartFailure: Continue.",
-        advice="Mend the undo command.",
+        "UndoFailed", W, "{resource}: the undo command failed on {node}: {cause}",
+        meaning="The stop is retried, or continues if the command has onStartFailure: Continue.",
+        advice="Fix the undo command.",
     ),
     # Certificate events, reported by each member about itself.
     EventReason(
-        "CertificateEnds", W, "the certificate of {node} ends {cause}",
-        meaning="Told 60, 30, 14, 7, 3, 2 and 1 days before. All others refuse a member whose certificate has ended, "
-        "and those that `hasys init` made end on one day.",
-        advice="`hasys cert renew FOLDER --ca DIR` where the authority's key is; copy the files there. Nothing "
-        "restarts.",
+        "CertificateEnds", W, "the certificate of {node} expires {cause}",
+        meaning="Recorded 60, 30, 14, 7, 3, 2 and 1 days before the expiry. The other members reject a member whose "
+        "certificate has expired, and all certificates from `hasys init` expire on the same day.",
+        advice="Run `hasys cert renew FOLDER --ca DIR` on the machine with the CA key, and copy the files to the node. "
+        "No restart is needed.",
     ),
     EventReason(
-        "CertificateRenewed", N, "the certificate of {node} was renewed, until {cause}",
-        meaning="By hand, or by the member itself where the authority's folder lies beside its own.",
+        "CertificateRenewed", N, "the certificate of {node} was renewed and is valid until {cause}",
+        meaning="The certificate was renewed manually, or by the member itself if the CA directory is next to its own.",
     ),
     # Monitor events, reported by agents.
     EventReason(
-        "DrillPassed", N, "{group} came up on {node} in a drill",
-        meaning="A [drill](drills.md) of the group's schedule.",
-        measures="From its first step to the last monitor's word.",
+        "DrillPassed", N, "{group} started successfully on {node} in a drill",
+        meaning="A scheduled [drill](drills.md) of the group passed.",
+        measures="the time from the first step to the last monitor result",
     ),
     EventReason(
-        "DrillFailed", W, "{group} would not come up on {node}: {cause}",
-        meaning="A [drill](drills.md) of the group's schedule. The group serves as before; a failover would fail "
-        "there.",
-        advice="Mend what the text names, then `hasys drill`.",
+        "DrillFailed", W, "{group} failed to start on {node} in a drill: {cause}",
+        meaning="A scheduled [drill](drills.md) of the group failed. The group keeps serving, but a failover to that "
+        "node would fail.",
+        advice="Fix the problem in the message, then run `hasys drill`.",
     ),
     EventReason(
         "MonitorFailed", W, "monitor {resource} failed on {node}: {cause}",
-        meaning="As often in a row as its settings say, and after its restarts, if it has any. What follows is its "
-        "action.",
-        advice="Mend what it watches, or its limits.",
+        meaning="The monitor reached its limit of consecutive failures, and has used up its restarts, if it has any. "
+        "Its action follows.",
+        advice="Fix what the monitor checks, or adjust its thresholds.",
     ),
     EventReason(
-        "MonitorRecovered", N, "monitor {resource} is well again on {node}",
-        meaning="The first good look after a failure.",
+        "MonitorRecovered", N, "monitor {resource} recovered on {node}",
+        meaning="The first check after a failure has passed.",
     ),
     EventReason(
-        "MonitorRestart", W, "monitor {resource} restarts on {node}: {cause}",
-        meaning="One attempt to mend it in place: of the resource, or by the command, that the monitor names.",
-        advice="If it happens again and again, mend what it watches.",
+        "MonitorRestart", W, "monitor {resource} triggered a restart on {node}: {cause}",
+        meaning="The monitor attempts a local recovery by restarting its resource or running its command.",
+        advice="If this happens repeatedly, fix what the monitor checks.",
     ),
     EventReason(
-        "AddressTaken", C, "another machine answers for {resource} of {node}: {cause}",
-        meaning="A foreign machine uses the address. It was announced again.",
-        advice="Find the machine by its MAC address and take the address from it.",
+        "AddressTaken", C, "another machine is using the address of {resource} on {node}: {cause}",
+        meaning="Another machine responds for the address. hasys has announced the address again.",
+        advice="Find the machine by its MAC address and remove the IP address from it.",
     ),
     EventReason(
         "Fenced", W, "{group} was fenced on {node}: {cause}",
-        meaning="The guard took everything of it down.",
-        advice="`hasys history GROUP` shows why the node lost the group.",
+        meaning="The guard has stopped all resources of the group.",
+        advice="Run `hasys history GROUP` to see why the node lost the group.",
     ),
     # Guard events, forwarded by the agent as soon as it can.
     EventReason(
-        "GuardFenced", W, "the guard of {node} took down {group}: {cause}",
-        meaning="It fenced these groups; in brackets when each step was done, counted from the beginning.",
-        advice="`hasys history GROUP` shows why the node lost the group.",
+        "GuardFenced", W, "the guard of {node} fenced {group}: {cause}",
+        meaning="The guard fenced these groups. The brackets show when each step finished, counted from the start of "
+        "the fence.",
+        advice="Run `hasys history GROUP` to see why the node lost the group.",
     ),
     EventReason(
-        "FileSystemStopped", W, "a disk of {group} stays mounted on {node}: {cause}",
-        meaning="A fence could not unmount it, and made its file system write back and then write nothing more. The "
-        "group may run elsewhere.",
-        advice="End what keeps it mounted, or restart the node when it suits: until then the group cannot come back "
-        "to it.",
+        "FileSystemStopped", W, "a disk of {group} is still mounted on {node}: {cause}",
+        meaning="A fence could not unmount the disk, so it flushed the file system and blocked further writes. The "
+        "group can run on another node.",
+        advice="Remove whatever keeps the disk mounted, or reboot the node at a convenient time. Until then the group "
+        "cannot return to this node.",
     ),
     EventReason(
         "NodeFencedItself", W, "{node} fenced itself: {cause}",
-        meaning="Told after the boot, from the note that the guard left: a fence that did not end, or a watchdog that "
-        "barked.",
-        advice="Find out what could not be stopped: the text names it.",
+        meaning="A fence did not finish, or the watchdog expired. The event is recorded after the reboot, from the "
+        "guard's crash log.",
+        advice="Find out why the item in the message could not be stopped.",
     ),
     EventReason(
         "NodeWentDown", W, "{node} is back: {cause}",
-        meaning="Told after the boot, from the note that the guard left: nothing was handed over before.",
+        meaning="The node went down without handing over its groups. The event is recorded after the reboot, from the "
+        "guard's crash log.",
         advice="Find out why the machine went down.",
     ),
 )  # fmt: skip

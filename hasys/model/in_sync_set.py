@@ -19,6 +19,7 @@ from dataclasses import dataclass, field, replace
 from typing import TypeAlias
 
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 
 OFFLINE_GENERATION_STEP = 64
 """The generation increment of a change made without the store.
@@ -34,6 +35,7 @@ It voids the changes that replica made on its own.
 """
 RESYNCING = "it is brought up to date"
 """The value of ``OtherCopy.why`` during a resync that has no errors. It is stored and compared, so it never changes."""
+_NONE = msg("in_sync_set.no_node", "none")
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,7 +93,14 @@ class CopySet:
         Call this only after no in-sync replica has been reachable for one failover bound.
         """
         if node not in self.members:
-            raise Refused(f"the copy on {node} lacks confirmed changes: {_join_names(self.members)} have them")
+            raise Refused(
+                msg(
+                    "in_sync_set.replica_lacks_writes",
+                    "the replica on {node} lacks acknowledged writes (in sync: {names})",
+                    node=node,
+                    names=_join_names(self.members),
+                )
+            )
         any_unreachable = any(other not in incarnations for other in self.members if other != node)
         return replace(self, permitted=node, lossy=any_unreachable, generation=self.generation + 1)
 
@@ -250,11 +259,26 @@ def apply_change(
     if isinstance(change, GiveBack):
         return _apply_give_back(record, change, node)
     if generation != record.generation:
-        raise Refused(f"the set of copies has changed: generation {record.generation}, not {generation}")
+        raise Refused(
+            msg(
+                "in_sync_set.changed",
+                "the in-sync set has changed: its generation is {generation}, not {expected}",
+                generation=record.generation,
+                expected=generation,
+            )
+        )
     if isinstance(change, Begin):
         updated = _apply_begin(record, change, node, epoch)
     elif (record.writer, record.epoch) != (node, epoch):
-        raise Refused(f"{node} does not write since epoch {epoch}: {record.writer or 'nobody'} does")
+        raise Refused(
+            msg(
+                "in_sync_set.not_primary",
+                "{node} is not the primary as of epoch {epoch} (primary: {primary})",
+                node=node,
+                epoch=epoch,
+                primary=record.writer or _NONE,
+            )
+        )
     else:
         updated = replace(record, members=_members_after(record, change, node))
     above = change.above if isinstance(change, Settle) else 0
@@ -268,10 +292,16 @@ def apply_offline(record: CopySet, change: Change, node: str, epoch: int) -> Cop
     result once the store is reachable again. Raise ``Refused`` if the change is not allowed.
     """
     if isinstance(change, Add | Report | GiveBack):
-        raise Refused("only the store adds a copy")
+        raise Refused(msg("in_sync_set.add_needs_store", "only the store can add a replica to the in-sync set"))
     if isinstance(change, Begin):
         if not (change.on_oath or change.won) and not (record.kept and record.writer == node):
-            raise Refused(f"{node} did not write last: it may begin when both nodes see each other")
+            raise Refused(
+                msg(
+                    "in_sync_set.not_last_primary",
+                    "{node} was not the last primary; it can start once both nodes reach each other",
+                    node=node,
+                )
+            )
         # rebooted, and no other replica is reachable
         if node in record.members and not record.in_sync_nodes({node: change.life}):
             record = replace(record, permitted=node, lossy=len(record.members) > 1)
@@ -290,7 +320,7 @@ def initial_set(metadata: Mapping[str, ReplicaMetadata | None], first: str = "")
     recorded = {node: meta for node, meta in metadata.items() if meta is not None and meta.copies.generation}
     if not recorded:
         if first not in metadata:
-            raise Refused("nobody said which copy is the first: name it (spec.firstCopy)")
+            raise Refused(msg("in_sync_set.no_first_copy", "no initial replica is specified; set spec.firstCopy"))
         return CopySet({first: ""}, generation=1, permitted=first)
     newest_generation = max(meta.copies.generation for meta in recorded.values())
     newest_sets = [meta.copies for meta in recorded.values() if meta.copies.generation == newest_generation]
@@ -304,7 +334,13 @@ def initial_set(metadata: Mapping[str, ReplicaMetadata | None], first: str = "")
         copies.generation >= offline_since + SUPERSEDE_GENERATION_STEP for copies in other_sets
     )
     if diverged or len({(copies.line, copies.begun) for copies in newest_sets}) > 1:
-        raise Refused(f"{_join_names(recorded)} went on apart from each other: say whose copy counts")
+        raise Refused(
+            msg(
+                "in_sync_set.diverged",
+                "the replicas on {names} have diverged; choose which one to keep",
+                names=_join_names(recorded),
+            )
+        )
     return replace(newest_sets[0], generation=highest_generation + 1, permitted="", lossy=False, kept=False)
 
 
@@ -314,22 +350,43 @@ def _first_after_deletion(metadata: Mapping[str, ReplicaMetadata | None], last: 
     if not first:
         if modified.keys() - {last.writer}:
             raise Refused(
-                f"the files on {_join_names(modified)} changed after the group was deleted: "
-                f"say whose count, as in spec.firstCopy: {min(modified)}"
+                msg(
+                    "in_sync_set.modified_after_deletion",
+                    "the files on {names} changed after the group was deleted; choose which to keep, for "
+                    "example with spec.firstCopy: {node}",
+                    names=_join_names(modified),
+                    node=min(modified),
+                )
             )
         return last.writer if modified else ""
     if first not in metadata:
-        raise Refused(f"spec.firstCopy names {first}, which has not reported a replica")
+        raise Refused(
+            msg(
+                "in_sync_set.first_copy_unreported",
+                "spec.firstCopy names {node}, which has not reported a replica",
+                node=first,
+            )
+        )
     if metadata[first] is not None and first not in last.members and first not in modified:
         # The field is probably left over from when the group was first created.
         raise Refused(
-            f"spec.firstCopy names {first}, but only {_join_names(last.members)} had all changes when the group was "
-            "deleted: change or remove that field"
+            msg(
+                "in_sync_set.first_copy_outdated",
+                "spec.firstCopy names {node}, but only {names} had all changes when the group was deleted; "
+                "change or remove that field",
+                node=first,
+                names=_join_names(last.members),
+            )
         )
     if modified and first not in modified:
         raise Refused(
-            f"spec.firstCopy names {first}, but only the files on {_join_names(modified)} changed after the group was "
-            f"deleted: change that field, or use the older files with 'hasys failover --force --accept-loss'"
+            msg(
+                "in_sync_set.first_copy_unmodified",
+                "spec.firstCopy names {node}, but only the files on {names} changed after the group was "
+                "deleted; change that field, or use the older files with 'hasys failover --force --accept-loss'",
+                node=first,
+                names=_join_names(modified),
+            )
         )
     return first
 
@@ -359,7 +416,14 @@ def merge_offline_changes(record: CopySet, metadata: Iterable[ReplicaMetadata]) 
     if newest.generation <= record.generation or not record.members or record.permitted:
         return record  # permitted: a decision was already made without this metadata
     if not _is_same_primary(record, newest) and record.begun > newest.begun - OFFLINE_GENERATION_STEP:
-        raise Refused(f"{record.writer} began to write while {newest.writer} went on alone: say whose copy counts")
+        raise Refused(
+            msg(
+                "in_sync_set.two_primaries",
+                "{primary} became primary while {node} continued without quorum; choose which replica to keep",
+                primary=record.writer,
+                node=newest.writer,
+            )
+        )
     return replace(newest, generation=newest.generation + 1)
 
 
@@ -373,11 +437,24 @@ def _is_same_primary(record: CopySet, decided: CopySet) -> bool:
 
 def _apply_begin(record: CopySet, begin: Begin, node: str, epoch: int) -> CopySet:
     if not record.members:
-        raise Refused("it is not known yet which copies have everything")
+        raise Refused(msg("in_sync_set.unknown", "it is not known yet which replicas are in sync"))
     if record.kept and record.writer != node and not (begin.on_oath or begin.won):
-        raise Refused(f"{record.writer} may have gone on alone: nobody else writes before it is heard")
+        raise Refused(
+            msg(
+                "in_sync_set.primary_may_have_continued",
+                "{node} may have continued without quorum; no other node can become primary until it is reachable",
+                node=record.writer,
+            )
+        )
     if not record.can_serve(node, begin.life):
-        raise Refused(f"the copy on {node} may lack confirmed changes: {_join_names(record.members)} had all of them")
+        raise Refused(
+            msg(
+                "in_sync_set.replica_may_lack_writes",
+                "the replica on {node} may lack acknowledged writes (last in sync: {names})",
+                node=node,
+                names=_join_names(record.members),
+            )
+        )
     may_lack_changes = begin.on_oath or (record.lossy and not record.in_sync_nodes({node: begin.life}))
     return replace(
         record,
@@ -398,7 +475,13 @@ def _members_after(record: CopySet, change: Add | Drop | Settle, node: str) -> M
             return {**record.members, other: incarnation}
         case Drop(nodes):
             if node in nodes:
-                raise Refused(f"{node} writes: it cannot leave the set")
+                raise Refused(
+                    msg(
+                        "in_sync_set.cannot_drop_primary",
+                        "cannot remove {node} from the in-sync set: it is the primary",
+                        node=node,
+                    )
+                )
             return {name: incarnation for name, incarnation in record.members.items() if name not in nodes}
         case Settle():
             return record.members
@@ -407,23 +490,54 @@ def _members_after(record: CopySet, change: Add | Drop | Settle, node: str) -> M
 def _apply_report(record: CopySet, report: Report, node: str, assigned: str | None) -> CopySet:
     decided = report.copies
     if decided.writer != node:
-        raise Refused(f"{decided.writer} decided this, not {node}")
+        raise Refused(
+            msg(
+                "in_sync_set.report_of_other_node",
+                "the reported in-sync set was decided by {primary}, not by {node}",
+                primary=decided.writer,
+                node=node,
+            )
+        )
     if assigned not in (None, node):
-        raise Refused(f"{assigned or 'nobody'} has the group now: what {node} wrote alone is set aside")
+        raise Refused(
+            msg(
+                "in_sync_set.group_reassigned",
+                "the group is no longer assigned to {node} (now: {assigned}); its writes without quorum are "
+                "quarantined",
+                node=node,
+                assigned=assigned or _NONE,
+            )
+        )
     if not _is_same_primary(record, decided) and record.begun != report.since:
-        raise Refused(f"{record.writer} began to write while {node} went on alone: say whose copy counts")
+        raise Refused(
+            msg(
+                "in_sync_set.two_primaries",
+                "{primary} became primary while {node} continued without quorum; choose which replica to keep",
+                primary=record.writer,
+                node=node,
+            )
+        )
     if _is_same_primary(record, decided) and decided.generation <= record.generation:
-        raise Refused(f"the set of copies is newer: generation {record.generation}, not {decided.generation}")
+        raise Refused(
+            msg(
+                "in_sync_set.report_outdated",
+                "the stored in-sync set is newer: its generation is {generation}, not {reported}",
+                generation=record.generation,
+                reported=decided.generation,
+            )
+        )
     return replace(decided, generation=max(decided.generation, record.generation) + 1)
 
 
 def _apply_give_back(record: CopySet, change: GiveBack, node: str) -> CopySet:
     last = change.copies
     if not record.kept or {record.writer, last.writer} != {node} or last.begun < record.begun:
-        raise Refused(f"{node} has nothing to give back")  # or it began again after sending the request
+        raise Refused(
+            msg("in_sync_set.nothing_to_return", "{node} holds no in-sync set to return to the store", node=node)
+        )  # or it began again after sending the request
     newest = last if last.generation > record.generation else record
     return replace(newest, generation=newest.generation + 1, kept=False)
 
 
 def _join_names(nodes: Mapping[str, object]) -> str:
-    return ", ".join(sorted(nodes)) or "nobody"
+    return ", ".join(sorted(nodes)) or _NONE

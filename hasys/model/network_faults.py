@@ -5,6 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import IntEnum, StrEnum
 
+from hasys.model.text import msg
+
 
 class FaultLevel(IntEnum):
     """The severity of a network fault. A node with a lower level serves clients better.
@@ -68,6 +70,18 @@ class PathFault:
 
 LARGE_PACKETS_LOST = str(PathFault("any address", LostTraffic.LARGE_PACKETS))
 """Reported instead of an address if large packets reach none of them. The leader's messages are often large."""
+
+
+def describe_path(token: str) -> str:
+    """Return the string form of a path fault as a message that can be translated. Its English is the token itself."""
+    fault = PathFault.parse(token)
+    if token == LARGE_PACKETS_LOST:
+        return msg("path_fault.large_packets_everywhere", "any address with large packets")
+    if fault.kind is LostTraffic.LARGE_PACKETS:
+        return msg("path_fault.large_packets", "{address} with large packets", address=fault.address)
+    if fault.kind is LostTraffic.DATAGRAMS:
+        return msg("path_fault.datagrams", "{address} UDP port {port}", address=fault.address, port=fault.port)
+    return token
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 
 from hasys.model.placement_records import OperationRecord
+from hasys.model.text import concat, msg
 
 
 class OperationType(StrEnum):
@@ -70,5 +71,8 @@ class Operation:
     @property
     def cause(self) -> str:
         """A description for the event history of who requested the operation and why."""
-        suffix = f": {self.reason}" if self.reason else ""
-        return f"{self.type.value.lower()} by {self.actor}{suffix}"
+        suffix = concat(": ", self.reason) if self.reason else ""
+        return (
+            msg("placement.operation_by", "{command} by {actor}", command=self.type.value.lower(), actor=self.actor)
+            + suffix
+        )

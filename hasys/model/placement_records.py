@@ -15,6 +15,7 @@ from zlib import crc32
 
 from hasys.model.database_replica_record import ReplicaRecord
 from hasys.model.in_sync_set import CopySet
+from hasys.model.text import concat, join_texts, msg
 
 RECOVERY_JUMP = 1_000_000_000
 """A restore or a site takeover advances log indexes, terms and epochs by this much, past any that were lost."""
@@ -106,7 +107,9 @@ class Assignment:
         otherwise it may stop gracefully first. Earlier holders that may not have released the group stay recorded,
         unless they are the new or the current node.
         """
-        assert node != self.node or revoke, "a move to the same node has nobody to wait for"
+        assert node != self.node or revoke, (
+            "a move to the same node must revoke, because there is no previous holder to wait for"
+        )
         holders = [(n, epoch) for n, epoch in self.previous_holders if n not in (node, self.node)]
         if self.node:
             holders.insert(0, (self.node, self.epoch))
@@ -270,14 +273,24 @@ class GroupRecord:
         Skip the resources named in ``ignored``.
         """
         records = ((name, record) for name, record in self.copies.items() if name not in ignored)
-        return "; ".join(
-            f"{name}: {_describe_in_sync(record)}" for name, record in records if not record.can_serve(node)
+        return join_texts(
+            "; ",
+            (concat(name, ": ", _describe_in_sync(record)) for name, record in records if not record.can_serve(node)),
         )
 
 
 def _describe_in_sync(record: ReplicaRecord) -> str:
-    nodes = " and ".join(filter(None, (record.primary, record.partner)))
-    return f"only the copy on {nodes} has everything" if nodes else "which copy has everything is not in the backup"
+    match [node for node in (record.primary, record.partner) if node]:
+        case [node]:
+            return msg("placement.only_replica_in_sync", "only the replica on {node} is in sync", node=node)
+        case [primary, standby]:
+            return msg(
+                "placement.only_replicas_in_sync",
+                "only the replicas on {primary} and {standby} are in sync",
+                primary=primary,
+                standby=standby,
+            )
+    return msg("placement.in_sync_unknown_after_restore", "the backup does not record which replica is in sync")
 
 
 class OperationState(StrEnum):

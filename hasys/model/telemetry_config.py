@@ -8,6 +8,8 @@ from dataclasses import dataclass
 from typing import Any
 from urllib.parse import urlsplit
 
+from hasys.model.text import msg
+
 PROMETHEUS_PORT = 7414
 """The default port of the Prometheus endpoint."""
 MIN_PUSH_SECONDS, MAX_PUSH_SECONDS = 1.0, 3600.0
@@ -48,11 +50,11 @@ def parse_telemetry(
     for name in ("prometheus", "otlp"):
         value = raw.get(name)
         if name in raw and value is not None and not isinstance(value, dict):
-            refuse(f"telemetry.{name}", "expected a mapping")
+            refuse(f"telemetry.{name}", msg("telemetry_config.not_mapping", "expected a mapping"))
         if name in raw:
             sections[name] = value or {}
     if not sections:
-        refuse("telemetry", "set prometheus, otlp or both, or leave it out")
+        refuse("telemetry", msg("telemetry_config.empty", "set prometheus, otlp or both, or remove this section"))
     prometheus, otlp = sections.get("prometheus"), sections.get("otlp")
     return TelemetryConfig(
         **(
@@ -72,9 +74,15 @@ def parse_listener(field: str, raw: Mapping[str, Any], refuse: RaiseInvalid, add
         if "address" in raw:
             ipaddress.ip_address(address)
     except ValueError:
-        refuse(f"{field}.address", f"{address!r} is no IP address")
+        refuse(
+            f"{field}.address",
+            msg("telemetry_config.invalid_address", "{address!r} is not an IP address", address=address),
+        )
     if not isinstance(port, int) or isinstance(port, bool) or not 1 <= port <= 65535:
-        refuse(f"{field}.port", f"{port!r} is no port: use 1 to 65535")
+        refuse(
+            f"{field}.port",
+            msg("telemetry_config.invalid_port", "{port!r} is not a valid port; use 1 to 65535", port=port),
+        )
     return {"address": str(address), "port": port}
 
 
@@ -89,16 +97,40 @@ def _parse_otlp(
     except ValueError:
         complete = None
     if not complete:
-        refuse("telemetry.otlp.endpoint", f"{endpoint!r}: write it like http://10.0.0.9:4317, or https://")
+        refuse(
+            "telemetry.otlp.endpoint",
+            msg(
+                "telemetry_config.invalid_endpoint",
+                "{endpoint!r} is not a valid endpoint; use an http:// or https:// URL such as http://10.0.0.9:4317",
+                endpoint=endpoint,
+            ),
+        )
     interval = parse_interval(raw)
     if not MIN_PUSH_SECONDS <= interval <= MAX_PUSH_SECONDS:
-        refuse("telemetry.otlp.interval", f"use {MIN_PUSH_SECONDS:g}s to {MAX_PUSH_SECONDS:g}s")
+        refuse(
+            "telemetry.otlp.interval",
+            msg(
+                "telemetry_config.interval_out_of_range",
+                "must be between {minimum:g}s and {maximum:g}s",
+                minimum=MIN_PUSH_SECONDS,
+                maximum=MAX_PUSH_SECONDS,
+            ),
+        )
     for name in ("metrics", "traces"):
         if not isinstance(raw.get(name, True), bool):
-            refuse(f"telemetry.otlp.{name}", f"{raw[name]!r}: use true or false")
+            refuse(
+                f"telemetry.otlp.{name}",
+                msg("telemetry_config.not_boolean", "{value!r} is not a boolean; use true or false", value=raw[name]),
+            )
     signals = {name: raw.get(name, True) for name in ("metrics", "traces")}
     if not any(signals.values()):
-        refuse("telemetry.otlp", "neither metrics nor traces: leave it out")
+        refuse(
+            "telemetry.otlp",
+            msg(
+                "telemetry_config.no_signals",
+                "both metrics and traces are disabled; enable one, or remove this section",
+            ),
+        )
     return {"endpoint": endpoint, "interval": interval, **signals}
 
 
@@ -106,4 +138,7 @@ def check_known_fields(field: str, raw: Mapping[str, Any], known: tuple[str, ...
     """Refuse the first key of a section of node.yaml that is not one of ``known``."""
     for key in raw:
         if key not in known:
-            refuse(f"{field}.{key}", f"unknown field; known are {', '.join(known)}")
+            refuse(
+                f"{field}.{key}",
+                msg("telemetry_config.unknown_field", "unknown field; valid fields: {names}", names=", ".join(known)),
+            )

@@ -12,6 +12,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, fields, replace
 
+from hasys.model.text import msg
+
 RHO = 0.01
 """The largest assumed rate error of a monotonic clock (1%)."""
 SYNC_TIMEOUT_SECONDS = 30.0
@@ -69,7 +71,14 @@ class Timing:
         """Return ``self``, or raise :class:`InvalidTiming` for the first inequality that does not hold."""
         for f in fields(self):
             if not getattr(self, f.name) > 0:
-                raise InvalidTiming(f"timing.{f.name} is {format_seconds(getattr(self, f.name))}: must be more than 0")
+                raise InvalidTiming(
+                    msg(
+                        "timing.not_positive",
+                        "timing.{field} is {value}, but must be greater than 0",
+                        field=f.name,
+                        value=format_seconds(getattr(self, f.name)),
+                    )
+                )
         _check_below("3 x heartbeat", 3 * self.heartbeat, "leader_fallback", self.leader_fallback)
         _check_below("leader_fallback", self.leader_fallback, "election_min", self.election_min)
         _check_below("election_min", self.election_min, "election_max", self.election_max)
@@ -165,7 +174,14 @@ def format_seconds(seconds: float) -> str:
 def _check_below(low_name: str, low: float, high_name: str, high: float) -> None:
     if not low < high:
         raise InvalidTiming(
-            f"timing: {low_name} = {format_seconds(low)} must be below {high_name} = {format_seconds(high)}"
+            msg(
+                "timing.inequality_violated",
+                "timing: {low_name} = {low} must be less than {high_name} = {high}",
+                low_name=low_name,
+                low=format_seconds(low),
+                high_name=high_name,
+                high=format_seconds(high),
+            )
         )
 
 
@@ -204,5 +220,13 @@ def resolve_profile(name: str, overrides: Mapping[str, float], profiles: Mapping
     try:
         base = profiles[name]
     except KeyError:
-        raise InvalidTiming(f"profile {name!r} is unknown: use one of {', '.join(profiles)}", "profile") from None
+        raise InvalidTiming(
+            msg(
+                "timing.unknown_profile",
+                "unknown profile {name!r}; use one of {names}",
+                name=name,
+                names=", ".join(profiles),
+            ),
+            "profile",
+        ) from None
     return replace(base, **overrides).check()
