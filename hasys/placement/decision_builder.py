@@ -60,7 +60,7 @@ class DecisionBuilder:
         before = self.groups[name]
         group = replace(before, record=record).with_change_times(before, self.now, FUTURE_INDEX)
         if record.assignment.epoch != before.assignment.epoch:
-            assert record.assignment.epoch > before.assignment.epoch, "an epoch only grows"
+            assert record.assignment.epoch > before.assignment.epoch, "an epoch must increase"
             self._cause_durations[name] = fault_duration(before, self.view)
             holders = before.seen.may_hold | ({before.assignment.node} - {""})
             group = replace(group, seen=replace(group.seen, may_hold=holders))
@@ -101,7 +101,7 @@ class DecisionBuilder:
 
     def request_fence(self, name: str, executor: str, cause: str) -> None:
         """Create an operation in which the node ``executor`` powers off the node ``name``."""
-        self._set_fencing(name, placement_records.FencingRecord("just asked for"))
+        self._set_fencing(name, placement_records.FencingRecord("requested"))
         self._add("Node", name, FenceRequest(name, executor, cause))
 
     def end_fence(self, name: str, error: str = "") -> None:

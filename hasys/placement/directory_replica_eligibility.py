@@ -20,6 +20,7 @@ from hasys.model.in_sync_set import (
     resolve_divergence,
 )
 from hasys.model.placement_records import Phase
+from hasys.model.text import msg
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.node_conditions import condition_of, discovery_deadline, is_in_contact, is_manual, timeout_start
 
@@ -64,7 +65,9 @@ def find_obstacle(node: str, group: Group, view: ClusterView) -> str:
     if not can_receive_final_batch(node, group, view):
         return explain_incomplete(node, group, view)
     if node in group.directory_replicas[group.record.directories.writer].lagging:
-        return "its replica of the directories lags too far behind for a planned move"
+        return msg(
+            "placement.directory_replica_lagging", "its directory replica lags too far behind for a planned move"
+        )
     return ""  # It receives the final batch after the group stops and before it starts there.
 
 
@@ -90,22 +93,38 @@ def explain_incomplete(node: str, group: Group, view: ClusterView) -> str:
         initial = _form_initial_set(group, view)
         return initial if isinstance(initial, str) else ""
     if is_modified(node, group) and not record.is_chosen(node):
-        return "its replica of the directories was modified while hasys did not protect it"
-    names = " and ".join(sorted(record.members))
+        return msg(
+            "placement.directory_replica_modified",
+            "its directory replica was modified while hasys was not protecting it",
+        )
+    names = ", ".join(sorted(record.members))
     if node not in record.members:
         detail = (
-            "; its own is a mixture of old and new files until it has caught up" if is_inconsistent(node, group) else ""
+            (
+                "; "
+                + msg(
+                    "placement.directory_replica_inconsistent", "its own replica is inconsistent until the resync ends"
+                )
+            )
+            if is_inconsistent(node, group)
+            else ""
         )
-        return f"only the copy of its directories on {names} has everything{detail}"
+        return (
+            msg("placement.directories_in_sync_only_on", "the directories are in sync only on {names}", names=names)
+            + detail
+        )
     if record.permitted == node:
         return ""
     incarnation = current_incarnations(group, view).get(node)
     if incarnation is None:
-        return "nothing is known yet of its copy of the directories"
+        return msg("placement.directory_replica_unreported", "its directory replica has not been reported yet")
     if not incarnation:
-        return "its copy of the directories cannot be used"
+        return msg("placement.directory_replica_unusable", "its directory replica is unusable")
     if incarnation != record.members[node]:
-        return "its copy of the directories may lack what was not synced when it went down"
+        return msg(
+            "placement.directory_replica_unsynced",
+            "its directory replica may have lost unsynced writes when the node went down",
+        )
     return ""
 
 
@@ -206,7 +225,11 @@ def _form_initial_set(group: Group, view: ClusterView) -> CopySet | str:
         node for node in nodes if node not in group.directory_replicas or not group.directory_replicas[node].incarnation
     ]
     if awaited := [node for node in missing if not _was_never_primary(node, group, view)]:
-        return f"which copy of its directories counts is not known before {' and '.join(awaited)} can say what is there"
+        return msg(
+            "placement.directory_reports_awaited",
+            "cannot choose the initial directory replica: waiting for a report from {names}",
+            names=", ".join(awaited),
+        )
     nodes = [node for node in nodes if node not in missing]
     metadata = {node: group.directory_replicas[node].metadata for node in nodes}
     with_files = [node for node in nodes if group.directory_replicas[node].has_files]
@@ -214,7 +237,13 @@ def _form_initial_set(group: Group, view: ClusterView) -> CopySet | str:
     if any(metadata.values()):
         first = group.first_copy  # Among existing replicas, only the user's choice may override their metadata.
     elif not first:
-        return f"{' and '.join(with_files)} have files there: say whose count, as in spec.firstCopy: {with_files[0]}"
+        return msg(
+            "placement.directory_files_on_several_nodes",
+            "several nodes have files in the directories ({names}); choose which to keep, for example with "
+            "spec.firstCopy: {node}",
+            names=", ".join(with_files),
+            node=with_files[0],
+        )
     try:
         return initial_set(metadata, first)
     except Refused as e:
@@ -263,8 +292,12 @@ def _permit_rebooted(builder: DecisionBuilder, group: Group) -> None:
         group.name, replace(group.record, directories=replace(updated, lossy=updated.lossy or chosen in doubtful))
     )
     if updated.lossy:
-        names = " and ".join(sorted(node.name for node in unreported))
-        cause = f"{names} is silent, and the copy of its directories here may lack what was not synced"
+        names = ", ".join(sorted(node.name for node in unreported))
+        cause = msg(
+            "placement.directory_replica_started_lossy",
+            "no contact with {names}, and the local directory replica may have lost unsynced writes",
+            names=names,
+        )
         builder.add_group_event(group.name, "CommitsGivenUp", node=chosen, cause=cause)
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from hasys.model.cluster_view import Group, Operation
+from hasys.model.text import msg
 from hasys.placement import farms, node_selection
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.failover_timing_breakdown import START_TIMEOUT_SECONDS
@@ -19,7 +20,11 @@ def begin(builder: DecisionBuilder, op: Operation) -> str:
     node = builder.nodes[op.node]
     if op.reason == "shutdown":
         if not node.seen.boot_id:
-            return f"the guard of {op.node} is not heard: there is nothing to hand over"
+            return msg(
+                "placement.drain_guard_unreachable",
+                "the guard of {node} is unreachable, so there is nothing to hand over",
+                node=op.node,
+            )
         builder.set_node(op.node, replace(node.record, shutdown_boot_id=node.seen.boot_id))
     elif not node.record.drained:
         builder.set_node(op.node, replace(node.record, drained=True))
@@ -33,7 +38,7 @@ def undrain(builder: DecisionBuilder, op: Operation) -> str:
     if node.is_leaving:
         builder.set_node(op.node, replace(node.record, drained=False, shutdown_boot_id=""))
     builder.add_node_event(op.node, "NodeUndrained", actor=op.actor, cause=op.cause)
-    builder.finish_operation(op, True, f"{op.node} may take groups")
+    builder.finish_operation(op, True, msg("placement.undrained", "{node} can take groups again", node=op.node))
     return ""
 
 
@@ -54,11 +59,13 @@ def check_progress(builder: DecisionBuilder, op: Operation) -> None:
     """Finish a drain when the node is empty, when a group cannot move, or when the deadline has passed."""
     node = builder.nodes[op.node]
     if not node.is_leaving:
-        builder.finish_operation(op, False, f"{op.node} was undrained meanwhile")
+        builder.finish_operation(
+            op, False, msg("placement.drain_cancelled", "{node} was undrained before the drain finished", node=op.node)
+        )
         return
     remaining = groups_on_node(builder, op.node)
     if not remaining:
-        builder.finish_operation(op, True, f"{op.node} has no groups")
+        builder.finish_operation(op, True, msg("placement.drain_finished", "{node} has no groups", node=op.node))
         return
     stuck = [
         group
@@ -70,8 +77,16 @@ def check_progress(builder: DecisionBuilder, op: Operation) -> None:
     if stuck:
         obstacles = node_selection.describe_obstacles(stuck[0], builder.view, without=[op.node])
         names = ", ".join(sorted(group.name for group in stuck))
-        stay, them, move = ("stays", "it", "it moves") if len(stuck) == 1 else ("stay", "them", "they move")
-        text = f"{names} {stay} on {op.node}, no other node can take {them}: {obstacles}; {move} when one can"
+        stay, them = ("stays", "it") if len(stuck) == 1 else ("stay", "them")
+        text = msg(
+            "placement.drain_no_target",
+            "{names} {en_stay} on {node} until another node can take {en_them}: {reason}",
+            names=names,
+            en_stay=stay,
+            node=op.node,
+            en_them=them,
+            reason=obstacles,
+        )
         builder.finish_operation(op, False, text)
         return
     deadline = (
@@ -80,4 +95,13 @@ def check_progress(builder: DecisionBuilder, op: Operation) -> None:
         + START_TIMEOUT_SECONDS
     )
     if builder.check_deadline(deadline):
-        builder.finish_operation(op, False, f"{op.node} still holds {', '.join(group.name for group in remaining)}")
+        builder.finish_operation(
+            op,
+            False,
+            msg(
+                "placement.drain_timed_out",
+                "{node} still holds {names}",
+                node=op.node,
+                names=", ".join(group.name for group in remaining),
+            ),
+        )

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from hasys.model.monitor_failures import MonitorAction
 from hasys.model.placement_records import Phase
+from hasys.model.text import msg
 from hasys.model.timing import format_seconds
 from hasys.placement import network_fault_failover, node_selection
 from hasys.placement.decision_builder import DecisionBuilder
@@ -41,7 +42,15 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
     )
     if builder.check_deadline(due):
         builder.move(
-            name, target, f"failback: {target} has been well for {format_seconds(group.failback)}", "MoveStarted"
+            name,
+            target,
+            msg(
+                "placement.failback",
+                "failback: {node} has been healthy for {duration}",
+                node=target,
+                duration=format_seconds(group.failback),
+            ),
+            "MoveStarted",
         )
 
 

@@ -7,6 +7,7 @@ leader counts earlier failovers from its own election, so it may wait longer tha
 from __future__ import annotations
 
 from hasys.model.cluster_view import ClusterView, Group
+from hasys.model.text import msg
 from hasys.model.timing import format_seconds
 
 
@@ -38,11 +39,15 @@ def count_failover(group: Group, view: ClusterView) -> tuple[int, ...]:
 
 def explain_limit(group: Group) -> str:
     """Return a message that says why the group does not move and what lifts the limit."""
-    assert group.limit is not None, "only a limit can be reached"
+    assert group.limit is not None, "the group has no failover limit"
     count = len(group.record.failovers)
-    return (
-        f"{count} failover{'s' if count > 1 else ''} within {format_seconds(group.limit.within)}, its limit:"
-        f" it waits for an operator, or {format_seconds(group.limit.quiet)} from the last one"
+    return msg(
+        "placement.failover_limit_reached",
+        "failover limit reached ({count} within {within}), so failover is suspended until an operator acts "
+        "or {quiet} after the last one",
+        count=count,
+        within=format_seconds(group.limit.within),
+        quiet=format_seconds(group.limit.quiet),
     )
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from hasys.model.cluster_view import ClusterView, Group, Node
 from hasys.model.placement_records import Assignment
+from hasys.model.text import msg
 from hasys.placement import network_fault_failover
 from hasys.placement.node_conditions import condition_of, timeout_start
 
@@ -33,9 +34,13 @@ def fault_duration(group: Group, view: ClusterView) -> float:
 def explain_handover(assignment: Assignment, previous: Node | None, group: str) -> str:
     """Return why the assigned node may take the group now."""
     if assignment.previous_node in ("", assignment.node) or previous is None:
-        return "nobody else held it"
+        return msg("placement.handover_no_holder", "no other node held the group")
     if previous.record.fence_confirmed:
-        return f"an operator confirmed that {assignment.previous_node} is off"
+        return msg(
+            "placement.handover_fence_confirmed",
+            "an operator confirmed that {node} is powered off",
+            node=assignment.previous_node,
+        )
     if previous.seen.released.get(group, 0) >= assignment.previous_epoch:
-        return f"{assignment.previous_node} released it"
-    return f"the lease of {assignment.previous_node} is over"
+        return msg("placement.handover_released", "{node} released the group", node=assignment.previous_node)
+    return msg("placement.handover_lease_expired", "the lease of {node} expired", node=assignment.previous_node)

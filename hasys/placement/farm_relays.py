@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from hasys.model.cluster_view import ClusterView, Group
 from hasys.model.placement_records import Phase
+from hasys.model.text import concat, join_texts, msg
 from hasys.placement import group_dependencies, node_selection
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.farms import (
@@ -13,6 +14,7 @@ from hasys.placement.farms import (
     is_downtime_planned,
     is_serving,
 )
+from hasys.placement.node_conditions import condition_of
 from hasys.placement.phase import PhaseOverride, phase_of
 
 SETTLE_SECONDS = 3.0
@@ -42,7 +44,12 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
     )
     since = max(farm.seen.turned_away.get(holder, view.leader_since), builder.wait_start(farm.seen.epoch_since))
     if node is not None and builder.check_deadline(since + SETTLE_SECONDS):
-        builder.move(name, node, f"{holder} serves none of its clients", "MoveStarted")
+        builder.move(
+            name,
+            node,
+            msg("placement.relay_not_serving", "the relay node {node} serves no clients", node=holder),
+            "MoveStarted",
+        )
 
 
 def phase_from_instances(builder: DecisionBuilder, name: str) -> PhaseOverride:
@@ -54,7 +61,7 @@ def phase_from_instances(builder: DecisionBuilder, name: str) -> PhaseOverride:
         return first.phase, first.record.reason
     phase, _ = phase_of(farm, moved=builder.has_moved(name))
     if phase is Phase.STOPPED and any(_is_present(instance) for instance in instances.values()):
-        return Phase.STOPPING, "its nodes stop it"
+        return Phase.STOPPING, msg("placement.farm_stopping", "its instances are stopping")
     idle = {
         node: reason for node, instance in sorted(instances.items()) if (reason := explain_not_serving(instance, view))
     }
@@ -67,11 +74,18 @@ def phase_from_instances(builder: DecisionBuilder, name: str) -> PhaseOverride:
     )
     if phase is not Phase.RUNNING or not idle or (any_serving and all_starting and farm.phase is not Phase.DEGRADED):
         return None
-    text = "; ".join(reason if reason.startswith(f"{node} ") else f"{node}: {reason}" for node, reason in idle.items())
+    text = join_texts(
+        "; ", (reason if _is_node_absent(node, view) else concat(node, ": ", reason) for node, reason in idle.items())
+    )
     if any_serving:
         return Phase.DEGRADED, text
     any_failed = any(instance.phase in (Phase.FAILED, Phase.BLOCKED) for instance in instances.values())
     return (Phase.FAILED if any_failed else Phase.STARTING), text
+
+
+def _is_node_absent(node: str, view: ClusterView) -> bool:
+    """Return whether the node is lost or is not a member, in which case its instance's reason already names it."""
+    return node not in view.nodes or condition_of(view.nodes[node], view).is_lost
 
 
 def explain_not_redundant(farm: Group, view: ClusterView) -> str:
@@ -80,7 +94,11 @@ def explain_not_redundant(farm: Group, view: ClusterView) -> str:
     serving = [node for node, instance in sorted(instances.items()) if is_serving(instance, view)]
     if len(serving) > 1:
         return ""
-    return f"only {serving[0]} serves" if serving else "no node serves"
+    return (
+        msg("placement.farm_single_node", "only {node} is serving", node=serving[0])
+        if serving
+        else msg("placement.farm_no_node", "no node is serving")
+    )
 
 
 def _is_present(instance: Group) -> bool:

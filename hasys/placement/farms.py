@@ -13,6 +13,7 @@ from hasys.model.cluster_view import ClusterView, Group, Operation, OperationTyp
 from hasys.model.farm_names import instance_name
 from hasys.model.monitor_failures import MonitorAction
 from hasys.model.placement_records import NodeState, Phase
+from hasys.model.text import concat, msg
 from hasys.model.timing import format_seconds
 from hasys.placement import network_fault_failover
 from hasys.placement.backoff import backoff_delay
@@ -42,7 +43,7 @@ def explain_not_serving(instance: Group, view: ClusterView) -> str:
         return reason
     info = view.nodes[instance.candidates[0].node]
     is_admitting = instance.name in info.seen.serving or not is_in_contact(info, view)  # A new leader awaits the guard.
-    return "" if is_admitting else "its guard lets no clients in yet"
+    return "" if is_admitting else msg("placement.instance_not_admitting", "its guard is not admitting clients yet")
 
 
 def explain_not_ready(instance: Group, view: ClusterView) -> str:
@@ -50,19 +51,21 @@ def explain_not_ready(instance: Group, view: ClusterView) -> str:
     assignment, node = instance.assignment, instance.candidates[0].node
     info = view.nodes.get(node)
     if info is None:
-        return f"{node} is not a member"
+        return msg("placement.node_not_member", "{node} is not a member", node=node)
     condition = condition_of(info, view)
     if condition.is_lost:
-        return f"{node} is lost: {condition.reason}"
+        return msg("placement.node_lost", "{node} is lost: {reason}", node=node, reason=condition.reason)
     if instance.deleting or not assignment.node:
-        return instance.record.reason or "it has not started"
+        return instance.record.reason or msg("placement.instance_not_started", "not started yet")
     if info.seen.released.get(instance.name, 0) >= assignment.epoch:
-        return f"the guard of {node} fenced it"
+        return msg("placement.fenced_by_guard", "fenced by the guard of {node}", node=node)
     for resource in instance.resources:
         if resource.essential and not resource.deleting:
             state = resource.state if instance.is_current(resource) else ResourceState.STARTING
             if state is not ResourceState.RUNNING:
-                return f"{resource.name} is {state.value}" + (f": {resource.message}" if resource.message else "")
+                return msg(
+                    "placement.resource_state", "{resource} is {state}", resource=resource.name, state=state.value
+                ) + (concat(": ", resource.message) if resource.message else "")
     fault = network_fault_failover.severe_fault(instance, node, view)
     return fault.text if fault is not None else ""
 
@@ -98,7 +101,11 @@ def is_downtime_planned(instance: Group, view: ClusterView) -> bool:
 def explain_no_clients(instance: Group, view: ClusterView) -> str:
     """Return why the instance should get no clients while another one serves, or "" if it should get its share."""
     node = instance.candidates[0].node
-    change_reason = "its programs start again with what was changed" if instance.name in view.changing_instances else ""
+    change_reason = (
+        msg("placement.instance_restarting", "restarting to apply a configuration change")
+        if instance.name in view.changing_instances
+        else ""
+    )
     unfit = instance.monitor_failures(node) or instance.monitor_failures(node, MonitorAction.STOP)
     return (
         explain_not_serving(instance, view)
@@ -123,7 +130,7 @@ def stable_at(instance: Group, view: ClusterView) -> float:
 
 def _explain_flapping(instance: Group, view: ClusterView) -> str:
     return (
-        "its monitors failed again and again: they have yet to stay well"
+        msg("placement.instance_flapping", "its monitors failed repeatedly; waiting for them to stay healthy")
         if view.now < stable_at(instance, view)
         else ""
     )
@@ -148,7 +155,9 @@ def reconcile(builder: DecisionBuilder) -> None:
         if has_stranded or is_rebalance_complete(farm, builder.view):
             builder.set_group(name, replace(farm.record, shares=desired))
             summary = ", ".join(f"{node} {to_percent(buckets)} %" for node, buckets in sorted(desired.items()))
-            builder.add_group_event(name, "ClientsShared", cause=summary or "no node serves")
+            builder.add_group_event(
+                name, "ClientsShared", cause=summary or msg("placement.farm_no_node", "no node is serving")
+            )
 
 
 def _desired_shares(farm: Group, view: ClusterView) -> dict[str, int]:
@@ -199,13 +208,13 @@ def explain_planned_stop(instance: Group, view: ClusterView) -> str:
     if farm is None or farm.deleting or info is None:
         return ""
     if farm.assignment.stopped:
-        return f"{farm.name} is stopped"
+        return msg("placement.farm_stopped", "{group} is stopped", group=farm.name)
     if farm.candidate(info.name) is None:
-        return f"{info.name} is no longer one of its nodes"
+        return msg("placement.node_removed_from_group", "{node} is no longer a node of the group", node=info.name)
     if info.record.shutdown_boot_id:
-        return f"{info.name} shuts down"
+        return msg("placement.node_shutting_down", "{node} is shutting down", node=info.name)
     if info.record.drained and _has_other_serving(instance, farm, view):
-        return f"{info.name} is drained"
+        return msg("placement.node_drained", "{node} is drained", node=info.name)
     operation = find_stop_operation(instance, view)
     return operation.cause if operation is not None else ""
 
@@ -292,5 +301,10 @@ def drain_and_stop(builder: DecisionBuilder, name: str, reason: str) -> PhaseOve
     phase, _ = phase_of(instance, moved=builder.has_moved(name))
     return (
         phase,
-        f"{reason}: it gets no new clients, and stops when the others have had {format_seconds(instance.drain)}",
+        msg(
+            "placement.instance_draining",
+            "{reason}; accepting no new clients, and stopping after existing connections have had {duration} to finish",
+            reason=reason,
+            duration=format_seconds(instance.drain),
+        ),
     )

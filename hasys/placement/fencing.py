@@ -11,6 +11,7 @@ from dataclasses import replace
 
 from hasys.model.cluster_view import Node, Operation
 from hasys.model.placement_records import FencingRecord
+from hasys.model.text import concat, msg
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.node_conditions import is_in_contact, lost_at
 
@@ -45,7 +46,13 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
         "",
     )
     if builder.check_deadline(due) and executor:
-        cause = f"{executor} with {fencing.agent}: {builder.condition(name).reason}"
+        cause = msg(
+            "placement.fence_executor",
+            "{node} with {agent}: {reason}",
+            node=executor,
+            agent=fencing.agent,
+            reason=builder.condition(name).reason,
+        )
         builder.request_fence(name, executor, cause)
         builder.add_node_event(name, "FenceStarted", cause=cause)
 
@@ -54,7 +61,7 @@ def begin(builder: DecisionBuilder, op: Operation) -> str:
     """Start a fence operation, which the executing agent then picks up. Return the reason if it is refused."""
     if _is_back(builder, op):
         builder.end_fence(op.node)
-        return f"{op.node} is heard again"
+        return msg("placement.fence_target_back", "{node} is reachable again", node=op.node)
     builder.start_operation(op)
     return ""
 
@@ -65,17 +72,19 @@ def check_progress(builder: DecisionBuilder, op: Operation) -> None:
         builder.end_fence(op.node)
         if not _is_back(builder, op):  # Otherwise the node was rebooted and its next boot is in contact.
             confirm_off(builder, op.node)
-            builder.add_node_event(op.node, "NodeFenced", cause=f"{op.executor}: {op.outcome}")
-        builder.finish_operation(op, True, f"{op.executor}: {op.outcome}")
+            builder.add_node_event(op.node, "NodeFenced", cause=concat(op.executor, ": ", op.outcome))
+        builder.finish_operation(op, True, concat(op.executor, ": ", op.outcome))
     elif op.outcome:
         builder.end_fence(op.node, op.outcome)
-        builder.add_node_event(op.node, "FenceFailed", cause=f"{op.executor}: {op.outcome}")
-        builder.finish_operation(op, False, f"{op.executor}: {op.outcome}")
+        builder.add_node_event(op.node, "FenceFailed", cause=concat(op.executor, ": ", op.outcome))
+        builder.finish_operation(op, False, concat(op.executor, ": ", op.outcome))
     else:
         deadline = builder.wait_start(op.since) + MAX_ATTEMPTS * 2 * op.timeout + REPORT_GRACE_SECONDS
         if builder.check_deadline(deadline) or not _can_execute(builder, op.executor):
             builder.end_fence(op.node)
-            builder.finish_operation(op, False, f"{op.executor} has not said how it ended")
+            builder.finish_operation(
+                op, False, msg("placement.fence_no_result", "{node} did not report a result", node=op.executor)
+            )
 
 
 def confirm_off(builder: DecisionBuilder, name: str) -> None:

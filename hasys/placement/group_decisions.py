@@ -11,6 +11,7 @@ import math
 from dataclasses import replace
 
 from hasys.model.placement_records import Assignment, Phase
+from hasys.model.text import concat, join_texts, msg
 from hasys.placement import (
     directory_replica_eligibility,
     failover_limits,
@@ -37,7 +38,14 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
     scheduled_operations.start_if_due(builder, name)
     group = builder.groups[name]
     if group.farm and not builder.view.farms:
-        _record_phase(builder, name, (Phase.BLOCKED, "mode Farm needs every member to run a version that knows it"))
+        _record_phase(
+            builder,
+            name,
+            (
+                Phase.BLOCKED,
+                msg("placement.farm_unsupported", "mode Farm requires every member to run a version that supports it"),
+            ),
+        )
         return
     if reason := _explain_remote_takeover(builder, name):
         _record_phase(builder, name, (Phase.BLOCKED, reason))
@@ -94,9 +102,10 @@ def _explain_remote_takeover(builder: DecisionBuilder, name: str) -> str:
         < 2
     ):
         return ""
-    return (
-        f"{', '.join(view.awaited_members)} may have taken over and does not answer; if that is not so: "
-        "hasys site confirm"
+    return msg(
+        "placement.remote_takeover_possible",
+        "{names} may have taken over and cannot be reached; if there was no takeover, run 'hasys site confirm'",
+        names=", ".join(view.awaited_members),
     )
 
 
@@ -152,12 +161,15 @@ def _record_phase(builder: DecisionBuilder, name: str, phase_override: PhaseOver
     """
     group = builder.groups[name]
     if phase_override is None and group.assignment.node and has_stale_reports(group, builder.view):
-        phase_override = Phase.STARTING, f"{group.assignment.node} starts it"
+        phase_override = Phase.STARTING, msg("placement.starting_on", "starting on {node}", node=group.assignment.node)
     phase, reason = phase_override or phase_of(group, moved=builder.has_moved(name))
     if phase is Phase.RUNNING and (
         degraded := [resource for resource in group.resources if resource.degraded and group.is_current(resource)]
     ):
-        phase, reason = Phase.DEGRADED, "; ".join(f"{resource.name}: {resource.message}" for resource in degraded)
+        phase, reason = (
+            Phase.DEGRADED,
+            join_texts("; ", (concat(resource.name, ": ", resource.message) for resource in degraded)),
+        )
     is_new_phase = phase is not group.phase
     pruned = group.assignment.drop_released(group.seen.may_hold)
     if (is_new_phase or phase not in _TRANSITIONAL_PHASES) and pruned != group.assignment and not group.deleting:

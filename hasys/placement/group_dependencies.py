@@ -13,6 +13,7 @@ from dataclasses import replace
 
 from hasys.model.cluster_view import ClusterView, Group, ResourceState
 from hasys.model.placement_records import Phase
+from hasys.model.text import join_texts, msg
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.phase import PhaseOverride, phase_of
 
@@ -57,8 +58,15 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
         and not (names or group.record.paused)
         and group.assignment.node
     ):
-        builder.assign(name, group.assignment.retry("what it needs runs again"))
-        builder.add_group_event(name, "Retrying", node=group.assignment.node, cause="what it needs runs again")
+        builder.assign(
+            name, group.assignment.retry(msg("placement.dependencies_back", "its dependencies are running again"))
+        )
+        builder.add_group_event(
+            name,
+            "Retrying",
+            node=group.assignment.node,
+            cause=msg("placement.dependencies_back", "its dependencies are running again"),
+        )
 
 
 def check_waiting(builder: DecisionBuilder, name: str) -> PhaseOverride:
@@ -80,7 +88,7 @@ def is_waiting(group: Group) -> bool:
 
 def describe_missing(builder: DecisionBuilder, name: str) -> str:
     """Describe the dependencies that the group waits for or runs without, or return "" if there are none."""
-    return "; ".join(_find_missing(builder.groups[name], builder.view).values())
+    return join_texts("; ", _find_missing(builder.groups[name], builder.view).values())
 
 
 def explain_monitor_failure(builder: DecisionBuilder, name: str) -> str:
@@ -93,7 +101,7 @@ def explain_monitor_failure(builder: DecisionBuilder, name: str) -> str:
     for other in builder.groups[name].needs:
         since = builder.groups[other].seen.phase_since if other in builder.groups else None
         if since is not None and not builder.check_deadline(since + RECONNECT_GRACE_SECONDS):
-            return f"{other} has just come back"
+            return msg("placement.dependency_just_back", "its dependency {group} has only just recovered", group=other)
     return ""
 
 
@@ -104,7 +112,16 @@ def warn_about_dependents(name: str, groups: Mapping[str, Group]) -> str:
         for group in groups.values()
         if name in group.needs and group.phase in _SERVING_PHASES and not group.owner
     )
-    return f"without {name} these go on for now, but cannot start again: {', '.join(dependents)}" if dependents else ""
+    return (
+        msg(
+            "placement.dependents_warning",
+            "these groups keep running, but cannot restart without {group}: {names}",
+            group=name,
+            names=", ".join(dependents),
+        )
+        if dependents
+        else ""
+    )
 
 
 def _find_missing(group: Group, view: ClusterView) -> dict[str, str]:
@@ -116,11 +133,21 @@ def _find_missing(group: Group, view: ClusterView) -> dict[str, str]:
     for name in group.needs:
         dependency = view.groups.get(name)
         if dependency is None:
-            missing[name] = f"waits for {name}, which does not exist"
+            missing[name] = msg("placement.dependency_missing", "waiting for {group}, which does not exist", group=name)
         elif dependency.phase not in _SERVING_PHASES:
-            missing[name] = f"waits for {name}, which is {dependency.phase.value}"
+            missing[name] = msg(
+                "placement.dependency_not_running",
+                "waiting for {group}, which is {phase}",
+                group=name,
+                phase=dependency.phase.value,
+            )
         elif _is_holder_unseen(dependency, view):
-            missing[name] = f"waits for {name}, which is {Phase.STARTING.value}"
+            missing[name] = msg(
+                "placement.dependency_not_running",
+                "waiting for {group}, which is {phase}",
+                group=name,
+                phase=Phase.STARTING.value,
+            )
     return missing
 
 

@@ -13,6 +13,7 @@ from hasys.model.cluster_view import ClusterView, Group, Node
 from hasys.model.message_codes import Code
 from hasys.model.network_faults import LARGE_PACKETS_LOST
 from hasys.model.placement_records import NodeState
+from hasys.model.text import msg
 from hasys.model.timing import with_drift
 
 
@@ -37,9 +38,11 @@ class NodeCondition:
         return self.state is NodeState.LOST
 
 
-NOT_SEEN_YET = NodeCondition(NodeState.NOT_READY, "not heard yet")
+STORE_UNREACHABLE = msg("node_condition.store_unreachable", "its store is unreachable")
+DISK_NOT_WRITABLE = msg("node_condition.disk_failed", "its disk is not writable")
+NOT_SEEN_YET = NodeCondition(NodeState.NOT_READY, msg("node_condition.not_seen_yet", "no contact yet"))
 """The condition of a node about which this leader knows nothing yet."""
-NO_AGENT = NodeCondition(NodeState.NOT_READY, "its agent does not run")
+NO_AGENT = NodeCondition(NodeState.NOT_READY, msg("node_condition.no_agent", "its agent is not running"))
 
 
 def discovery_timeout(view: ClusterView) -> float:
@@ -100,31 +103,46 @@ def condition_of(node: Node, view: ClusterView) -> NodeCondition:
     """Return the node's state, as defined by the API, with its reason."""
     record, seen = node.record, node.seen
     if not node.runs_groups:
-        return (
-            NodeCondition(NodeState.READY)
-            if seen.connected
-            else NodeCondition(NodeState.LOST, "its store does not answer")
-        )
+        return NodeCondition(NodeState.READY) if seen.connected else NodeCondition(NodeState.LOST, STORE_UNREACHABLE)
     if record.fence_confirmed and not is_in_contact(node, view):
-        return NodeCondition(NodeState.LOST, "an operator confirmed that it is off")
+        return NodeCondition(
+            NodeState.LOST, msg("node_condition.fence_confirmed", "an operator confirmed that it is powered off")
+        )
     if view.now >= lost_at(node, view):
         cannot_receive = seen.last_heard is not None and view.now < seen.last_heard + view.timing.suspicion_timeout
         if record.shutdown_boot_id and not cannot_receive:
-            return NodeCondition(NodeState.LOST, "it was shut down in order")
-        return NodeCondition(NodeState.LOST, "it is heard but hears nothing" if cannot_receive else "no keep-alive")
+            return NodeCondition(NodeState.LOST, msg("node_condition.shut_down", "shut down gracefully"))
+        return NodeCondition(
+            NodeState.LOST,
+            msg("node_condition.one_way", "it sends keep-alives but receives no replies")
+            if cannot_receive
+            else msg("node_condition.no_keep_alive", "no keep-alive"),
+        )
     if last_contact(node, view) is None or not seen.boot_id:
         return NOT_SEEN_YET
     if node.is_leaving:
-        return NodeCondition(NodeState.DRAINED, "by an operator" if record.drained else "it shuts down")
+        return NodeCondition(
+            NodeState.DRAINED,
+            msg("node_condition.drained_by_operator", "by an operator")
+            if record.drained
+            else msg("node_condition.shutting_down", "shutting down"),
+        )
     if not seen.armed:
-        return NodeCondition(NodeState.NOT_READY, seen.message or "its guard is not armed")
+        return NodeCondition(
+            NodeState.NOT_READY, seen.message or msg("node_condition.guard_not_armed", "its guard is not armed")
+        )
     if not seen.agent_alive:
         return NO_AGENT
     if LARGE_PACKETS_LOST in (seen.unreachable_addresses or ()):
-        reason = f"{compat.NOT_REACHED} {LARGE_PACKETS_LOST}: the MTU differs on the way"
+        reason = msg(
+            "node_condition.large_packets_lost",
+            "{en_phrase} {en_addresses}: MTU mismatch on the path",
+            en_phrase=compat.NOT_REACHED,
+            en_addresses=LARGE_PACKETS_LOST,
+        )
         return NodeCondition(NodeState.NOT_READY, reason, Code.PATH_FAULT)
     if seen.disk_failed:
-        return NodeCondition(NodeState.NOT_READY, seen.message or "its disk takes no writes")
+        return NodeCondition(NodeState.NOT_READY, seen.message or DISK_NOT_WRITABLE)
     return NodeCondition(NodeState.READY)
 
 

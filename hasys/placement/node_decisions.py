@@ -5,8 +5,9 @@ from __future__ import annotations
 from dataclasses import replace
 
 from hasys.model.cluster_view import Group
-from hasys.model.network_faults import FaultLevel, LostTraffic, PathFault
+from hasys.model.network_faults import FaultLevel, LostTraffic, PathFault, describe_path
 from hasys.model.placement_records import NodeState
+from hasys.model.text import msg
 from hasys.placement import network_fault_failover, post_failover_reboot, switchover_progress
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.node_conditions import NO_AGENT, NOT_SEEN_YET, is_in_contact, lost_at
@@ -28,7 +29,7 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
         builder.add_node_event(name, "FenceCleared")
     if before.shutdown_boot_id and is_reachable and seen.boot_id != before.shutdown_boot_id:
         builder.set_node(name, replace(builder.nodes[name].record, shutdown_boot_id=""))
-        builder.add_node_event(name, "NodeUndrained", cause="it was started again")
+        builder.add_node_event(name, "NodeUndrained", cause=msg("placement.node_restarted", "the node has restarted"))
     if seen.unreachable_addresses is not None and seen.unreachable_addresses != before.cut:
         _record_network_paths(builder, name, seen.unreachable_addresses)
     if is_reachable and (seen.watchdog, seen.stays_up) != (before.watchdog, before.stays_up):
@@ -70,10 +71,10 @@ def _record_network_paths(builder: DecisionBuilder, name: str, cut: tuple[str, .
     builder.set_node(name, replace(record, cut=cut))
     for address in (path for path in cut if path not in record.cut):
         is_total = PathFault.parse(address).kind is LostTraffic.ALL
-        builder.add_node_event(name, "NetworkLost" if is_total else "PacketsLost", address=address)
+        builder.add_node_event(name, "NetworkLost" if is_total else "PacketsLost", address=describe_path(address))
     for address in (path for path in record.cut if path not in cut):
         is_total = PathFault.parse(address).kind is LostTraffic.ALL
-        builder.add_node_event(name, "NetworkBack" if is_total else "PacketsPass", address=address)
+        builder.add_node_event(name, "NetworkBack" if is_total else "PacketsPass", address=describe_path(address))
 
 
 def _record_interfaces(builder: DecisionBuilder, name: str) -> None:
@@ -90,6 +91,7 @@ def _record_interfaces(builder: DecisionBuilder, name: str) -> None:
         return
     builder.set_node(name, replace(record, networks=current))
     for interface, text in current.items():
+        # Only the text is stored, so an upgrade that rewords an existing fault repeats its event once.
         if before.get(interface) != text:
             builder.add_node_event(name, "InterfaceLost", cause=text)
     for interface in before.keys() - current.keys():

@@ -11,6 +11,7 @@ from hasys.model.cluster_view import ClusterView, Group
 from hasys.model.monitor_failures import MonitorAction
 from hasys.model.network_faults import FaultLevel
 from hasys.model.placement_records import Phase
+from hasys.model.text import concat, join_texts, msg
 from hasys.placement import directory_replica_eligibility, farms, network_fault_failover
 from hasys.placement.node_conditions import condition_of, is_manual
 
@@ -19,12 +20,12 @@ def find_obstacle(node: str, group: Group, view: ClusterView) -> str:
     """Return why the node cannot take the group now, or "" if it can."""
     info = view.nodes.get(node)
     if info is None:
-        return "unknown node"
+        return msg("placement.unknown_node", "unknown node")
     if not info.runs_groups:
-        return "a witness runs no groups"
+        return msg("placement.witness_runs_no_groups", "a witness cannot run groups")
     condition = condition_of(info, view)
     if not condition.is_ready:
-        return f"{condition.state.value}, {condition.reason}"
+        return msg("placement.node_state", "{state}, {reason}", state=condition.state.value, reason=condition.reason)
     fault = network_fault_failover.severe_fault(group, node, view)
     if fault is not None:
         return fault.text
@@ -40,7 +41,12 @@ def explain_manual_only(node: str, group: Group, view: ClusterView) -> str:
     """Return why the group does not move to this node automatically although it can run there, or "" if it does."""
     if not is_manual(node, group, view):
         return ""
-    return f"by an operator's word alone: hasys switchover {group.name} --to {node}"
+    return msg(
+        "placement.manual_only",
+        "manual switchover only; run 'hasys switchover {group} --to {node}'",
+        group=group.name,
+        node=node,
+    )
 
 
 def _explain_lost_dependency(group: Group, view: ClusterView) -> str:
@@ -52,7 +58,11 @@ def _explain_lost_dependency(group: Group, view: ClusterView) -> str:
     if not group.record.stuck or group.phase not in (Phase.RUNNING, Phase.DEGRADED):
         return ""
     is_alive = holder is not None and not condition_of(holder, view).is_lost
-    return f"it could not start again without {group.record.waits}" if is_alive else ""
+    return (
+        msg("placement.dependency_lost", "the group could not restart without {names}", names=group.record.waits)
+        if is_alive
+        else ""
+    )
 
 
 def find_preflight_problem(node: str, group: Group, view: ClusterView) -> str:
@@ -71,7 +81,7 @@ def _find_replica_fault(node: str, group: Group) -> str:
     for name, replicas in sorted(group.replicas.items()):
         record, replica = group.record.copies.get(name), replicas.get(node)
         if record is not None and record.partner == node and replica is not None and replica.state == "Broken":
-            return f"{name}: {replica.message or replica.state}"
+            return concat(name, ": ", replica.message or replica.state)
     return ""
 
 
@@ -86,10 +96,10 @@ def find_unmet_precondition(node: str, group: Group) -> str:
 def describe_preconditions(group: Group) -> str:
     """Describe each node's unmet precondition as a suffix for a reason.
 
-    An example is "; n2: gate replica: 87 is less than 95".
+    An example is "; n2: precondition replica: 87 is less than 95".
     """
     unmet = {node: find_unmet_precondition(node, group) for node in group.ranked_nodes}
-    return "".join(f"; {node}: {reason}" for node, reason in unmet.items() if reason)
+    return concat(*(concat("; ", node, ": ", reason) for node, reason in unmet.items() if reason))
 
 
 def eligible_nodes(group: Group, view: ClusterView, *, without: Iterable[str] = ()) -> list[str]:
@@ -176,7 +186,9 @@ def describe_obstacles(group: Group, view: ClusterView, *, without: Iterable[str
         or explain_manual_only(node, group, view)
         for node in nodes
     }
-    return "; ".join(f"{node}: {reason}" for node, reason in reasons.items() if reason) or "it has no other node"
+    return join_texts("; ", (concat(node, ": ", reason) for node, reason in reasons.items() if reason)) or msg(
+        "placement.no_other_node", "the group has no other node"
+    )
 
 
 def describe_drawbacks(group: Group, view: ClusterView, *, without: Iterable[str] = ()) -> str:
@@ -188,8 +200,8 @@ def describe_drawbacks(group: Group, view: ClusterView, *, without: Iterable[str
         reason = (
             find_obstacle(node, group, view)
             or explain_manual_only(node, group, view)
-            or (fault.text if fault is not None else "it failed there")
+            or (fault.text if fault is not None else msg("placement.failed_there", "the group failed on this node"))
         )
         if node not in excluded:
-            parts.append(f"{node}: {reason}")
-    return "; ".join(parts) or "it has no other node"
+            parts.append(concat(node, ": ", reason))
+    return join_texts("; ", parts) or msg("placement.no_other_node", "the group has no other node")

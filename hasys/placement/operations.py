@@ -13,6 +13,7 @@ from datetime import UTC, datetime
 
 from hasys.model.cluster_view import Group, Operation, OperationType
 from hasys.model.placement_records import NodeState, Phase
+from hasys.model.text import join_texts, msg
 from hasys.placement import (
     directory_replica_eligibility,
     drains,
@@ -26,7 +27,7 @@ from hasys.placement import (
 )
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.failover_timing_breakdown import START_TIMEOUT_SECONDS
-from hasys.placement.node_conditions import NOT_SEEN_YET, discovery_deadline, earlier_grants_expiry
+from hasys.placement.node_conditions import NO_AGENT, NOT_SEEN_YET, discovery_deadline, earlier_grants_expiry
 from hasys.placement.role_table import Policy, policy_of
 
 DRILL_COMMAND_PREFIX = "hasys drill "
@@ -48,8 +49,9 @@ _AGENT_OPERATIONS = (OperationType.RUN, OperationType.RESTART_PROCESS)
 _NODE_OPERATIONS = (OperationType.DRAIN, OperationType.UNDRAIN, OperationType.FENCE_CONFIRM, *_AGENT_OPERATIONS)
 
 _WITNESS_REFUSALS = {
-    OperationType.FENCE_CONFIRM: "it holds nothing", **dict.fromkeys(_AGENT_OPERATIONS, "no agent runs there"),
-}  # fmt: skip
+    OperationType.FENCE_CONFIRM: msg("placement.witness_holds_nothing", "it holds no groups"),
+    **dict.fromkeys(_AGENT_OPERATIONS, msg("placement.witness_has_no_agent", "it runs no agent")),
+}
 
 
 def begin(builder: DecisionBuilder, op: Operation) -> None:
@@ -65,7 +67,11 @@ def begin(builder: DecisionBuilder, op: Operation) -> None:
         builder.finish_operation(op, False, error)
         return
     is_early = _is_discovering_nodes(builder)
-    refusal = "too early" if is_early and op.type is OperationType.DRAIN else _BEGIN_HANDLERS[op.type](builder, op)
+    refusal = (
+        msg("placement.discovering_nodes", "the new leader has not heard from every node yet")
+        if is_early and op.type is OperationType.DRAIN
+        else _BEGIN_HANDLERS[op.type](builder, op)
+    )
     if refusal == _KEEP_PENDING:
         return
     if refusal and is_early:
@@ -118,15 +124,29 @@ def _validate_target(builder: DecisionBuilder, op: Operation) -> str:
     if needs_group:
         group = builder.groups.get(op.group)
         if group is None:
-            return f"group {op.group} does not exist"
+            return msg("placement.group_not_found", "group {group} does not exist", group=op.group)
         if group.deleting:
-            return f"group {op.group} is being deleted"
+            return msg("placement.group_being_deleted", "group {group} is being deleted", group=op.group)
         if group.assignment.stopped and op.type in _REFUSED_WHILE_STOPPED and not _is_last_resort(builder, op):
-            return f"{op.group} is stopped, {group.assignment.cause}: hasys start {op.group}"
+            return msg(
+                "placement.group_is_stopped",
+                "{group} is stopped ({cause}); run 'hasys start {group}'",
+                group=op.group,
+                cause=group.assignment.cause,
+            )
     if (op.node or not needs_group) and op.node not in builder.nodes:
-        return f"node {op.node or '(none named)'} does not exist"
+        return (
+            msg("placement.node_not_found", "node {node} does not exist", node=op.node)
+            if op.node
+            else msg("placement.node_not_specified", "no node is specified")
+        )
     if op.type in _NODE_OPERATIONS and not builder.nodes[op.node].runs_groups:
-        return f"{op.node} is a witness: {_WITNESS_REFUSALS.get(op.type, 'it runs no groups')}"
+        return msg(
+            "placement.node_is_witness",
+            "{node} is a witness: {reason}",
+            node=op.node,
+            reason=_WITNESS_REFUSALS.get(op.type) or msg("placement.witness_has_no_groups", "it runs no groups"),
+        )
     return ""
 
 
@@ -152,28 +172,53 @@ def _switchover(builder: DecisionBuilder, op: Operation) -> str:
     if group.is_moving:
         return _describe_move(group)
     if op.node and op.node == assignment.node:
-        return f"{op.group} is already on {op.node}"
+        return msg("placement.already_on_node", "{group} is already on {node}", group=op.group, node=op.node)
     if op.node:
         if group.candidate(op.node) is None:
-            return f"{op.node} is not one of the nodes of {op.group}: {', '.join(group.ranked_nodes)}"
+            return msg(
+                "placement.node_not_in_group",
+                "{node} is not a node of {group}; its nodes are {names}",
+                node=op.node,
+                group=op.group,
+                names=", ".join(group.ranked_nodes),
+            )
         reason = node_selection.find_obstacle(
             op.node, pre_switchover_sync.assume_prepared(group, op.node, builder.view), builder.view
         )
         if reason:
-            return f"{op.node} cannot take {op.group}: {reason}"
+            return msg(
+                "placement.node_cannot_take",
+                "{node} cannot take {group}: {reason}",
+                node=op.node,
+                group=op.group,
+                reason=reason,
+            )
     target = op.node or node_selection.select_node(group, builder.view, without=[assignment.node])
     if not target:
-        return (
-            f"no other node can take {op.group}: "
-            f"{node_selection.describe_obstacles(group, builder.view, without=[assignment.node])}"
+        return msg(
+            "placement.no_other_node_can_take",
+            "no other node can take {group}: {reason}",
+            group=op.group,
+            reason=node_selection.describe_obstacles(group, builder.view, without=[assignment.node]),
         )
     if assignment.node and (problem := node_selection.find_preflight_problem(target, group, builder.view)):
-        return f"{target} could not run {op.group}: {problem}"
+        return msg(
+            "placement.preflight_failed",
+            "{group} would fail to start on {node}: {reason}",
+            group=op.group,
+            node=target,
+            reason=problem,
+        )
     is_lost = assignment.node in builder.nodes and builder.condition(assignment.node).is_lost
     if group.disk_in_use and not is_lost:
-        return (
-            f"{op.group} cannot leave {assignment.node} in order: {group.disk_in_use}; end that first, "
-            f"or hasys failover {op.group} --force --to {target}"
+        return msg(
+            "placement.switchover_disk_busy",
+            "cannot stop {group} gracefully on {node}: {reason}; resolve that first, or run 'hasys "
+            "failover {group} --force --to {target}'",
+            group=op.group,
+            node=assignment.node,
+            reason=group.disk_in_use,
+            target=target,
         )
     if group.outdated_reason(target):
         return pre_switchover_sync.prepare(builder, op) or _KEEP_PENDING
@@ -186,7 +231,24 @@ def _switchover(builder: DecisionBuilder, op: Operation) -> str:
 
 def _describe_move(group: Group) -> str:
     move = group.assignment
-    return f"{group.name} is already moving from {move.previous_node} to {move.node or 'nobody'}: {move.cause}"
+    return (
+        msg(
+            "placement.already_moving",
+            "{group} is already moving from {previous} to {node}: {cause}",
+            group=group.name,
+            previous=move.previous_node,
+            node=move.node,
+            cause=move.cause,
+        )
+        if move.node
+        else msg(
+            "placement.already_stopping",
+            "{group} is already stopping on {node}: {cause}",
+            group=group.name,
+            node=move.previous_node,
+            cause=move.cause,
+        )
+    )
 
 
 def _stop(builder: DecisionBuilder, op: Operation) -> str:
@@ -203,7 +265,13 @@ def _stop(builder: DecisionBuilder, op: Operation) -> str:
         builder.start_operation(op, assignment.epoch + 1)  # It gets that epoch once its clients have drained.
         return ""
     if group.disk_in_use and not is_lost:
-        return f"{op.group} cannot leave {assignment.node} in order: {group.disk_in_use}; end that first"
+        return msg(
+            "placement.stop_disk_busy",
+            "cannot stop {group} gracefully on {node}: {reason}; resolve that first",
+            group=op.group,
+            node=assignment.node,
+            reason=group.disk_in_use,
+        )
     stopped = replace(
         assignment.move_to("", op.cause, operation=op.name, revoke=is_lost or not assignment.node), stopped=True
     )
@@ -229,7 +297,12 @@ def _place(builder: DecisionBuilder, op: Operation) -> str:
     group = builder.groups[op.group]
     target = node_selection.select_node(group, builder.view)
     if not target:
-        return f"no node can run {op.group}: {node_selection.describe_obstacles(group, builder.view)}"
+        return msg(
+            "placement.no_node_can_run",
+            "no node can run {group}: {reason}",
+            group=op.group,
+            reason=node_selection.describe_obstacles(group, builder.view),
+        )
     return _move(builder, op, target, revoke=False)
 
 
@@ -241,25 +314,59 @@ def _force_failover(builder: DecisionBuilder, op: Operation) -> str:
     """
     group = builder.groups[op.group]
     if not op.node:
-        return "name the node: --to NODE"
+        return msg("placement.target_required", "specify the target node with --to NODE")
     if group.candidate(op.node) is None:
-        return f"{op.node} is not one of the nodes of {op.group}: {', '.join(group.ranked_nodes)}"
+        return msg(
+            "placement.node_not_in_group",
+            "{node} is not a node of {group}; its nodes are {names}",
+            node=op.node,
+            group=op.group,
+            names=", ".join(group.ranked_nodes),
+        )
     if op.node == group.assignment.node and group.phase in (Phase.RUNNING, Phase.DEGRADED):
-        return f"{op.group} is already on {op.node}"
+        return msg("placement.already_on_node", "{group} is already on {node}", group=op.group, node=op.node)
     node = builder.nodes[op.node]
     if builder.condition(op.node).is_lost or node.is_leaving or not node.runs_groups:
-        return f"{op.node} cannot take {op.group}: {node_selection.find_obstacle(op.node, group, builder.view)}"
+        return msg(
+            "placement.node_cannot_take",
+            "{node} cannot take {group}: {reason}",
+            node=op.node,
+            group=op.group,
+            reason=node_selection.find_obstacle(op.node, group, builder.view),
+        )
     incomplete = directory_replica_eligibility.explain_incomplete(op.node, group, builder.view)
-    outdated = "; ".join(filter(None, (group.outdated_reason(op.node), incomplete)))
+    outdated = join_texts("; ", filter(None, (group.outdated_reason(op.node), incomplete)))
     if outdated and not op.accept_loss:
-        return f"{op.node} cannot take {op.group}: {outdated}; to give up what {op.node} lacks: --accept-loss"
+        return msg(
+            "placement.needs_accept_loss",
+            "{node} cannot take {group}: {reason}; to discard the writes that {node} lacks, add --accept-loss",
+            node=op.node,
+            group=op.group,
+            reason=outdated,
+        )
     if directory_replica_eligibility.is_inconsistent(op.node, group) and not op.accept_inconsistent:
-        mixed = f"in its copy old and new files are mixed, and {op.group} may not start from them"
-        return f"{op.node} cannot take {op.group}: {mixed}; to try it all the same: --accept-mixture"
+        mixed = msg(
+            "placement.replica_inconsistent",
+            "its replica is inconsistent (a mix of old and new files), and {group} might fail to start from it",
+            group=op.group,
+        )
+        return msg(
+            "placement.needs_accept_mixture",
+            "{node} cannot take {group}: {reason}; to try anyway, add --accept-mixture",
+            node=op.node,
+            group=op.group,
+            reason=mixed,
+        )
     fault = network_fault_failover.severe_fault(group, op.node, builder.view)
     others = node_selection.eligible_nodes(group, builder.view, without=[op.node])
     if fault is not None and others and policy_of(group, builder.view) is Policy.AUTO:
-        return f"{op.node} would give {op.group} away again, {fault.text}: hasys pause {op.group} first"
+        return msg(
+            "placement.would_fail_over_again",
+            "{group} would fail over from {node} again ({reason}); run 'hasys pause {group}' first",
+            group=op.group,
+            node=op.node,
+            reason=fault.text,
+        )
     if outdated:
         replica_records = {name: record.force_primary(op.node) for name, record in group.record.copies.items()}
         in_sync_set = group.record.directories
@@ -274,22 +381,41 @@ def _resolve(builder: DecisionBuilder, op: Operation) -> str:
     group = builder.groups[op.group]
     if op.role == "active":
         if op.node == group.assignment.node and group.phase in (Phase.RUNNING, Phase.DEGRADED):
-            builder.finish_operation(op, True, f"{op.node} is Active for {op.group}", group.assignment.epoch)
+            builder.finish_operation(
+                op,
+                True,
+                msg("placement.is_active", "{node} is Active for {group}", node=op.node, group=op.group),
+                group.assignment.epoch,
+            )
             return ""
         return _force_failover(builder, op)
     if op.role != "standby":
-        return f"role {op.role or '(none)'}: use active or standby"
+        return msg("placement.invalid_role", "invalid role {value!r}; use active or standby", value=op.role)
     if op.node != group.assignment.node:
-        builder.finish_operation(op, True, f"{op.node} is not Active for {op.group}", group.assignment.epoch)
+        builder.finish_operation(
+            op,
+            True,
+            msg("placement.is_not_active", "{node} is not Active for {group}", node=op.node, group=op.group),
+            group.assignment.epoch,
+        )
         return ""
     target = node_selection.select_node(group, builder.view, without=[op.node])
     if not target:
-        return f"no other node can take {op.group}: " + node_selection.describe_obstacles(
-            group, builder.view, without=[op.node]
+        return msg(
+            "placement.no_other_node_can_take",
+            "no other node can take {group}: {reason}",
+            group=op.group,
+            reason=node_selection.describe_obstacles(group, builder.view, without=[op.node]),
         )
     # A revoked primary sends no final batch.
     if incomplete := directory_replica_eligibility.explain_incomplete(target, group, builder.view):
-        return f"{target} cannot take {op.group}: {incomplete}"
+        return msg(
+            "placement.node_cannot_take",
+            "{node} cannot take {group}: {reason}",
+            node=target,
+            group=op.group,
+            reason=incomplete,
+        )
     return _move(builder, op, target, revoke=True)
 
 
@@ -298,17 +424,34 @@ def _retry(builder: DecisionBuilder, op: Operation) -> str:
     group = builder.groups[op.group]
     assignment = group.assignment
     if op.step and op.step not in {resource.name for resource in group.resources}:
-        return f"{op.group} has no resource {op.step}"
+        return msg(
+            "placement.resource_not_found", "{group} has no resource {resource}", group=op.group, resource=op.step
+        )
     if rolling_restart.retry_instances(builder, op):
         return ""
     if group.phase is not Phase.RUNNING and assignment.node and builder.condition(assignment.node).is_lost:
-        return f"{assignment.node} is lost: hasys switchover {op.group}"
+        return msg(
+            "placement.retry_node_lost",
+            "{node} is lost; run 'hasys switchover {group}'",
+            node=assignment.node,
+            group=op.group,
+        )
     if cleared := ", ".join(sorted(group.record.failures)):
         builder.set_group(op.group, replace(group.record, failures={}))
     if group.phase is Phase.RUNNING:
-        message = f"it is forgotten that {op.group} failed on {cleared}"
+        message = msg(
+            "placement.failures_cleared",
+            "cleared the recorded failures of {group} on {names}",
+            group=op.group,
+            names=cleared,
+        )
         builder.finish_operation(
-            op, True, message if cleared else f"nothing of {op.group} has failed", assignment.epoch
+            op,
+            True,
+            message
+            if cleared
+            else msg("placement.nothing_to_retry", "{group} has no failures to retry", group=op.group),
+            assignment.epoch,
         )
         return ""
     if not assignment.node:
@@ -324,7 +467,7 @@ def _retry(builder: DecisionBuilder, op: Operation) -> str:
 def _check_group_operation(builder: DecisionBuilder, op: Operation) -> None:
     group = builder.groups.get(op.group)
     if group is None:
-        builder.finish_operation(op, False, f"group {op.group} was deleted")
+        builder.finish_operation(op, False, msg("placement.group_deleted", "group {group} was deleted", group=op.group))
         return
     assignment = group.assignment
     if group.owner and assignment.epoch < op.record.epoch:
@@ -333,22 +476,61 @@ def _check_group_operation(builder: DecisionBuilder, op: Operation) -> None:
         failure = next((entry for entry in group.record.failures.values() if entry.epoch == op.record.epoch), None)
         reason = failure.message if failure else assignment.cause
         builder.finish_operation(
-            op, False, f"{op.group} went to {assignment.node or 'nobody'} instead: {reason}", op.record.epoch
+            op,
+            False,
+            (
+                msg(
+                    "placement.moved_elsewhere",
+                    "{group} moved to {node} instead: {reason}",
+                    group=op.group,
+                    node=assignment.node,
+                    reason=reason,
+                )
+                if assignment.node
+                else msg(
+                    "placement.unassigned_instead",
+                    "{group} was left without a node instead: {reason}",
+                    group=op.group,
+                    reason=reason,
+                )
+            ),
+            op.record.epoch,
         )
     elif group.phase in (Phase.RUNNING, Phase.DEGRADED):
-        builder.finish_operation(op, True, f"{op.group} is {group.phase.value} on {assignment.node}", op.record.epoch)
+        builder.finish_operation(
+            op,
+            True,
+            msg(
+                "placement.phase_on_node",
+                "{group} is {phase} on {node}",
+                group=op.group,
+                phase=group.phase.value,
+                node=assignment.node,
+            ),
+            op.record.epoch,
+        )
     elif op.type is OperationType.STOP and group.phase is Phase.STOPPED:
         parts = (
-            f"{op.group} is stopped until 'hasys start {op.group}'",
+            msg(
+                "placement.stopped_until_start",
+                "{group} is stopped until you run 'hasys start {group}'",
+                group=op.group,
+            ),
             group_dependencies.warn_about_dependents(op.group, builder.groups),
         )
-        builder.finish_operation(op, True, "; ".join(filter(None, parts)), op.record.epoch)
+        builder.finish_operation(op, True, join_texts("; ", filter(None, parts)), op.record.epoch)
     elif group.phase in (Phase.FAILED, Phase.BLOCKED):
         builder.finish_operation(op, False, group.record.reason, op.record.epoch)
     else:
         deadline = builder.wait_start(op.since) + group.stop_timeout + START_TIMEOUT_SECONDS
         if builder.check_deadline(deadline):
-            message = f"{op.group} is still {group.phase.value}: {group.record.reason}; it goes on without this command"
+            message = msg(
+                "placement.operation_timed_out",
+                "{group} is still {phase}: {reason}; the command timed out, but the change continues",
+                group=op.group,
+                phase=group.phase.value,
+                reason=group.record.reason,
+            )
             builder.finish_operation(op, False, message, op.record.epoch)
 
 
@@ -357,22 +539,40 @@ def _pause_or_resume(builder: DecisionBuilder, op: Operation) -> str:
     paused = op.type is OperationType.PAUSE
     record, until = builder.groups[op.group].record, op.until if paused else 0
     if until and until <= builder.view.wall_time:
-        return "the time until which it was to be paused is over"
+        return msg("placement.pause_end_passed", "the end time of the pause is in the past")
     if (record.paused, record.paused_until) != (paused, until):
         builder.set_group(op.group, replace(record, paused=paused, paused_until=until))
-        cause = f"until {datetime.fromtimestamp(until, UTC):%Y-%m-%d %H:%M:%S} UTC" if until else ""
+        cause = (
+            msg(
+                "placement.paused_until",
+                "until {until:%Y-%m-%d %H:%M:%S} UTC",
+                until=datetime.fromtimestamp(until, UTC),
+            )
+            if until
+            else ""
+        )
         builder.add_group_event(op.group, "GroupPaused" if paused else "GroupResumed", actor=op.actor, cause=cause)
-    message = f"{op.group} is paused: nothing moves by itself" if paused else f"{op.group} is resumed"
+    message = (
+        msg("placement.paused", "{group} is paused: automatic failover is disabled", group=op.group)
+        if paused
+        else msg("placement.resumed", "{group} is resumed", group=op.group)
+    )
     builder.finish_operation(op, True, message, builder.groups[op.group].assignment.epoch)
     return ""
 
 
 def _fence_confirm(builder: DecisionBuilder, op: Operation) -> str:
     if builder.condition(op.node).state is not NodeState.LOST:
-        return f"{op.node} is alive: its guard is heard; power it off first"
+        return msg(
+            "placement.fence_confirm_node_alive",
+            "{node} is still running: its guard is responding; power it off first",
+            node=op.node,
+        )
     fencing.confirm_off(builder, op.node)
     builder.add_node_event(op.node, "FenceConfirmed", actor=op.actor, cause=op.cause)
-    builder.finish_operation(op, True, f"{op.node} counts as off")
+    builder.finish_operation(
+        op, True, msg("placement.fence_confirmed", "{node} is now treated as powered off", node=op.node)
+    )
     return ""
 
 
@@ -380,21 +580,49 @@ def _fence_confirm(builder: DecisionBuilder, op: Operation) -> str:
 def _begin_on_agent(builder: DecisionBuilder, op: Operation) -> str:
     """Mark the operation as running, which makes the agent on its node execute it."""
     if builder.condition(op.node).is_lost or not builder.nodes[op.node].seen.agent_alive:
-        return f"{op.node} is not there to run it: {builder.condition(op.node).reason or 'no agent'}"
+        return msg(
+            "placement.agent_unavailable",
+            "{node} is not available to run the command: {reason}",
+            node=op.node,
+            reason=builder.condition(op.node).reason or NO_AGENT.reason,
+        )
     builder.start_operation(op)
     return ""
 
 
 def _check_agent_operation(builder: DecisionBuilder, op: Operation) -> None:
     if op.outcome:
-        builder.finish_operation(op, op.succeeded, f"{op.command} on {op.node}: {op.outcome}")
+        builder.finish_operation(
+            op,
+            op.succeeded,
+            msg(
+                "placement.command_result",
+                "{command} on {node}: {message}",
+                command=op.command,
+                node=op.node,
+                message=op.outcome,
+            ),
+        )
         return
     # A drill does not survive its node.
     if op.command.startswith(DRILL_COMMAND_PREFIX) and builder.condition(op.node).is_lost:
-        builder.finish_operation(op, False, f"it was interrupted: {op.node} is lost")
+        builder.finish_operation(
+            op,
+            False,
+            msg("placement.drill_interrupted", "the drill was interrupted because {node} is lost", node=op.node),
+        )
         return
     if builder.check_deadline(builder.wait_start(op.since) + op.timeout + REPORT_GRACE_SECONDS):
-        builder.finish_operation(op, False, f"{op.command}: {op.node} has not said how it ended; it may have run")
+        builder.finish_operation(
+            op,
+            False,
+            msg(
+                "placement.command_no_result",
+                "{command}: {node} did not report a result; the command may have run",
+                command=op.command,
+                node=op.node,
+            ),
+        )
 
 
 _BEGIN_HANDLERS: dict[OperationType, Callable[[DecisionBuilder, Operation], str]] = {

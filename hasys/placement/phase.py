@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from hasys.model.cluster_view import ClusterView, Group, Resource, ResourceState
 from hasys.model.placement_records import Phase, boot_hash
+from hasys.model.text import concat, join_texts, msg
 
 PhaseOverride = tuple[Phase, str] | None
 """The phase and reason of a group that is waiting for something, or None to derive them from its resources."""
@@ -22,11 +23,20 @@ def phase_of(group: Group, *, moved: bool) -> tuple[Phase, str]:
         else ""
     )
     if not assignment.node:
-        return (Phase.STOPPING, f"{waiting_for} stops it") if waiting_for else (Phase.STOPPED, assignment.cause)
+        return (
+            (Phase.STOPPING, msg("placement.stopping_on", "stopping on {node}", node=waiting_for))
+            if waiting_for
+            else (Phase.STOPPED, assignment.cause)
+        )
     if waiting_for and not _has_running_resource(group):
         if assignment.revoked:
             return Phase.FAILING_OVER, assignment.cause
-        return Phase.STOPPING, f"{waiting_for} stops it, then {assignment.node} starts it"
+        return Phase.STOPPING, msg(
+            "placement.stopping_then_starting",
+            "stopping on {previous}, then starting on {node}",
+            previous=waiting_for,
+            node=assignment.node,
+        )
     return _phase_from_resources(group, moved=moved)
 
 
@@ -72,11 +82,19 @@ def _phase_from_resources(group: Group, *, moved: bool) -> tuple[Phase, str]:
     if before is Phase.RUNNING:
         return Phase.RUNNING, ""  # A new resource is not reported yet, but the others serve.
     took_over = assignment.revoked and assignment.previous_node not in ("", assignment.node)
-    return (Phase.FAILING_OVER, assignment.cause) if took_over else (Phase.STARTING, f"{assignment.node} starts it")
+    return (
+        (Phase.FAILING_OVER, assignment.cause)
+        if took_over
+        else (Phase.STARTING, msg("placement.starting_on", "starting on {node}", node=assignment.node))
+    )
 
 
 def _describe_resources(resources: list[Resource]) -> str:
-    return "; ".join(
-        f"{resource.name} is {resource.state.value}" + (f": {resource.message}" if resource.message else "")
-        for resource in resources
+    return join_texts(
+        "; ",
+        (
+            msg("placement.resource_state", "{resource} is {state}", resource=resource.name, state=resource.state.value)
+            + (concat(": ", resource.message) if resource.message else "")
+            for resource in resources
+        ),
     )

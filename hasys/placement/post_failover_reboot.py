@@ -8,6 +8,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from hasys.model.placement_records import Assignment, Reboot
+from hasys.model.text import msg
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.node_conditions import is_in_contact
 
@@ -44,10 +45,23 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
     )
     if others:
         builder.set_node(name, replace(node.record, reboot=None))
-        builder.add_node_event(name, "NodeNotRebooted", cause=f"it has {', '.join(others)}")
+        builder.add_node_event(
+            name,
+            "NodeNotRebooted",
+            cause=msg("placement.reboot_other_groups", "it still holds {names}", names=", ".join(others)),
+        )
     else:
         builder.set_node(name, replace(node.record, reboot=replace(pending, due=True)))
-        builder.add_node_event(name, "NodeRebooting", cause=f"{pending.group} failed over: {pending.cause}")
+        builder.add_node_event(
+            name,
+            "NodeRebooting",
+            cause=msg(
+                "placement.reboot_after_failover",
+                "{group} failed over: {cause}",
+                group=pending.group,
+                cause=pending.cause,
+            ),
+        )
 
 
 def _is_release_overdue(builder: DecisionBuilder, node: str, name: str) -> bool:

@@ -11,6 +11,7 @@ from dataclasses import replace
 
 from hasys.model.cluster_view import ClusterView, Group, Operation, OperationType
 from hasys.model.placement_records import GroupRecord, Phase
+from hasys.model.text import msg
 from hasys.model.timing import SYNC_TIMEOUT_SECONDS, format_seconds
 from hasys.placement import node_selection, scheduled_operations
 from hasys.placement.decision_builder import DecisionBuilder
@@ -51,13 +52,21 @@ def prepare(builder: DecisionBuilder, op: Operation) -> str:
         other for other in builder.view.operations if other is op or _is_pending_switchover(builder, other, op)
     )
     if first is not op:
-        return f"{first.name} is already preparing a move of {op.group}"
+        return msg(
+            "placement.move_already_preparing",
+            "{operation} is already preparing a move of {group}",
+            operation=first.name,
+            group=op.group,
+        )
     if builder.check_deadline(builder.wait_start(op.since) + SYNC_TIMEOUT_SECONDS):
         clear(builder, op.group)
-        return (
-            f"the replica on {op.node} did not get in sync within {format_seconds(SYNC_TIMEOUT_SECONDS)}, "
-            f"so {op.group} was not stopped: "
-            "check the replication link and try again"
+        return msg(
+            "placement.presync_timed_out",
+            "the replica on {node} was not in sync after {duration}, so {group} was not stopped; check the "
+            "replication link and try again",
+            node=op.node,
+            duration=format_seconds(SYNC_TIMEOUT_SECONDS),
+            group=op.group,
         )
     record = with_destination(group.record, op.node, builder.view.wall_time)
     if record is not group.record:
@@ -93,6 +102,11 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
     elif not assignment.latest_node and not assignment.stopped:  # Only a new cluster generation forgets the last node.
         if not node_selection.find_obstacle(node, group, builder.view):
             clear(builder, name)
-            builder.move(name, node, "it was stopped for a site move", "GroupAssigned")
+            builder.move(
+                name,
+                node,
+                msg("placement.start_after_site_move", "the group was stopped for a site switchover"),
+                "GroupAssigned",
+            )
     elif assignment.node in ("", node) or node not in builder.nodes or builder.condition(node).is_lost:
         clear(builder, name)

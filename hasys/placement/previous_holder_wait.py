@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from hasys.model.cluster_view import Group
 from hasys.model.placement_records import Phase
+from hasys.model.text import concat, msg
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.node_conditions import NOT_SEEN_YET, discovery_deadline
 from hasys.placement.phase import PhaseOverride, phase_of
@@ -27,9 +28,19 @@ def adopt_override(builder: DecisionBuilder, name: str) -> bool:
         return False
     if builder.check_deadline(discovery_deadline(builder.view)):
         override_epoch = group.seen.override_epochs[node]
-        cause = f"{node} held it as epoch {override_epoch} while there was no majority"
+        cause = msg(
+            "placement.override_adopted",
+            "{node} held the group under a quorum override (epoch {epoch})",
+            node=node,
+            epoch=override_epoch,
+        )
         builder.assign(name, group.assignment.adopt_override(node, override_epoch, cause))
-        builder.add_group_event(name, "OathAdopted", node=node, cause="nobody else runs it")
+        builder.add_group_event(
+            name,
+            "OathAdopted",
+            node=node,
+            cause=msg("placement.override_uncontested", "no other node is running the group"),
+        )
     return True
 
 
@@ -52,12 +63,21 @@ def _check_lost_holders(builder: DecisionBuilder, name: str) -> PhaseOverride:
         node = lost[0] if lost else ""
         if has_override and node and not builder.nodes[node].record.fence_confirmed:
             return Phase.BLOCKED, (
-                f"{node} may still hold it on its operator's word: switch {node} on,"
-                f" or off for sure and hasys fence-confirm {node}"
+                msg(
+                    "placement.lost_override_holder",
+                    "{node} may still hold the group under a quorum override; start {node}, or make sure that "
+                    "it is powered off and run 'hasys fence-confirm {node}'",
+                    node=node,
+                )
             )
         if node and not has_override:
             return Phase.BLOCKED, (
-                f"{node} may still hold it: switch {node} on, or off for sure and hasys fence-confirm {node}"
+                msg(
+                    "placement.lost_holder",
+                    "{node} may still hold the group; start {node}, or make sure that it is powered off and "
+                    "run 'hasys fence-confirm {node}'",
+                    node=node,
+                )
             )
     return None
 
@@ -68,7 +88,12 @@ def require_fence_confirm(builder: DecisionBuilder, name: str, cause: str) -> Ph
     The node may still be serving behind a cut cable, and only an operator can rule that out.
     """
     holder = builder.groups[name].assignment.node
-    return Phase.BLOCKED, f"{cause}; without a third voter nothing is moved from it before hasys fence-confirm {holder}"
+    return Phase.BLOCKED, msg(
+        "placement.two_nodes_need_fence_confirm",
+        "{cause}; without a third voter, the group does not move until you run 'hasys fence-confirm {node}'",
+        cause=cause,
+        node=holder,
+    )
 
 
 def _check_unreleased(builder: DecisionBuilder, name: str) -> PhaseOverride:
@@ -81,7 +106,11 @@ def _check_unreleased(builder: DecisionBuilder, name: str) -> PhaseOverride:
     assignment = group.assignment
     if not assignment.revoked:
         return None
-    next_step = f"{assignment.node} starts it" if assignment.node else "it can be moved"
+    next_step = (
+        msg("placement.will_start_on", "the group starts on {node}", node=assignment.node)
+        if assignment.node
+        else msg("placement.can_be_moved", "the group can be moved")
+    )
     for node in (
         builder.nodes[holder]
         for holder, _ in assignment.previous_holders
@@ -95,21 +124,37 @@ def _check_unreleased(builder: DecisionBuilder, name: str) -> PhaseOverride:
                 and node.fencing is None
             ):
                 return Phase.BLOCKED, (
-                    f"{node.name} is lost and may still use its disks, for nothing ends it (lastResort: none): "
-                    f"switch {node.name} off for sure and hasys fence-confirm {node.name}"
+                    msg(
+                        "placement.lost_without_last_resort",
+                        "{node} is lost and may still be using the group's disks, because nothing stops it "
+                        "(lastResort: none); make sure that {node} is powered off and run 'hasys fence-confirm "
+                        "{node}'",
+                        node=node.name,
+                    )
                 )
             fence_error = node.fencing.record.failed if node.fencing is not None else ""
             if fence_error and not node.record.fence_confirmed:
                 return Phase.BLOCKED, (
-                    f"{node.name} is lost and may still run it, and was not switched off: {fence_error}; "
-                    f"switch {node.name} off for sure and hasys fence-confirm {node.name}"
+                    msg(
+                        "placement.lost_and_fence_failed",
+                        "{node} is lost and may still be running the group, and fencing failed: {error}; make "
+                        "sure that {node} is powered off and run 'hasys fence-confirm {node}'",
+                        node=node.name,
+                        error=fence_error,
+                    )
                 )
             continue
         if name in node.seen.in_use and builder.check_deadline(_release_deadline(builder, group)):
-            detail = f": {node.seen.message}" if node.seen.message else ""
+            detail = concat(": ", node.seen.message) if node.seen.message else ""
             return Phase.BLOCKED, (
-                f"{node.name} still uses what belongs to it{detail}; "
-                f"{next_step} as soon as {node.name} lets go, or restart {node.name}"
+                msg(
+                    "placement.not_released",
+                    "{node} has not released the group's resources{detail}; {next_step} once {node} releases "
+                    "them or is rebooted",
+                    node=node.name,
+                    detail=detail,
+                    next_step=next_step,
+                )
             )
     return None
 

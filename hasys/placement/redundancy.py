@@ -14,6 +14,7 @@ from dataclasses import replace
 
 from hasys.model.cluster_view import ClusterView, Group, Node, Role
 from hasys.model.placement_records import Phase
+from hasys.model.text import concat, join_texts, msg
 from hasys.placement import directory_replica_eligibility, farm_relays, node_selection
 from hasys.placement.decision_builder import DecisionBuilder
 
@@ -24,10 +25,12 @@ STABLE_SECONDS = 5.0
 def explain_not_redundant(group: Group, view: ClusterView) -> str:
     """Return why the group would not survive the loss of its node, or "" if it would."""
     if group.override_holder:
-        return f"{group.override_holder} may serve it"  # Its holder is decided shortly.
+        return msg(
+            "placement.override_may_serve", "{node} may be serving the group", node=group.override_holder
+        )  # Its holder is decided shortly.
     holder = group.assignment.node
     if not holder:
-        return "no node has it"
+        return msg("placement.unassigned", "not assigned to any node")
     is_needed_for_quorum = holder in view.nodes and view.nodes[holder].seen.needed and not view.two_node_takeover
     if group.farm:
         return farm_relays.explain_not_redundant(group, view) or (
@@ -50,8 +53,12 @@ def explain_not_redundant(group: Group, view: ClusterView) -> str:
         return node_selection.describe_obstacles(group, view, without=[holder])
     if is_needed_for_quorum:
         return describe_quorum_loss(holder, view)
-    return "; ".join(
-        f"{node}: {group.monitor_failures(node) or _find_takeover_obstacle(node, group, view)}" for node in others
+    return join_texts(
+        "; ",
+        (
+            concat(node, ": ", group.monitor_failures(node) or _find_takeover_obstacle(node, group, view))
+            for node in others
+        ),
     )
 
 
@@ -60,8 +67,10 @@ def describe_quorum_loss(node: str, view: ClusterView) -> str:
     unreachable = [
         name for name, info in sorted(voting_members(view).items()) if not info.seen.connected and name != node
     ]
-    return f"without {node} there would be no majority" + (
-        f": {', '.join(unreachable)} not reached" if unreachable else ""
+    return msg("placement.quorum_depends_on_node", "quorum would be lost without {node}", node=node) + (
+        ": " + msg("placement.voters_unreachable", "{names} unreachable", names=", ".join(unreachable))
+        if unreachable
+        else ""
     )
 
 
@@ -75,7 +84,7 @@ def _find_takeover_obstacle(node: str, group: Group, view: ClusterView) -> str:
     if info is None:
         return ""
     if not info.seen.agent_current:
-        return "its agent has not heard yet that it is back"
+        return msg("placement.agent_not_current", "its agent has not caught up since the node returned")
     if directory_replica_eligibility.can_receive_final_batch(
         node, group, view
     ):  # Enough for a planned move, but not for a failover.

@@ -13,8 +13,9 @@ from hasys.model.cluster_view import ClusterView, Group, ResourceState
 from hasys.model.monitor_failures import MonitorAction
 from hasys.model.network_faults import SEVERE_LEVEL
 from hasys.model.placement_records import NodeState, Phase
+from hasys.model.text import concat, join_texts, msg
 from hasys.placement import failover_limits, network_fault_failover, node_selection
-from hasys.placement.node_conditions import condition_of
+from hasys.placement.node_conditions import DISK_NOT_WRITABLE, STORE_UNREACHABLE, condition_of
 
 
 class Situation(StrEnum):
@@ -23,18 +24,18 @@ class Situation(StrEnum):
     DELETING = "the group is being deleted"
     STOPPED = "an operator stopped the group"
     NOBODY = "no node is assigned"
-    LOST = "the node is lost, or deaf"
+    LOST = "the node is lost, or receives nothing"
     GAVE_UP = "the node's guard has fenced the group"
-    LEAVING = "the node is drained, shuts down, or is no longer a candidate"
-    CUT_OFF = "nobody is reached through the group's network there, and another node serves better"
-    NO_GATEWAY = "the gateway is not reached from there, and is from another node"
-    NO_DISK = "the disk of the node's own store takes no writes, and another node can take the group"
+    LEAVING = "the node is drained, is shutting down, or is no longer a candidate"
+    CUT_OFF = "the node reaches no host on the group's network, and another node is better connected"
+    NO_GATEWAY = "the node cannot reach the gateway, but another node can"
+    NO_DISK = "the disk of the node's store is not writable, and another node can take the group"
     IDLE = (
-        "the node is not Ready, or its store does not answer; it has begun nothing, and another node can take the group"
+        "the node is not Ready or its store is unreachable, it has started nothing, and another node can take the group"
     )
-    FAILED = "a resource failed there after its restarts in place"
-    HALTED = "a monitor with action Stop failed there"
-    UNFIT = "a monitor with action Failover failed there"
+    FAILED = "a resource failed on the node after its local restarts"
+    HALTED = "a monitor with action Stop failed on the node"
+    UNFIT = "a monitor with action Failover failed on the node"
     SERVING = "nothing is wrong"
 
 
@@ -43,25 +44,25 @@ class Policy(StrEnum):
 
     AUTO = "Auto"
     MANUAL = "Manual"
-    LIMITED = "limit of failovers reached"
+    LIMITED = "failover limit reached"
     PAUSED = "paused"
 
 
 class Outcome(StrEnum):
     """The action that is taken for a group."""
 
-    STAY = "stays where it is"
+    STAY = "stays on its node"
     PLACE = "starts on the preferred node that is Ready"
-    FAIL_OVER = "goes elsewhere at once"
-    RESTART = "starts again there if the node is Ready, else elsewhere"
-    RESTART_HERE = "starts again there once the node is Ready"
-    RETREAT = "stops there and starts where it has not failed; without such a node it is retried with back-off"
-    EVADE = "goes where it has not failed and no monitor speaks against it; without such a node it stays, Degraded"
-    HALT = "stops in order and is paused until the operator resumes it"
+    FAIL_OVER = "fails over immediately"
+    RESTART = "restarts on the node if it is Ready, otherwise on another node"
+    RESTART_HERE = "restarts on the node once it is Ready"
+    RETREAT = "moves to a node where it has not failed; without such a node it is retried with backoff"
+    EVADE = "moves to a node where neither it nor a monitor has failed; without such a node it stays, Degraded"
+    HALT = "stops gracefully and is paused until the operator resumes it"
     STAY_UNFIT = "stays, Degraded, until the operator moves it"
-    MOVE = "stops there in order, then starts elsewhere"
-    ESCAPE = "stops there in order but soon, then starts elsewhere"
-    STOP = "stops in order"
+    MOVE = "stops gracefully, then starts on another node"
+    ESCAPE = "stops gracefully with a short timeout, then starts on another node"
+    STOP = "stops gracefully"
     BLOCK = "waits for the operator"
 
 
@@ -114,33 +115,44 @@ def situation_of(group: Group, view: ClusterView) -> tuple[Situation, str]:
     """Return the group's situation, and a description of its cause for the event history."""
     holder = group.assignment.node
     if group.deleting:
-        return Situation.DELETING, "it was deleted"
+        return Situation.DELETING, msg("placement.deleted", "the group was deleted")
     if not holder:
         return (Situation.STOPPED if group.assignment.stopped else Situation.NOBODY), ""
     node = view.nodes.get(holder)
     if node is None:
-        return Situation.LEAVING, f"{holder} is not a member"
+        return Situation.LEAVING, msg("placement.node_not_member", "{node} is not a member", node=holder)
     condition = condition_of(node, view)
     if condition.is_lost:
-        return Situation.LOST, f"{holder} is lost: {condition.reason}"
+        return Situation.LOST, msg(
+            "placement.node_lost", "{node} is lost: {reason}", node=holder, reason=condition.reason
+        )
     if node.seen.released.get(group.name, 0) >= group.assignment.epoch:
-        return Situation.GAVE_UP, f"the guard of {holder} fenced it" + (
-            f": {node.seen.message}" if node.seen.message else ""
+        return Situation.GAVE_UP, msg("placement.fenced_by_guard", "fenced by the guard of {node}", node=holder) + (
+            concat(": ", node.seen.message) if node.seen.message else ""
         )
     if group.candidate(holder) is None:
-        return Situation.LEAVING, f"{holder} is no longer one of its nodes"
+        return Situation.LEAVING, msg(
+            "placement.node_removed_from_group", "{node} is no longer a node of the group", node=holder
+        )
     if node.is_leaving:
-        return Situation.LEAVING, f"{holder} is drained" if node.record.drained else f"{holder} shuts down"
+        return Situation.LEAVING, msg(
+            "placement.node_drained", "{node} is drained", node=holder
+        ) if node.record.drained else msg("placement.node_shutting_down", "{node} is shutting down", node=holder)
     fault = network_fault_failover.holder_fault(group, view)
     if fault is not None and view.now >= network_fault_failover.settled_at(group, fault, view):
         eligible = node_selection.eligible_nodes(group, view, without=[holder])
         if network_fault_failover.find_better_nodes(group, fault, eligible, view):
             situation = Situation.CUT_OFF if fault.fault >= SEVERE_LEVEL else Situation.NO_GATEWAY
-            return situation, f"{holder}: {fault.text}"
+            return situation, concat(holder, ": ", fault.text)
     if node.seen.disk_failed and node_selection.eligible_nodes(group, view, without=[holder]):
-        return Situation.NO_DISK, f"{holder}: {node.seen.message or 'its disk takes no writes'}"
+        return Situation.NO_DISK, concat(holder, ": ", node.seen.message or DISK_NOT_WRITABLE)
     if view.now >= idle_deadline(group, view) and node_selection.eligible_nodes(group, view, without=[holder]):
-        return Situation.IDLE, f"{holder} does not begin it: {condition.reason or 'its store does not answer'}"
+        return Situation.IDLE, msg(
+            "placement.start_not_begun",
+            "{node} has not begun to start the group: {reason}",
+            node=holder,
+            reason=condition.reason or STORE_UNREACHABLE,
+        )
     failure = describe_failures(group)
     if failure:
         return Situation.FAILED, failure
@@ -172,11 +184,12 @@ def idle_deadline(group: Group, view: ClusterView) -> float:
 def describe_failures(group: Group) -> str:
     """Describe the vital resources that have failed at the current epoch and attempt, or return "" if none has."""
     parts = [
-        f"{resource.name} failed on {resource.node}" + (f": {resource.message}" if resource.message else "")
+        msg("placement.resource_failed", "{resource} failed on {node}", resource=resource.name, node=resource.node)
+        + (concat(": ", resource.message) if resource.message else "")
         for resource in group.resources
         if resource.essential
         and not resource.deleting
         and resource.state is ResourceState.FAILED
         and group.is_current(resource)
     ]
-    return "; ".join(parts)
+    return join_texts("; ", parts)

@@ -12,6 +12,7 @@ from functools import partial
 
 from hasys.model.cluster_view import ClusterView, Group
 from hasys.model.placement_records import Failure, Phase
+from hasys.model.text import concat, msg
 from hasys.placement import failback, failover_limits, group_dependencies, network_fault_failover, node_selection
 from hasys.placement.backoff import backoff_delay
 from hasys.placement.decision_builder import DecisionBuilder
@@ -60,7 +61,13 @@ def _check_network_fault(builder: DecisionBuilder, name: str) -> PhaseOverride:
     if phase not in (Phase.RUNNING, Phase.DEGRADED, Phase.STARTING):
         return None
     drawbacks = node_selection.describe_drawbacks(group, view, without=[holder])
-    reason = f"{holder}: {fault.text}; no node is better: {drawbacks}"
+    reason = msg(
+        "placement.fault_no_better_node",
+        "{node}: {cause}; no better node is available: {reason}",
+        node=holder,
+        cause=fault.text,
+        reason=drawbacks,
+    )
     return Phase.STARTING if phase is Phase.STARTING else Phase.DEGRADED, reason
 
 
@@ -74,17 +81,32 @@ def _place(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
     preferred = _preferred_node(builder, group)
     if builder.now < deadline and node != preferred:
         builder.check_deadline(deadline)
-        return Phase.STOPPED, f"waits for {preferred or 'a node'}, which may still be starting"
+        return Phase.STOPPED, (
+            msg("placement.waiting_for_preferred", "waiting for {node}, which may still be starting", node=preferred)
+            if preferred
+            else msg("placement.waiting_for_any_node", "waiting for a node that may still be starting")
+        )
     if node is None:
         is_planned = any(
             builder.nodes[candidate].is_leaving for candidate in group.ranked_nodes if candidate in builder.nodes
         )
         return Phase.STOPPED if is_planned else Phase.BLOCKED, (
-            f"no node can run it: {node_selection.describe_obstacles(group, builder.view)}"
+            msg(
+                "placement.no_eligible_node",
+                "no node can run the group: {reason}",
+                reason=node_selection.describe_obstacles(group, builder.view),
+            )
         )
     operation = group.assignment.operation if group.owner else ""  # A rolling restart tracks its instances by this.
-    builder.assign(name, group.assignment.move_to(node, "no node had it", operation=operation, revoke=False))
-    builder.add_group_event(name, "GroupAssigned", node=node, cause="its first node that is Ready")
+    builder.assign(
+        name,
+        group.assignment.move_to(
+            node, msg("placement.was_unassigned", "the group had no node"), operation=operation, revoke=False
+        ),
+    )
+    builder.add_group_event(
+        name, "GroupAssigned", node=node, cause=msg("placement.first_ready_node", "it is the group's first Ready node")
+    )
     return None
 
 
@@ -103,10 +125,20 @@ def _fail_over(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride
     holder = group.assignment.node
     node = node_selection.select_node(group, builder.view, without=[holder])
     if node is None and group.owner:
-        return Phase.BLOCKED, f"{cause}; it starts when {holder} is back"
+        return Phase.BLOCKED, msg(
+            "placement.instance_waits_for_node",
+            "{cause}; the instance starts when {node} is back",
+            cause=cause,
+            node=holder,
+        )
     if node is None:
         obstacles = node_selection.describe_obstacles(group, builder.view, without=[holder])
-        return Phase.BLOCKED, f"{cause}; no other node can take it: {obstacles}"
+        return Phase.BLOCKED, msg(
+            "placement.no_failover_target",
+            "{cause}; no other node can take the group: {reason}",
+            cause=cause,
+            reason=obstacles,
+        )
     _take_over(builder, name, node, cause)
     return None
 
@@ -133,10 +165,17 @@ def _restart_fenced(builder: DecisionBuilder, name: str, cause: str, *, elsewher
         return None
     if is_recent and group.seen.epoch_since is not None:
         builder.check_deadline(group.seen.epoch_since + REFENCE_SECONDS)
-        return Phase.FAILED, f"{cause} right after its start; tried again soon"
+        return Phase.FAILED, msg(
+            "placement.fenced_after_start", "{cause} (right after starting); retrying shortly", cause=cause
+        )
     excluded = [] if elsewhere else [candidate.node for candidate in group.candidates if candidate.node != holder]
     obstacles = node_selection.describe_obstacles(group, builder.view, without=excluded)
-    return Phase.BLOCKED, f"{cause}; it waits: {obstacles}"
+    return Phase.BLOCKED, msg(
+        "placement.waiting_for_eligible_node",
+        "{cause}; waiting for an eligible node: {reason}",
+        cause=cause,
+        reason=obstacles,
+    )
 
 
 def _move(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
@@ -155,7 +194,11 @@ def _move(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
     if node is not None and (must_leave or not node_selection.find_preflight_problem(node, group, builder.view)):
         builder.move(name, node, cause, "MoveStarted")
     elif must_leave:
-        return _stop(builder, name, f"{cause} and no other node can take it")
+        return _stop(
+            builder,
+            name,
+            msg("placement.stopped_without_target", "{cause}, and no other node can take the group", cause=cause),
+        )
     return None
 
 
@@ -195,7 +238,7 @@ def _move_or_retry(builder: DecisionBuilder, name: str, cause: str) -> PhaseOver
     group = builder.groups[name]
     holder = group.assignment.node
     if group.record.waits:
-        return Phase.FAILED, f"{cause}; {group_dependencies.describe_missing(builder, name)}"
+        return Phase.FAILED, concat(cause, "; ", group_dependencies.describe_missing(builder, name))
     was_stable = (
         group.phase is Phase.RUNNING and builder.now >= builder.wait_start(group.seen.phase_since) + STABLE_RUN_SECONDS
     )
@@ -211,14 +254,21 @@ def _move_or_retry(builder: DecisionBuilder, name: str, cause: str) -> PhaseOver
     if not builder.check_deadline(due):
         preconditions = node_selection.describe_preconditions(group)
         if group.owner:
-            return Phase.FAILED, f"{cause}; it is tried again, later each time"
-        return Phase.FAILED, f"{cause}; no other node is left to try, it is tried again with back-off{preconditions}"
+            return Phase.FAILED, msg("placement.instance_backoff", "{cause}; retrying with backoff", cause=cause)
+        return Phase.FAILED, (
+            msg("placement.retry_backoff", "{cause}; no other node is left to try, retrying with backoff", cause=cause)
+            + preconditions
+        )
     if not was_stable:
-        _retry(builder, name, "the back-off time passed")
+        _retry(builder, name, msg("placement.backoff_elapsed", "the backoff delay has elapsed"))
         return None
     _retry(builder, name, cause, without=[holder])
     # A Running group would otherwise become Degraded, which means that it serves.
-    return (Phase.FAILED, f"{cause}; tried again soon") if builder.groups[name].assignment.node == holder else None
+    return (
+        (Phase.FAILED, msg("placement.retrying_shortly", "{cause}; retrying shortly", cause=cause))
+        if builder.groups[name].assignment.node == holder
+        else None
+    )
 
 
 def _move_if_better(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
@@ -228,30 +278,51 @@ def _move_if_better(builder: DecisionBuilder, name: str, cause: str) -> PhaseOve
         return None
     holder = group.assignment.node
     if explanation := group_dependencies.explain_monitor_failure(builder, name):
-        return _degrade(group, f"{cause}; {explanation}")
+        return _degrade(group, concat(cause, "; ", explanation))
     if not builder.check_deadline(
         min(builder.wait_start(finding.since) + finding.grace_period for finding in group.findings_against(holder))
     ):
         return _degrade(group, cause)
     node = node_selection.select_untried(group, builder.view, without=[holder])
     if node is None and group.owner:
-        return _degrade(group, f"{cause}; it gets no clients as long as another node serves")
+        return _degrade(
+            group,
+            msg(
+                "placement.instance_gets_no_clients",
+                "{cause}; the instance gets no clients while another node is serving",
+                cause=cause,
+            ),
+        )
     if node is None:
-        return _degrade(group, f"{cause}; no other node is better{node_selection.describe_preconditions(group)}")
+        return _degrade(
+            group,
+            (
+                msg("placement.no_better_node", "{cause}; no better node is available", cause=cause)
+                + node_selection.describe_preconditions(group)
+            ),
+        )
     _count_failure(builder, name, cause)
     builder.move(name, node, cause, "MoveStarted")
     return None
 
 
 def _stay_degraded(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
-    return _degrade(builder.groups[name], f"{cause}; {_explain_policy(builder, name)}: hasys switchover")
+    return _degrade(
+        builder.groups[name],
+        msg(
+            "placement.degraded_needs_switchover",
+            "{cause}; {reason}; run 'hasys switchover'",
+            cause=cause,
+            reason=_explain_policy(builder, name),
+        ),
+    )
 
 
 def _degrade(group: Group, reason: str) -> PhaseOverride:
     """Mark a serving group as Degraded. Any other phase that follows from its resources takes precedence."""
     phase, detail = phase_of(group, moved=False)
     return (
-        (Phase.DEGRADED, f"{reason}; {detail}" if detail else reason)
+        (Phase.DEGRADED, concat(reason, "; ", detail) if detail else reason)
         if phase in (Phase.RUNNING, Phase.DEGRADED)
         else None
     )
@@ -310,19 +381,32 @@ def explain_policy(group: Group, view: ClusterView) -> str:
     policy = policy_of(group, view)
     if policy is Policy.LIMITED:
         return failover_limits.explain_limit(group)
-    return "it is paused" if policy is Policy.PAUSED else "failover is Manual"
+    return (
+        msg("placement.policy_paused", "the group is paused")
+        if policy is Policy.PAUSED
+        else msg("placement.policy_manual", "the failover mode is Manual")
+    )
 
 
 def _wait_to_place(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
     last_cause = builder.groups[name].assignment.cause
     return Phase.STOPPED, (
-        f"nobody has it and {_explain_policy(builder, name)}: hasys resume, or hasys switchover"
-        + (f"; {last_cause}" if last_cause else "")
+        msg(
+            "placement.unassigned_needs_operator",
+            "not assigned to any node, and {reason}; run 'hasys resume' or 'hasys switchover'",
+            reason=_explain_policy(builder, name),
+        )
+        + (concat("; ", last_cause) if last_cause else "")
     )
 
 
 def _wait_to_move(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
-    return Phase.BLOCKED, f"{cause}; {_explain_policy(builder, name)}: hasys switchover, or mend the node"
+    return Phase.BLOCKED, msg(
+        "placement.blocked_needs_switchover",
+        "{cause}; {reason}; run 'hasys switchover', or repair the node",
+        cause=cause,
+        reason=_explain_policy(builder, name),
+    )
 
 
 def _wait_to_retry(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
@@ -330,7 +414,12 @@ def _wait_to_retry(builder: DecisionBuilder, name: str, cause: str) -> PhaseOver
     phase = Phase.BLOCKED if is_limited else Phase.FAILED
     if builder.groups[name].phase is not phase:
         _count_failure(builder, name, cause)
-    return phase, f"{cause}; {_explain_policy(builder, name)}: hasys retry, or hasys switchover"
+    return phase, msg(
+        "placement.failed_needs_retry",
+        "{cause}; {reason}; run 'hasys retry' or 'hasys switchover'",
+        cause=cause,
+        reason=_explain_policy(builder, name),
+    )
 
 
 def _stay_stopped(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:

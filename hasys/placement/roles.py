@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from hasys.model.cluster_view import ClusterView, Group
 from hasys.model.placement_records import NodeState, Phase
+from hasys.model.text import msg
 from hasys.placement import farms, group_dependencies, network_fault_failover, node_selection
 from hasys.placement.node_conditions import condition_of
 from hasys.placement.role_table_outcomes import FORGET_FAILURES_SECONDS
@@ -60,7 +61,13 @@ def explain_not_standby(node: str, group: Group, view: ClusterView) -> str:
         return ""
     failure = group.record.failures.get(node)
     earlier_failure = (
-        f"{failure.message}; forgotten when {group.name} has run for {FORGET_FAILURES_SECONDS / 60:g} min"
+        msg(
+            "placement.earlier_failure",
+            "{message}; cleared after {group} has run for {minutes:g} min",
+            message=failure.message,
+            group=group.name,
+            minutes=FORGET_FAILURES_SECONDS / 60,
+        )
         if failure
         else ""
     )

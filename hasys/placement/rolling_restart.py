@@ -6,6 +6,7 @@ from dataclasses import replace
 
 from hasys.model.cluster_view import Operation, OperationType
 from hasys.model.placement_records import Phase
+from hasys.model.text import msg
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.failover_timing_breakdown import START_TIMEOUT_SECONDS
 from hasys.placement.farms import instances_by_node, is_excused, is_serving
@@ -15,10 +16,18 @@ def begin(builder: DecisionBuilder, op: Operation) -> str:
     """Start a rolling restart, and return the reason if it is refused."""
     group = builder.groups[op.group]
     if not group.farm:
-        return f"{op.group} runs on one node: hasys stop {op.group}, then hasys start {op.group}"
+        return msg(
+            "placement.restart_needs_farm",
+            "{group} is not a farm; run 'hasys stop {group}', then 'hasys start {group}'",
+            group=op.group,
+        )
     for other in builder.view.operations:
         if other.type is OperationType.RESTART and other.group == op.group and other.record.is_running:
-            return f"{other.name} is under way: hasys cancel {other.name} ends it"
+            return msg(
+                "placement.restart_in_progress",
+                "{operation} is in progress; to cancel it, run 'hasys cancel {operation}'",
+                operation=other.name,
+            )
     builder.start_operation(op, group.assignment.epoch)
     return ""
 
@@ -50,7 +59,7 @@ def check_progress(builder: DecisionBuilder, op: Operation) -> None:
     """
     farm = builder.groups.get(op.group)
     if farm is None:
-        builder.finish_operation(op, False, f"group {op.group} was deleted")
+        builder.finish_operation(op, False, msg("placement.group_deleted", "group {group} was deleted", group=op.group))
         return
     instances = {
         node: instance
@@ -64,13 +73,40 @@ def check_progress(builder: DecisionBuilder, op: Operation) -> None:
     for node, instance in started.items():
         if node not in done and instance.assignment.node and instance.phase in (Phase.FAILED, Phase.BLOCKED):
             builder.finish_operation(
-                op, False, f"{node} does not serve again: {instance.record.reason}; the rest is as it was"
+                op,
+                False,
+                msg(
+                    "placement.restart_instance_failed",
+                    "{node} did not return to service: {reason}; the remaining nodes were not restarted",
+                    node=node,
+                    reason=instance.record.reason,
+                ),
             )
             return
     if len(done) == len(instances):
-        builder.finish_operation(op, True, f"{', '.join(done) or 'no node'} restarted")
+        builder.finish_operation(
+            op,
+            True,
+            (
+                msg("placement.restart_finished", "{names} restarted", names=", ".join(done))
+                if done
+                else msg("placement.restart_no_nodes", "no node restarted")
+            ),
+        )
         return
-    builder.set_progress(op, f"{len(done)} of {len(instances)} nodes restarted")
+    builder.set_progress(
+        op,
+        msg("placement.restart_progress", "{count} of {total} nodes restarted", count=len(done), total=len(instances)),
+    )
     timeout_per_node = farm.drain + farm.stop_timeout + START_TIMEOUT_SECONDS
     if builder.check_deadline(builder.wait_start(op.since) + timeout_per_node * len(instances)):
-        builder.finish_operation(op, False, f"{len(done)} of {len(instances)} nodes restarted, and its time is over")
+        builder.finish_operation(
+            op,
+            False,
+            msg(
+                "placement.restart_timed_out",
+                "timed out with {count} of {total} nodes restarted",
+                count=len(done),
+                total=len(instances),
+            ),
+        )

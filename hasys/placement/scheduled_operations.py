@@ -13,6 +13,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from hasys.model.cluster_view import Operation, OperationType
+from hasys.model.text import concat, msg
 from hasys.placement import node_selection
 from hasys.placement.decision_builder import DecisionBuilder
 
@@ -35,7 +36,12 @@ def explain_missed(builder: DecisionBuilder, op: Operation) -> str:
     delay = builder.view.wall_time - op.at
     if not op.at or delay <= MAX_DELAY_SECONDS:
         return op.denied
-    return f"its time was {delay / 60:.0f} min ago, and nobody led then or the clock was set: ask for it again"
+    return msg(
+        "placement.schedule_missed",
+        "the scheduled time passed {minutes:.0f} min ago, while there was no leader or because the clock "
+        "was changed; submit the command again",
+        minutes=delay / 60,
+    )
 
 
 def cancel(builder: DecisionBuilder, op: Operation) -> str:
@@ -46,15 +52,22 @@ def cancel(builder: DecisionBuilder, op: Operation) -> str:
     """
     target = next((other for other in builder.view.operations if other.name == op.cancels), None)
     if target is None:
-        return f"{op.cancels} has ended already"
+        return msg("placement.cancel_already_finished", "{operation} has already finished", operation=op.cancels)
     if target.type is not OperationType.RESTART and (
         target.record.is_running or not is_scheduled_later(builder, target)
     ):
-        return f"{op.cancels} has begun already"
+        return msg("placement.cancel_already_started", "{operation} has already started", operation=op.cancels)
     builder.finish_operation(
-        target, False, f"cancelled by {op.actor}" + (f": {progress}" if (progress := target.record.message) else "")
+        target,
+        False,
+        msg("placement.cancelled_by", "cancelled by {actor}", actor=op.actor)
+        + (concat(": ", progress) if (progress := target.record.message) else ""),
     )
-    message = f"{op.cancels} goes no further" if target.record.is_running else f"{op.cancels} will not be done"
+    message = (
+        msg("placement.cancelled_midway", "{operation} is cancelled and will not continue", operation=op.cancels)
+        if target.record.is_running
+        else msg("placement.cancelled_before_start", "{operation} is cancelled and will not run", operation=op.cancels)
+    )
     builder.finish_operation(op, True, message)
     return ""
 
@@ -64,7 +77,7 @@ def resume_if_due(builder: DecisionBuilder, name: str) -> None:
     record = builder.groups[name].record
     if record.paused and record.paused_until and check_wall_deadline(builder, record.paused_until):
         builder.set_group(name, replace(record, paused=False, paused_until=0, failovers=()))
-        builder.add_group_event(name, "GroupResumed", cause="the time of its pause is over")
+        builder.add_group_event(name, "GroupResumed", cause=msg("placement.pause_expired", "the pause has expired"))
 
 
 def start_if_due(builder: DecisionBuilder, name: str) -> None:
@@ -78,4 +91,4 @@ def start_if_due(builder: DecisionBuilder, name: str) -> None:
     builder.set_group(name, replace(group.record, starts_at=0, assignment=replace(group.assignment, stopped=False)))
     target = node_selection.select_node(group, builder.view) if stopped else ""
     if target:
-        builder.move(name, target, "the time for which it was stopped is over", "GroupAssigned")
+        builder.move(name, target, msg("placement.stop_expired", "the timed stop has expired"), "GroupAssigned")

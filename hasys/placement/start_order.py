@@ -10,6 +10,8 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from enum import Enum, auto
 
+from hasys.model.text import msg
+
 
 class Progress(Enum):
     """The state of a step, as far as it matters to the other steps."""
@@ -60,8 +62,16 @@ def explain_wait(name: str, steps: Iterable[Step]) -> str:
     blocking = [dependency for dependency in _dependencies(by_name[name], by_name) if _is_blocking(dependency)]
     failed = [dependency.name for dependency in blocking if dependency.progress is Progress.FAILED]
     if failed:
-        return f"not started: {', '.join(failed)} failed"
-    return f"waiting for {', '.join(dependency.name for dependency in blocking)}" if blocking else ""
+        return msg("placement.step_dependency_failed", "not started: {names} failed", names=", ".join(failed))
+    return (
+        msg(
+            "placement.step_waiting",
+            "waiting for {names}",
+            names=", ".join(dependency.name for dependency in blocking),
+        )
+        if blocking
+        else ""
+    )
 
 
 def topological_layers(steps: Iterable[Step]) -> tuple[tuple[str, ...], ...]:

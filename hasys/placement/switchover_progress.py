@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from hasys.model.cluster_view import Group, OperationType, Resource, ResourceState
+from hasys.model.text import concat, join_texts, msg
 from hasys.placement import network_fault_failover
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.node_conditions import lost_at
@@ -29,15 +30,25 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
         min(group.stop_timeout, CUT_OFF_STOP_SECONDS) if is_cut_off else group.stop_timeout
     )
     if previous is None or builder.condition(assignment.previous_node).is_lost:
-        cause = f"{assignment.previous_node} was lost meanwhile"
+        cause = msg("placement.lost_while_stopping", "{node} was lost during the stop", node=assignment.previous_node)
     elif builder.now >= deadline:
-        cause = f"the stop time passed; {describe_blocker(group)}"
+        cause = msg("placement.stop_timed_out", "the stop timed out; {reason}", reason=describe_blocker(group))
     else:
         builder.check_deadline(deadline)
         builder.check_deadline(lost_at(previous, builder.view))
         return
     if blocker := _explain_rollback(builder, group):
-        builder.assign(name, assignment.turn_back(f"{assignment.previous_node} goes on with it: {blocker}"))
+        builder.assign(
+            name,
+            assignment.turn_back(
+                msg(
+                    "placement.move_rolled_back",
+                    "the move was rolled back to {node}: {reason}",
+                    node=assignment.previous_node,
+                    reason=blocker,
+                )
+            ),
+        )
         builder.add_group_event(name, "MoveTurnedBack", node=assignment.previous_node, cause=blocker)
         return
     builder.assign(name, assignment.revoke_previous())
@@ -65,7 +76,14 @@ def _explain_rollback(builder: DecisionBuilder, group: Group) -> str:
         return ""
     if not remaining or not all(resource.is_disk for resource in remaining):
         return ""
-    return "; ".join(resource.message or f"{resource.name} does not stop" for resource in remaining)
+    return join_texts(
+        "; ",
+        (
+            resource.message
+            or msg("placement.resource_not_stopping", "{resource} did not stop", resource=resource.name)
+            for resource in remaining
+        ),
+    )
 
 
 def is_previous_holder_out(group: Group) -> bool:
@@ -79,10 +97,15 @@ def is_previous_holder_out(group: Group) -> bool:
 def describe_blocker(group: Group) -> str:
     """Describe the resources that the previous holder has not stopped."""
     remaining = [
-        f"{resource.name} is {resource.state.value}" + (f": {resource.message}" if resource.message else "")
+        msg("placement.resource_state", "{resource} is {state}", resource=resource.name, state=resource.state.value)
+        + (concat(": ", resource.message) if resource.message else "")
         for resource in unstopped_resources(group)
     ]
-    return "blocked by " + "; ".join(remaining) if remaining else f"{group.assignment.previous_node} reports nothing"
+    return (
+        msg("placement.stop_blocked_by", "blocked by {reason}", reason=join_texts("; ", remaining))
+        if remaining
+        else msg("placement.no_stop_report", "no report from {node}", node=group.assignment.previous_node)
+    )
 
 
 def unstopped_resources(group: Group) -> list[Resource]:

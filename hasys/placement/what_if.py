@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 from hasys.model.cluster_view import ClusterView, Group, Node, Operation, OperationType
 from hasys.model.network_faults import FaultLevel, InterfaceFault
 from hasys.model.placement_records import OperationRecord, OperationState, Phase
+from hasys.model.text import msg
 from hasys.placement import group_dependencies as dependencies
 from hasys.placement import node_selection, pre_switchover_sync
 from hasys.placement.decide import evaluate
@@ -129,9 +130,13 @@ def _predict_manual_recovery(group: Group, view: ClusterView, after: ClusterView
     ]
     recoverable = [name for name in survivors if after.nodes[name].is_learner]
     reason = (
-        f"an operator can let it start there: 'hasys site recover' on {recoverable[0]}"
+        msg(
+            "placement.prediction_site_recover",
+            "an operator can start the group at the other site by running 'hasys site recover' on {node}",
+            node=recoverable[0],
+        )
         if recoverable
-        else "no node elsewhere may run it"
+        else msg("placement.prediction_no_remote_node", "no node at another site can run the group")
     )
     return Prediction(_live_holder(group, view), "", reason)
 
@@ -144,7 +149,14 @@ def predict_link_loss(link: tuple[str, str], view: ClusterView) -> Mapping[str, 
     name, interface = link
     node = view.nodes[name]
     others = (fault for fault in node.seen.networks if fault.interface != interface)
-    networks = (*others, InterfaceFault(interface, FaultLevel.LINK, f"interface {interface} has no carrier"))
+    networks = (
+        *others,
+        InterfaceFault(
+            interface,
+            FaultLevel.LINK,
+            msg("placement.prediction_no_carrier", "interface {interface} has no carrier", interface=interface),
+        ),
+    )
     unplugged = replace(node, seen=replace(node.seen, networks=networks, networks_since=None))
     builder = evaluate(replace(view, nodes={**view.nodes, name: unplugged}))
     predictions = {
@@ -160,6 +172,7 @@ def predict_link_loss(link: tuple[str, str], view: ClusterView) -> Mapping[str, 
 
 def _is_affected(group: Group, prediction: Prediction, view: ClusterView) -> bool:
     """Return whether the group would move or be worse off than it is now."""
+    # Both reasons have the same wording, because a new leader rewrites the stored one in its first pass.
     has_new_reason = prediction.reason and prediction.reason != group.record.reason
     return bool(prediction.current_node) and bool(
         prediction.node != prediction.current_node
@@ -182,7 +195,11 @@ def _predict_group(current_node: str, group: Group, builder: DecisionBuilder) ->
     problem = builder.nodes[node].seen.preflight_errors.get(group.name, "") if node != current_node else ""
     reason = group.record.reason if is_impaired else problem
     if builder.nodes[node].is_leaving:
-        reason = f"no other node can take it: {node_selection.describe_obstacles(group, builder.view, without=[node])}"
+        reason = msg(
+            "placement.prediction_no_target",
+            "no other node can take the group: {reason}",
+            reason=node_selection.describe_obstacles(group, builder.view, without=[node]),
+        )
     return Prediction(current_node, node, reason, explain_not_redundant(group, builder.view), group.is_moving)
 
 
