@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from hasys.api.schema.kinds import Ref
+from hasys.api.schema.prose_fields import get_prose
 from hasys.config.member_conversion import member_from
 from hasys.lease.leader_view_of_guards import NodeFacts
 from hasys.model import cluster_view as model
@@ -138,7 +139,9 @@ class ViewBuilder:
                 connected=name in connected or not stored.keeps_log,
                 needed=name in status.voters and not status.has_quorum_without(self._name, name),
                 unreachable_addresses=status.unreachable.get(name),
-                preflight_errors=metrics.unable if (metrics := self._get_metrics(name)) is not None else {},
+                preflight_errors=get_prose(metrics, "unable")
+                if (metrics := self._get_metrics(name)) is not None
+                else {},
                 preflight_reported=metrics is not None,
             )
             node = replace(stored.node, seen=observed)

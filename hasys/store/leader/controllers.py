@@ -135,7 +135,7 @@ class Controllers:
             if lateness > STALL_SECONDS:
                 timing, ttl_max = cluster_object_sync.current_timing(self._config, self._machine)
                 self._suspended_until = loop.time() + 2 * timing.relaxed_for(ttl_max).keepalive
-                log.warning("overslept by %.3f s: nobody is called silent for a moment", lateness)
+                log.warning("reconcile loop stalled for %.3f s; briefly suspending failure detection", lateness)
 
     async def _wait_for_change(self, deadline: float) -> float:
         """Wait for a change or until the deadline. Return the seconds by which the timer fired late."""
@@ -196,7 +196,7 @@ class Controllers:
             self._has_seen_leader = True
             self._leader_term = LeaderTerm(proof.term, now, proof.silent_since, cold)
             self._view_builder.reset()
-            log.info("leading in term %d%s", proof.term, ", from a cold start" if cold else "")
+            log.info("became leader in term %d%s", proof.term, " after a cold start" if cold else "")
         return self._leader_term
 
     async def _reconcile(self) -> _NextPass:
@@ -296,11 +296,11 @@ class Controllers:
         try:
             applied = await self._engine.propose(command.SerializeToString(), timeout=PROPOSAL_TIMEOUT_SECONDS)
         except HasysError as e:
-            log.warning("a decision was not written: %s", e)
+            log.warning("failed to write a decision: %s", e)
             return False
         outcome = store_pb2.Outcome.FromString(applied.response)
         if not outcome.done and outcome.code != "Conflict":
-            log.error("a decision was refused: %s: %s", outcome.code, outcome.message)
+            log.error("the store refused a decision: %s: %s", outcome.code, outcome.message)
             return False
         return True
 

@@ -13,6 +13,7 @@ from hasys.api.schema.protobuf_conversion import duration, event_time
 from hasys.model import event_catalog
 from hasys.model.placement_records import FencingRecord, Record
 from hasys.placement.decision import Change, Event, FenceRequest, RecordWrite
+from hasys.store.limits import set_event_codes
 from hasys.store.record_conversion import write_record
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
@@ -101,7 +102,7 @@ def build_event(event: Event, time: Timestamp, clock: str = "") -> pb.Event:
     """Return the Event object for a placement event. The store assigns its name."""
     regarding = pb.Key(kind="Group", name=event.group) if event.group else pb.Key(kind="Node", name=event.node)
     elapsed = event.duration
-    return pb.Event(
+    result = pb.Event(
         type=event_catalog.get_reason(event.reason).severity.value,
         reason=event.reason,
         message=event.message,
@@ -114,6 +115,8 @@ def build_event(event: Event, time: Timestamp, clock: str = "") -> pb.Event:
         cause=event.cause,
         duration=duration(round(max(0.0, elapsed), 3)) if elapsed is not None else None,
     )
+    set_event_codes(result, event.message, event.cause)
+    return result
 
 
 def build_events_command(timed_events: Sequence[tuple[Event, float]], clock: str) -> store_pb2.Command:

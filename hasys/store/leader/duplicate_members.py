@@ -13,6 +13,7 @@ from dataclasses import dataclass, field, replace
 
 from hasys.lease.leader_view_of_guards import NodeFacts
 from hasys.lease.wire import KeepAlive
+from hasys.model.text import msg
 
 MIN_ALTERNATIONS = 3
 """Number of times that an earlier guard must be heard after another one before the node counts as duplicated."""
@@ -80,4 +81,9 @@ class DuplicateDetector:
 
 def duplicate_message(node: str) -> str:
     """Return the message that explains why a duplicated node is not ready."""
-    return f"two machines run as {node}: a copy of its folder, or a clone of the machine; stop hasys on the wrong one"
+    return msg(
+        "node_condition.duplicate",
+        "two machines are running as {node}, because its directory was copied or the machine was cloned; "
+        "stop hasys on the wrong one",
+        node=node,
+    )

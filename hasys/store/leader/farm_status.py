@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from hasys.api.schema.prose_fields import get_prose, set_prose
 from hasys.model.cluster_view import ClusterView, Group
+from hasys.model.text import encode_codes, join_texts, msg
 from hasys.placement.farms import explain_no_clients, instances_by_node, to_percent
 from hasys.v1 import api_pb2 as api
 
@@ -18,14 +20,18 @@ def add_instances(
         node = candidate.node
         instance, status = instances.get(node), instance_views.get(node)
         if instance is None or status is None:
-            result.seats.add(node=node, phase="Stopped", weight=candidate.weight, why="it begins in a moment")
+            why = msg("group_status.instance_pending", "starting shortly")
+            result.seats.add(node=node, phase="Stopped", weight=candidate.weight, why=why, codes=encode_codes(why))
             continue
+        remark = get_prose(status, "reason") if status.phase == "Running" else ""
+        why = remark or explain_no_clients(instance, view)
         result.seats.add(
             node=node,
             phase=status.phase,
             percent=to_percent(farm.record.shares.get(node, 0)),
             weight=candidate.weight,
-            why=status.reason if status.phase == "Running" and status.reason else explain_no_clients(instance, view),
+            why=why,
+            codes=encode_codes(why),
             relay=node == result.active,
             resources=status.resources,
             monitors=status.monitors,
@@ -55,8 +61,12 @@ def _aggregate_resource(resource: api.ResourceView, instance_views: Mapping[str,
     states = {reported.state for reported in by_node.values()}
     resource.node = ""
     resource.state = "Running" if "Running" in states else min(states, default="Unknown")
-    exceptions = [f"{node}: {reported.state}" for node, reported in by_node.items() if reported.state != resource.state]
-    resource.message = "; ".join(exceptions)
+    exceptions = [
+        msg("group_status.instance_resource_state", "{node}: {state}", node=node, state=reported.state)
+        for node, reported in by_node.items()
+        if reported.state != resource.state
+    ]
+    set_prose(resource, message=join_texts("; ", exceptions))
 
 
 def dependent_instances(name: str, view: ClusterView | None) -> tuple[Group, ...]:

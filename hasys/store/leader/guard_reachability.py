@@ -340,7 +340,7 @@ class ReachabilityMonitor:
             was_stable = now - self._next_transfer_at > MAX_BACKOFF_SECONDS
             self._backoff = MIN_BACKOFF_SECONDS if was_stable else min(2 * self._backoff, MAX_BACKOFF_SECONDS)
             self._next_transfer_at = now + self._backoff
-            log.warning("guards do not reach this store, or fewer than %s: handing the leadership over", candidate)
+            log.warning("transferring leadership to %s, which the guards reach better than this store", candidate)
             await self._engine.transfer_leadership(candidate)
 
     def _persistent_faults(self, faults: Mapping[str, Set[str]], now: float) -> Iterator[tuple[str, tuple[str, ...]]]:

@@ -289,7 +289,7 @@ class LeaseServer:
     def _count_refusal(self, reason: str) -> None:
         self.refused[reason] += 1
         if self.refused[reason] == 1:
-            log.warning("leases: refused a datagram: %s (counted, said once)", reason)
+            log.warning("leases: rejected a datagram: %s (further occurrences are only counted)", reason)
 
     # ------------------------------------------------------------------ pushes and callbacks
     def _broadcast(self) -> None:

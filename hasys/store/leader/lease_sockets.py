@@ -74,7 +74,7 @@ class DatagramSockets:
         except OSError as e:
             if address not in warned:
                 warned.add(address)
-                log.warning("leases: cannot use %s yet: %s; trying again", address, e.strerror)
+                log.warning("leases: cannot bind to %s yet: %s; retrying", address, e.strerror)
             return False
         self.bound[address] = sock
         asyncio.get_running_loop().add_reader(sock, self._on_readable, sock)

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from hasys.api.schema.kinds import Ref
+from hasys.model.text import join_texts, msg, restore_codes
 from hasys.v1 import objects_pb2 as pb
 
 
@@ -17,12 +18,12 @@ def unmet_preconditions(group: pb.Group, members: Mapping[Ref, pb.Object]) -> di
     unmet = {}
     for node in group.spec.nodes:
         reasons = [
-            f"gate {gate}: {reason}"
+            msg("placement.precondition_unmet", "precondition {monitor}: {reason}", monitor=gate, reason=reason)
             for gate in group.spec.failover.gates
             if (reason := _unmet_reason(group, gate, node.name, members))
         ]
         if reasons:
-            unmet[node.name] = "; ".join(reasons)
+            unmet[node.name] = join_texts("; ", reasons)
     return unmet
 
 
@@ -30,9 +31,9 @@ def _unmet_reason(group: pb.Group, monitor: str, node: str, members: Mapping[Ref
     """Return why the monitor does not allow the group on the node, or "" if it does."""
     obj = members.get(Ref("Monitor", group.metadata.name, monitor))
     if obj is None or obj.monitor.metadata.HasField("deleting"):
-        return "there is no such monitor"
+        return msg("placement.precondition_no_monitor", "the monitor does not exist")
     result = obj.monitor.status.nodes.get(node)
     fresh = result is not None and result.observed_generation == obj.monitor.metadata.generation
     if result is None or not fresh or result.state in ("Idle", "Waiting", ""):
-        return "it has not looked yet"
-    return "" if result.state == "Ok" else result.message or result.state
+        return msg("placement.precondition_unchecked", "not checked yet")
+    return "" if result.state == "Ok" else restore_codes(result.message, result.codes) or result.state

@@ -11,9 +11,11 @@ from collections.abc import Iterator
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from hasys.api.schema import protobuf_conversion
+from hasys.api.schema.prose_fields import get_prose
 from hasys.model.cluster_view import ClusterView
 from hasys.model.in_sync_set import RESYNCING
 from hasys.model.rates import format_bytes
+from hasys.model.text import concat, encode_codes, join_texts, msg
 from hasys.model.timing import format_seconds
 from hasys.placement.node_conditions import condition_of
 from hasys.v1 import api_pb2 as api
@@ -24,7 +26,8 @@ AGE_STEPS = ((60 * MINUTE, 10 * MINUTE), (10 * MINUTE, MINUTE), (0, 10))
 """Pairs of (minimum age, step) in seconds. Ages are rounded down to the step, because watchers receive every change."""
 MAX_HEALTHY_AGE_SECONDS = 10 * MINUTE
 """Age of a remote replica's last consistent state from which the status mentions the lag."""
-NOT_YET_REPLICATED = "it is replicated when the group starts again"
+_NODE_LOST = msg("replica_status.node_lost", "its node is lost")
+NOT_YET_REPLICATED = msg("replica_status.awaiting_restart", "replication starts when the group is restarted")
 
 
 def is_awaiting_restart(group: pb.Group, directory: pb.ReplicatedDirectory) -> bool:
@@ -42,33 +45,37 @@ def replica_views(
     secondaries = primary.directory.others if primary is not None and primary.state == "Writing" else {}
     nodes = sorted(candidate.name for candidate in group.spec.nodes)
     if is_awaiting_restart(group, directory):
-        yield from (api.CopyView(node=node, state="Unknown", why=NOT_YET_REPLICATED) for node in nodes)
+        yield from (
+            api.CopyView(node=node, state="Unknown", why=NOT_YET_REPLICATED, codes=encode_codes(NOT_YET_REPLICATED))
+            for node in nodes
+        )
         return
     for node in nodes:
         report, progress = reports.get(node), secondaries.get(node)
         node_view = view.nodes.get(node) if view is not None else None
         lost = node_view is not None and view is not None and condition_of(node_view, view).is_lost
         modified = report is not None and report.directory.notes.modified
-        replica = api.CopyView(node=node)
+        replica, why = api.CopyView(node=node), ""
         if node == record.writer and report is not None and report.state == "Writing" and not lost:
             replica.state = "Writing"
         elif node in record.members and (lost or report is None or not _is_unusable(report, record.members[node])):
             replica.state = "InStep"
         elif progress is not None and progress.far and progress.HasField("until") and not modified:
-            replica.state, replica.why = "Following", "its node is lost" if lost else progress.why
+            replica.state, why = "Following", _NODE_LOST if lost else get_prose(progress, "why")
             _add_age(replica, progress, now)
         elif lost or report is None:
-            replica.state, replica.why = "Behind" if record.members else "Unknown", "its node is lost" if lost else ""
+            replica.state, why = "Behind" if record.members else "Unknown", _NODE_LOST if lost else ""
         elif report.state == "Broken" or (modified and not report.directory.notes.joining):
-            replica.state, replica.why = "Broken", report.message
+            replica.state, why = "Broken", get_prose(report, "message")
         elif not record.members:
             replica.state = "Unknown"
         else:
             replica.state = "Joining" if progress is not None and progress.joining else "Behind"
         if progress is not None and node != record.writer:
             healthy = replica.state in ("InStep", "Following")
-            replica.why = replica.why or ("" if healthy else progress.why) or _owner_mismatch(primary, report)
+            why = why or ("" if healthy else get_prose(progress, "why")) or _owner_mismatch(primary, report)
             _add_progress(replica, progress, primary.directory.listed if primary is not None else 0)
+        replica.why, replica.codes = why, encode_codes(why)
         yield replica
 
 
@@ -87,8 +94,12 @@ def _owner_mismatch(primary: pb.CopyStatus | None, replica: pb.CopyStatus | None
     replica_owners = replica.directory.owners
     for owner_id, name in sorted(primary.directory.owners.items()):
         if replica_owners.get(owner_id, name) != name:
-            return (
-                f"files of {name} ({owner_id}) belong to {replica_owners[owner_id]} there: give {name} the same number"
+            return msg(
+                "replica_status.owner_mismatch",
+                "files of {user} ({id}) belong to {other_user} on this node; give {user} the same ID on every node",
+                user=name,
+                id=owner_id,
+                other_user=replica_owners[owner_id],
             )
     return ""
 
@@ -132,9 +143,7 @@ def _add_progress(replica: api.CopyView, progress: pb.OtherCopy, dirty_count: in
 
 def summarize(replicas: list[api.CopyView]) -> str:
     """Return a one-line summary of the replicas that need attention, or "" if all are healthy."""
-    return "; ".join(
-        f"{replica.node} {_describe(replica)}" for replica in replicas if replica.why or not _is_healthy(replica)
-    )
+    return join_texts("; ", (_describe(replica) for replica in replicas if replica.why or not _is_healthy(replica)))
 
 
 def _is_healthy(replica: api.CopyView) -> bool:
@@ -144,18 +153,47 @@ def _is_healthy(replica: api.CopyView) -> bool:
 
 
 def _describe(replica: api.CopyView) -> str:
+    why = get_prose(replica, "why")
     if replica.state == "Joining":
-        remaining = f"is brought up to date: {format_bytes(replica.bytes_left)} left"
+        remaining = msg(
+            "replica_status.resyncing",
+            "{node} is resyncing: {size} left",
+            node=replica.node,
+            size=format_bytes(replica.bytes_left),
+        )
         rate = f", {format_bytes(replica.rate)}/s" if replica.rate else ""
-        eta = f", {max(1, round(replica.time_left.seconds / MINUTE))} min" if replica.time_left.seconds else ""
-        cause = "" if replica.why in ("", RESYNCING) else f" ({replica.why})"  # omit a redundant reason
+        eta = (
+            (
+                ", "
+                + msg(
+                    "replica_status.minutes_left",
+                    "{minutes} min",
+                    minutes=max(1, round(replica.time_left.seconds / MINUTE)),
+                )
+            )
+            if replica.time_left.seconds
+            else ""
+        )
+        cause = "" if why in ("", RESYNCING) else concat(" (", why, ")")  # omit a redundant reason
         return remaining + rate + eta + cause
     if replica.state == "Broken":
-        return f"has no copy to use: {replica.why}"
+        return msg("replica_status.unusable", "{node} has no usable replica: {reason}", node=replica.node, reason=why)
     if replica.state == "Unknown":
-        return "has not said yet what is there"
+        return msg("replica_status.unreported", "{node} has not reported its replica yet", node=replica.node)
     if replica.state == "Following":
-        return f"is {format_seconds(replica.age.seconds)} behind" + (f": {replica.why}" if replica.why else "")
+        return msg(
+            "replica_status.lagging",
+            "{node} is {duration} behind",
+            node=replica.node,
+            duration=format_seconds(replica.age.seconds),
+        ) + (concat(": ", why) if why else "")
     if replica.state == "InStep":
-        return f"has everything, but {replica.why}"
-    return "is left behind" + (f": {replica.why}" if replica.why else "")
+        return msg(
+            "replica_status.in_sync_with_warning",
+            "{node} is in sync, but {reason}",
+            node=replica.node,
+            reason=why,
+        )
+    return msg("replica_status.out_of_sync", "{node} is out of sync", node=replica.node) + (
+        concat(": ", why) if why else ""
+    )

@@ -12,6 +12,7 @@ from google.protobuf.timestamp_pb2 import Timestamp
 from hasys.api.schema import protobuf_conversion
 from hasys.api.schema.kinds import RESOURCE_KINDS, kind_name, resource_in
 from hasys.api.schema.monitor_validation import monitor_type
+from hasys.api.schema.prose_fields import get_prose, set_prose
 from hasys.api.schema.protobuf_conversion import seconds
 from hasys.api.schema.virtual_ip_interfaces import applies_to_node
 from hasys.config import NodeConfig
@@ -20,11 +21,12 @@ from hasys.model import compat
 from hasys.model.cluster_view import ClusterView, Group, Node, Operation
 from hasys.model.farm_names import node_of
 from hasys.model.message_codes import Code
-from hasys.model.network_faults import LostTraffic, PathFault
+from hasys.model.network_faults import LostTraffic, PathFault, describe_path
 from hasys.model.placement_records import NodeState, Phase
+from hasys.model.text import concat, encode_codes, join_texts, msg
 from hasys.placement import network_fault_failover
 from hasys.placement.farms import instances_by_node
-from hasys.placement.node_conditions import NO_AGENT, NodeCondition, condition_of
+from hasys.placement.node_conditions import NO_AGENT, STORE_UNREACHABLE, NodeCondition, condition_of
 from hasys.placement.redundancy import explain_not_redundant
 from hasys.placement.roles import ACTIVE, explain_not_standby, role_of
 from hasys.store.interfaces import ConsensusEngine, EngineStatus, site_recovery_hint
@@ -100,7 +102,14 @@ class StatusBuilder:
         if not response.nodes:
             for member in self._config.members:
                 state, message = self._leaderless_state(member.name)
-                response.nodes.add(name=member.name, role=member.role, site=member.site, state=state, message=message)
+                response.nodes.add(
+                    name=member.name,
+                    role=member.role,
+                    site=member.site,
+                    state=state,
+                    message=message,
+                    codes=encode_codes(message),
+                )
         cache_key, planned = self._cache.update_key(view), _scheduled_operations(view)
         for obj in self._machine.list("Group", group):
             name = obj.group.metadata.name
@@ -162,28 +171,34 @@ class StatusBuilder:
             result.certificate_ends.CopyFrom(node.status.certificate_ends)
         info = view.nodes.get(name) if view is not None else None
         if view is None or info is None:
-            result.state, result.message = self._leaderless_state(name)
+            result.state, message = self._leaderless_state(name)
+            set_prose(result, message=message)
             return result
         condition = condition_of(info, view)
-        result.state, result.message, result.message_code = condition.state.value, condition.reason, condition.code
-        if not info.seen.connected and not result.message:
-            result.message = "its store does not answer" + (f": {info.seen.message}" if info.seen.message else "")
+        result.state, message, result.message_code = condition.state.value, condition.reason, condition.code
+        if not info.seen.connected and not message:
+            message = join_texts(": ", filter(None, (STORE_UNREACHABLE, info.seen.message)))
         if not info.seen.connected and (certificate_error := self._engine.status().certificate_errors.get(name)):
-            result.message, result.message_code = f"its store does not answer: {certificate_error}", ""
+            message, result.message_code = concat(STORE_UNREACHABLE, ": ", certificate_error), ""
         if condition is NO_AGENT and info.seen.message:
-            result.message += f": {info.seen.message}"
+            message = concat(message, ": ", info.seen.message)
+        networks = {}
         for fault in network_fault_failover.node_faults(name, view):
-            result.networks[fault.interface] = fault.text
-            result.message = result.message or fault.text
+            networks[fault.interface] = fault.text
+            message = message or fault.text
         result.lost.extend(self.get_lost_paths(name))
         unreachable = info.seen.unreachable_addresses or ()
         result.cut.extend(entry for entry in unreachable if PathFault.parse(entry).kind is LostTraffic.ALL)
-        if unreachable and not result.message:
-            result.message = f"{compat.NOT_REACHED} {', '.join(unreachable)}{network_advice(unreachable)}"
-            result.message_code = Code.PATH_FAULT
-        result.message = result.message or (self._engine.status().message if name == self._name else "")
-        if not result.message and (warning := _certificate_warning(node.status, protobuf_conversion.now().ToSeconds())):
-            result.message, result.message_code = warning, Code.CERTIFICATE_EXPIRING
+        if unreachable and not message:
+            addresses = join_texts(", ", map(describe_path, unreachable))
+            message = msg(
+                "node_status.path_fault", "{en_phrase} {addresses}", en_phrase=compat.NOT_REACHED, addresses=addresses
+            )
+            message, result.message_code = message + network_advice(unreachable), Code.PATH_FAULT
+        message = message or (self._engine.status().message if name == self._name else "")
+        if not message and (warning := _certificate_warning(node.status, protobuf_conversion.now().ToSeconds())):
+            message, result.message_code = warning, Code.CERTIFICATE_EXPIRING
+        set_prose(result, message=message, networks=networks)
         metrics = self.metrics.get(name)
         if metrics is not None and not condition.is_lost:
             result.figures.CopyFrom(metrics)
@@ -197,10 +212,12 @@ class StatusBuilder:
         if name == self._name and status.message:
             return NodeState.NOT_READY.value, status.message
         if name == self._name:
-            return NodeState.NOT_READY.value, f"there is no leader{site_recovery_hint(self._engine, self._config)}"
+            return NodeState.NOT_READY.value, (
+                msg("node_status.no_leader", "there is no leader") + site_recovery_hint(self._engine, self._config)
+            )
         if name in status.connected:
-            return NodeState.NOT_READY.value, "there is no leader"
-        return NodeState.LOST.value, f"{self._name} does not reach it"
+            return NodeState.NOT_READY.value, msg("node_status.no_leader", "there is no leader")
+        return NodeState.LOST.value, msg("node_status.unreachable_from", "unreachable from {node}", node=self._name)
 
     @staticmethod
     def _add_guard(result: api.NodeView, info: Node, facts: NodeFacts) -> None:
@@ -212,7 +229,7 @@ class StatusBuilder:
             result.lease.remaining.CopyFrom(_rounded_duration(facts.remaining))
         result.guard.armed = was_seen and facts.health.armed
         result.guard.watchdog = facts.health.watchdog if was_seen else "unknown"
-        result.guard.message = facts.health.message
+        set_prose(result.guard, message=facts.health.message)
         result.guard.lag.CopyFrom(_rounded_duration(facts.health.lag))
 
     # ------------------------------------------------------------ groups
@@ -225,7 +242,6 @@ class StatusBuilder:
             failover_mode=pb.Failover.Mode.Name(spec.failover.mode),
             epoch=status.assignment.epoch,
             phase=status.phase,
-            reason=status.reason,
             paused=status.paused,
             stopped=status.assignment.stopped,
             since=status.assignment.since if status.assignment.HasField("since") else None,
@@ -258,19 +274,17 @@ class StatusBuilder:
         for report in reported:
             node = view.nodes.get(report.node) if view is not None else None
             mark_unconfirmed(report, condition_of(node, view) if node is not None and view is not None else None)
+        reason = get_prose(status, "reason")
         if view is None:
-            where = f" on {status.assignment.node}" if status.assignment.node else ""
-            result.phase = Phase.BLOCKED.value
-            retained = "nodes keep what they hold; " if self._config.policy else ""
-            result.reason = (
-                f"{self._name} sees no majority; {retained}last recorded: {status.phase or 'nothing'}{where}"
-            )
+            result.phase, reason = Phase.BLOCKED.value, self._explain_no_quorum(status)
         if view is None or info is None:
+            set_prose(result, reason=reason)
             return result
+        hindered = {}
         for candidate in info.candidates:
             result.nodes[candidate.node] = role_of(candidate.node, info, view)
-            if reason := explain_not_standby(candidate.node, info, view):
-                result.hindered[candidate.node] = reason
+            if obstacle := explain_not_standby(candidate.node, info, view):
+                hindered[candidate.node] = obstacle
         actives = [node for node, role in sorted(result.nodes.items()) if role == ACTIVE]
         result.active = info.assignment.node if info.assignment.node in actives else next(iter(actives), "")
         if info.farm:
@@ -283,16 +297,39 @@ class StatusBuilder:
                 if stored is not None
             }
             farm_status.add_instances(result, info, view, instance_views)
-            if not result.reason and (blocking := blocking_instance(self._machine, view, group)):
-                result.reason = f"a change waits until {node_of(blocking)} serves with it"
-        result.alone = (
-            "etcd is full: no failover could be stored" if inputs.store_full else explain_not_redundant(info, view)
+            if not reason and (blocking := blocking_instance(self._machine, view, group)):
+                reason = msg(
+                    "group_status.change_waiting",
+                    "the rollout is waiting for {node} to serve with the new configuration",
+                    node=node_of(blocking),
+                )
+        alone = (
+            msg("group_status.etcd_full", "etcd is full, so a failover could not be recorded")
+            if inputs.store_full
+            else explain_not_redundant(info, view)
         )
-        result.redundant = not result.alone
+        set_prose(result, reason=reason, hindered=hindered, alone=alone)
+        result.redundant = not alone
         bound = self._compute_bound(info, view, overrun)
         if not view.uses_tokens and bound < math.inf:  # otherwise failover waits for an operator, without a bound
             result.failover_bound.CopyFrom(_rounded_duration(bound))
         return result
+
+    def _explain_no_quorum(self, status: pb.GroupStatus) -> str:
+        """Return the reason that a group shows while this member has no quorum, with its last recorded state."""
+        parts = [msg("group_status.no_quorum", "{node} cannot reach a majority", node=self._name)]
+        if self._config.policy:
+            parts.append(msg("group_status.nodes_keep_groups", "nodes keep the groups that they hold"))
+        phase, node = status.phase, status.assignment.node
+        if not phase:
+            parts.append(msg("group_status.nothing_recorded", "no state was recorded"))
+        elif node:
+            parts.append(
+                msg("group_status.last_recorded_on", "last recorded: {phase} on {node}", phase=phase, node=node)
+            )
+        else:
+            parts.append(msg("group_status.last_recorded", "last recorded: {phase}", phase=phase))
+        return join_texts("; ", parts)
 
     def failover_bound(self, group: Group, view: ClusterView) -> float:
         """Return the longest time from the loss of the group's node until every resource runs elsewhere.
@@ -328,7 +365,12 @@ def _certificate_warning(status: pb.NodeStatus, now: float) -> str:
     if not expires_at or expires_at - now > EXPIRY_WARNING_SECONDS:
         return ""
     day = status.certificate_ends.ToDatetime().strftime("%Y-%m-%d")
-    return f"{compat.CERTIFICATE} ends on {day}: renew it with 'hasys cert renew'"
+    return msg(
+        "node_status.certificate_expiring",
+        "{en_phrase} expires on {date}; renew it with 'hasys cert renew'",
+        en_phrase=compat.CERTIFICATE,
+        date=day,
+    )
 
 
 def _is_drill_overdue(group: pb.Group) -> bool:
@@ -351,7 +393,8 @@ def _resource_status(obj: pb.Object, assignment: pb.Assignment) -> api.ResourceV
     if not assignment.node and not assignment.previous_node:
         result.state = "Stopped"
     elif is_current:
-        result.node, result.state, result.message = status.node, status.state or "Unknown", status.message
+        result.node, result.state = status.node, status.state or "Unknown"
+        set_prose(result, message=get_prose(status, "message"))
         result.servers.update(status.servers)
     else:
         result.node, result.state = assignment.node, "Unknown"
@@ -368,7 +411,7 @@ def _add_database_replicas(result: api.ResourceView, replicas: Mapping[str, pb.C
             and node_view is not None
             and not condition_of(node_view, view).is_lost
         ):
-            result.message += f"{'; ' if result.message else ''}{node}: {replica.message}"
+            _append_message(result, concat(node, ": ", get_prose(replica, "message")))
 
 
 def _add_directory_replicas(
@@ -379,7 +422,11 @@ def _add_directory_replicas(
     if replica_status.is_awaiting_restart(group, directory):  # The directory's own message says so.
         return
     if summary := replica_status.summarize(replicas):
-        result.message += f"{'; ' if result.message else ''}{summary}"
+        _append_message(result, summary)
+
+
+def _append_message(result: api.ResourceView, text: str) -> None:
+    set_prose(result, message=join_texts("; ", filter(None, (get_prose(result, "message"), text))))
 
 
 def _monitor_statuses(monitor: pb.Monitor, assignment: pb.Assignment) -> list[api.MonitorView]:
@@ -392,12 +439,15 @@ def _monitor_statuses(monitor: pb.Monitor, assignment: pb.Assignment) -> list[ap
     for node, result in sorted(monitor.status.nodes.items()):
         if result.state == "Idle" or (result.epoch and (node, result.epoch) != (assignment.node, assignment.epoch)):
             continue  # not running, or the result is from another epoch
-        views.append(api.MonitorView(node=node, state=result.state, message=result.message))
+        views.append(api.MonitorView(node=node, state=result.state, message=result.message, codes=result.codes))
         views[-1].MergeFrom(common)
     if not views:
-        views.append(
-            api.MonitorView(state="Waiting", message="nobody looks yet" if assignment.node else "the group is stopped")
+        message = (
+            msg("group_status.monitor_not_running", "not running on any node yet")
+            if assignment.node
+            else msg("group_status.monitor_group_stopped", "the group is stopped")
         )
+        views.append(api.MonitorView(state="Waiting", message=message, codes=encode_codes(message)))
         views[-1].MergeFrom(common)
     return views
 
@@ -406,8 +456,10 @@ def network_advice(faults: Iterable[str]) -> str:
     """Return advice for a network on which only some packets arrive, or "" if there is none."""
     kinds = {PathFault.parse(fault).kind for fault in faults}
     if LostTraffic.DATAGRAMS in kinds:
-        return ": open it in the firewall there"
-    return ": the MTU differs on the way" if LostTraffic.LARGE_PACKETS in kinds else ""
+        return ": " + msg("node_status.open_firewall", "open the port in that node's firewall")
+    return (
+        ": " + msg("node_status.mtu_mismatch", "MTU mismatch on the path") if LostTraffic.LARGE_PACKETS in kinds else ""
+    )
 
 
 def mark_unconfirmed(report: api.ResourceView | api.MonitorView, condition: NodeCondition | None) -> None:
@@ -416,7 +468,8 @@ def mark_unconfirmed(report: api.ResourceView | api.MonitorView, condition: Node
     ``condition`` is None if the node's condition cannot be determined, which has the same effect.
     """
     if report.node and report.state not in ("Stopped", "Unknown") and (condition is None or condition.is_lost):
-        report.message = f"{report.state} as last reported" + (f"; {report.message}" if report.message else "")
+        last = msg("group_status.last_reported", "last reported as {state}", state=report.state)
+        set_prose(report, message=join_texts("; ", filter(None, (last, get_prose(report, "message")))))
         report.state = "Unknown"
 
 

@@ -16,6 +16,7 @@ from hasys.model import compat
 from hasys.model.log_format import one_line
 from hasys.model.monitor_failures import Finding, MonitorAction
 from hasys.model.network_faults import LostNetworks
+from hasys.model.text import msg, restore_codes
 from hasys.store.leader import preconditions
 from hasys.store.record_conversion import (
     fencing_record,
@@ -108,7 +109,8 @@ def group_of(group: pb.Group, members: Mapping[Ref, pb.Object]) -> model.Group:
 
 def _database_replicas(database: pb.PostgreSQL) -> dict[str, model.DatabaseReplica]:
     return {
-        node: model.DatabaseReplica(status.state, status.message) for node, status in database.status.copies.items()
+        node: model.DatabaseReplica(status.state, restore_codes(status.message, status.codes))
+        for node, status in database.status.copies.items()
     }
 
 
@@ -186,14 +188,14 @@ def resource_of(ref: Ref, obj: pb.Object) -> model.Resource:
         node=status.node,
         epoch=status.epoch,
         state=model.ResourceState(status.state or "Unknown"),
-        message=status.message,
+        message=restore_codes(status.message, status.codes),
         essential=stored.spec.on_start_failure != pb.Continue,
         version=stored.metadata.resource_version,
         deleting=stored.metadata.HasField("deleting"),
         boot=status.boot,
         degraded=status.degraded,
         is_disk=resource_kind(stored).unmount_timeout is not None,
-        move_blocker=status.move_blocker or compat.parse_move_blocker(status.message),
+        move_blocker=restore_codes(status.move_blocker, status.codes) or compat.parse_move_blocker(status.message),
     )
 
 
@@ -203,7 +205,14 @@ def findings_of(obj: pb.Object) -> Iterator[Finding]:
         if result.state == "Failed" and result.action in ("Failover", "Stop", "Prefer"):
             action, spec = MonitorAction(result.action), obj.monitor.spec
             delay = 0.0 if result.epoch else seconds(spec.interval) + seconds(spec.timeout)
-            yield Finding(obj.monitor.metadata.name, node, action, result.message, result.epoch, grace_period=delay)
+            yield Finding(
+                obj.monitor.metadata.name,
+                node,
+                action,
+                restore_codes(result.message, result.codes),
+                result.epoch,
+                grace_period=delay,
+            )
 
 
 def operation_of(operation: pb.Operation, since: float) -> model.Operation:
@@ -221,10 +230,12 @@ def operation_of(operation: pb.Operation, since: float) -> model.Operation:
         actor=spec.actor or "admin",
         record=operation_record(status),
         since=since,
-        command=one_line(" ".join(spec.command) or f"restart of the {spec.role}")[:MAX_COMMAND_CHARS],
+        command=one_line(
+            " ".join(spec.command) or msg("placement.process_restart", "restart of the {process}", process=spec.role)
+        )[:MAX_COMMAND_CHARS],
         timeout=_operation_timeout(spec),
         executor=spec.by,
-        outcome=status.run.outcome,
+        outcome=restore_codes(status.run.outcome, status.run.codes),
         succeeded=status.run.exited and status.run.exit_code == 0,
         at=spec.at.seconds,
         until=spec.until.seconds,

@@ -26,6 +26,7 @@ from hasys.model.cluster_view import Group
 from hasys.model.errors import Refused
 from hasys.model.in_sync_set import SITE_GENERATION_STEP
 from hasys.model.placement_records import RECOVERY_JUMP
+from hasys.model.text import msg
 from hasys.store.backup_restore import advance_generation
 from hasys.store.leader.view_conversion import group_of
 from hasys.store.log import file_operations as log_files
@@ -59,9 +60,15 @@ def schedule_takeover(
     """
     machine, journal, members = replay_log(directory, config)
     if machine.cluster() is None:
-        raise Refused(f"{config.name} has not copied anything of the cluster yet")
+        raise Refused(
+            msg("site_takeover.nothing_replicated", "{node} has not replicated any cluster state yet", node=config.name)
+        )
     if machine.level < cluster_level.SITE_TAKEOVER:
-        raise Refused(cluster_level.unsupported_message("a takeover by another site", cluster_level.SITE_TAKEOVER))
+        raise Refused(
+            cluster_level.unsupported_message(
+                msg("site_takeover.feature_name", "a site takeover"), cluster_level.SITE_TAKEOVER
+            )
+        )
     if planned and machine.successor != config.name:
         return
     state = build_next_state(
@@ -114,7 +121,13 @@ def run_pending_transition(directory: LogDirectory) -> StartupInfo:
     try:
         transition = pb.Todo.FromString(raw)
     except DecodeError:
-        raise Refused(f"{PENDING_FILE} cannot be read: remove it, and give the command again") from None
+        raise Refused(
+            msg(
+                "site_takeover.pending_file_unreadable",
+                "cannot read {path}; remove it and run the command again",
+                path=PENDING_FILE,
+            )
+        ) from None
     archive_log(directory, transition.name)
     if transition.HasField("begin"):
         _write_generation(directory, transition.begin)
@@ -129,16 +142,21 @@ def _startup_info(directory: LogDirectory) -> StartupInfo:
     encoded = directory.read(KNOWN_MEMBERS_FILE) if directory.read(JOURNAL_FILE) is None else None
     if encoded is None:
         return StartupInfo()
-    return StartupInfo(Membership.decode(encoded).without_votes(), join_reason="its site made room for another one")
+    return StartupInfo(
+        Membership.decode(encoded).without_votes(),
+        join_reason=msg("site_takeover.site_yielded", "its site yielded to another site"),
+    )
 
 
 def _read_journal(directory: LogDirectory) -> Journal:
     try:
         journal = load_journal(directory)
     except CorruptData as e:
-        raise Refused(f"the log on this member is damaged: {e}") from None
+        raise Refused(
+            msg("site_takeover.log_corrupt", "the log on this member is corrupt: {error}", error=str(e))
+        ) from None
     if journal is None:
-        raise Refused("this member has no log yet")
+        raise Refused(msg("site_takeover.no_log", "this member has no log yet"))
     return journal
 
 
@@ -205,7 +223,11 @@ def build_next_state(
     stored = {obj.group.metadata.name: obj.group for obj in machine.list("Group")}
     groups = {name: group_of(group, machine.members_of(name)) for name, group in stored.items()}
     _resume_groups(state, groups, site_nodes)
-    cause = "all goes on at this site" if planned else "another site has taken over"
+    cause = (
+        msg("site_takeover.cause_switchover", "site switchover")
+        if planned
+        else msg("site_takeover.cause_takeover", "site takeover")
+    )
     for _ in range(max(1, machine.generations_behind)):
         advance_generation(state, cause, outdated=False, keep_replicas=keeps_records)
     for obj in state.objects:

@@ -14,6 +14,7 @@ from hasys.api.schema.kinds import Ref, copy_object, wrap
 from hasys.api.schema.protobuf_conversion import now
 from hasys.model import event_catalog
 from hasys.model.cluster_view import ClusterView, Group
+from hasys.model.text import concat, join_texts, msg
 from hasys.placement import directory_replica_eligibility, node_selection, pre_switchover_sync
 from hasys.placement.decision import Event
 from hasys.placement.node_conditions import condition_of
@@ -80,7 +81,11 @@ def choose_destination(group: Group, site: str, view: ClusterView) -> str:
 def site_obstacles(group: Group, site: str, view: ClusterView, *, prepared: bool = False) -> str:
     """Return why the group could start on none of its nodes at the site, or "" if it could or has no node there."""
     obstacles = {node: _find_obstacle(node, group, view, prepared=prepared) for node in _site_nodes(group, site, view)}
-    return "; ".join(f"{node}: {reason}" for node, reason in obstacles.items()) if all(obstacles.values()) else ""
+    return (
+        join_texts("; ", (concat(node, ": ", reason) for node, reason in obstacles.items()))
+        if all(obstacles.values())
+        else ""
+    )
 
 
 def _starts_after_move(group: Group) -> bool:
@@ -110,13 +115,30 @@ def list_blockers(site: str, view: ClusterView, *, groups_run: bool, prepared: b
     for name, group in sorted(view.groups.items()):
         assignment = group.assignment
         if not groups_run and (assignment.node or assignment.previous_holders):
-            yield f"{name} on {assignment.node or assignment.previous_node} has not stopped yet"
+            yield msg(
+                "site_blocker.not_stopped",
+                "{group} has not stopped on {node} yet",
+                group=name,
+                node=assignment.node or assignment.previous_node,
+            )
         elif group.is_moving and assignment.node:
-            yield f"{name} is moving from {assignment.previous_node} to {assignment.node}"
+            yield msg(
+                "site_blocker.moving",
+                "{group} is moving from {previous} to {node}",
+                group=name,
+                previous=assignment.previous_node,
+                node=assignment.node,
+            )
         elif group.disk_in_use:
-            yield f"{name} cannot leave {assignment.node} in order: {group.disk_in_use}"
+            yield msg(
+                "site_blocker.disk_busy",
+                "cannot stop {group} gracefully on {node}: {reason}",
+                group=name,
+                node=assignment.node,
+                reason=group.disk_in_use,
+            )
         elif _needs_node_at(site, group, view) and (reason := site_obstacles(group, site, view, prepared=prepared)):
-            yield f"{name}: {reason}"
+            yield concat(name, ": ", reason)
 
 
 def destinations_at(site: str, view: ClusterView) -> dict[str, str]:
@@ -151,10 +173,10 @@ def build_final_entry(
     ``generations_behind`` is the value from the engine's status.
     """
     cluster = machine.cluster()
-    assert cluster is not None, "it was written before anything else"
+    assert cluster is not None, "the Cluster object is written before any other"
     version, obj = cluster.metadata.resource_version, copy_object(wrap(cluster))
     obj.cluster.status.heir, obj.cluster.status.behind = successor, max(generations_behind, machine.generations_behind)
-    cause = f"by {actor}"
+    cause = msg("site_takeover.requested_by", "requested by {actor}", actor=actor)
     event = build_event(
         Event(
             "SiteMoved",
