@@ -13,6 +13,7 @@ from hasys.api.schema import string_formats
 from hasys.importing import shell_variables
 from hasys.importing.result import ImportResult, parse_nodes, to_label
 from hasys.importing.shell_variables import Assignment
+from hasys.model.text import msg
 
 _SECONDS_PATTERN = re.compile(r"\d{1,5}(\.\d{1,3})?")
 _DISABLED_VALUES = ("", "0", "n", "no", "off", "none", "false", "disable", "disabled")
@@ -26,16 +27,32 @@ FAST_PROFILE_MAX_SECONDS, DEFAULT_PROFILE_MAX_SECONDS = 0.8, 3.0
 GATE_MONITOR_NAME, DEFAULT_GATE_INTERVAL = "failover-condition", "5s"
 MIN_INTERVAL_SECONDS = 0.2
 """The shortest interval that a monitor can have."""
+_LOG_EXAMPLE = "log: {size: 10MiB, keep: 3}"
+_COMMON_START_EXAMPLE = "commonStart: {command: [...], wait: 60s}"
+_COMMON_STOP_EXAMPLE = "commonStop: {command: [...]}"
 _HINTS_BY_PREFIX = {
-    "HB_GATEWAYIP": "default gateways are watched by themselves, another one by a Monitor 'ping'",
-    "HB_SCK": "hasys has ports of its own: 7411 to 7413, see 'hasys doctor'",
-    "HM_SCK": "hasys has ports of its own: 7411 to 7413, see 'hasys doctor'",
-    "HB_WEB_": "no manager has to be reached: 'hasys status' and 'hasys events' ask any node",
-    "HB_LOG_": "node.yaml has it: log: {size: 10MiB, keep: 3}; events are always kept",
-    "HA_APP_COMSRT": "node.yaml has it: commonStart: {command: [...], wait: 60s}",
-    "HA_APP_COMSHT": "node.yaml has it: commonStop: {command: [...]}",
-    "HA_APP_FCONDITION": "name the script in a Monitor, and that one in spec.failover.gates of the group",
-    "DSYNC_": "DRBD's own setting: keep it in drbd.conf, a ReplicatedVolume is what uses it",
+    "HB_GATEWAYIP": msg(
+        "import_v5.gateway_hint",
+        "default gateways are monitored automatically; use a 'ping' Monitor for any other gateway",
+    ),
+    "HB_SCK": msg("import_v5.port_hint", "hasys uses its own ports, 7411 to 7413; see 'hasys doctor'"),
+    "HM_SCK": msg("import_v5.port_hint", "hasys uses its own ports, 7411 to 7413; see 'hasys doctor'"),
+    "HB_WEB_": msg(
+        "import_v5.manager_hint", "no manager address is needed: 'hasys status' and 'hasys events' can query any node"
+    ),
+    "HB_LOG_": msg(
+        "import_v5.log_hint",
+        "set it in node.yaml: {example}; events are always kept",
+        example=_LOG_EXAMPLE,
+    ),
+    "HA_APP_COMSRT": msg("import_v5.node_yaml_hint", "set it in node.yaml: {example}", example=_COMMON_START_EXAMPLE),
+    "HA_APP_COMSHT": msg("import_v5.node_yaml_hint", "set it in node.yaml: {example}", example=_COMMON_STOP_EXAMPLE),
+    "HA_APP_FCONDITION": msg(
+        "import_v5.precondition_hint", "define a Monitor for the script and list it in spec.failover.gates of the group"
+    ),
+    "DSYNC_": msg(
+        "import_v5.drbd_hint", "this is a DRBD setting; keep it in drbd.conf, where a ReplicatedVolume uses it"
+    ),
 }
 """The hasys equivalent of settings that are not translated, by prefix of the variable name."""
 
@@ -56,14 +73,25 @@ def translate(text: str, options: ImportOptions) -> ImportResult:
     result = ImportResult()
     assignments, unparsed = shell_variables.parse_assignments(text)
     for line in unparsed:
-        result.skip(line, "no assignment")
+        result.skip(line, msg("import_v5.not_an_assignment", "not a variable assignment"))
     settings: dict[str, Assignment] = {}
     for setting in assignments:
         earlier = settings.pop(setting.name, None)
         if earlier is not None:  # the last assignment wins, as in a shell
-            result.skip(f"line {earlier.line}: {setting.name}={earlier.value}", f"line {setting.line} sets it again")
+            result.skip(
+                msg(
+                    "importer.variable_at_line",
+                    "line {line}: {name}={value}",
+                    line=earlier.line,
+                    name=setting.name,
+                    value=earlier.value,
+                ),
+                msg("import_v5.overridden", "overridden on line {line}", line=setting.line),
+            )
         if setting.error:
-            result.skip(f"line {setting.line}: {setting.name}", setting.error)
+            result.skip(
+                msg("importer.text_at_line", "line {line}: {text}", line=setting.line, text=setting.name), setting.error
+            )
         else:
             settings[setting.name] = setting
     gate = _translate_condition(result, settings)
@@ -77,9 +105,18 @@ def translate(text: str, options: ImportOptions) -> ImportResult:
     for name, setting in settings.items():
         hint = next(
             (hint for prefix, hint in _HINTS_BY_PREFIX.items() if name.startswith(prefix)),
-            "there is no setting like it: 'hasys get -o yaml' shows what there is",
+            msg("import_v5.no_equivalent", "no equivalent setting; 'hasys get -o yaml' shows the available settings"),
         )
-        result.skip(f"line {setting.line}: {name}={setting.value}", hint)
+        result.skip(
+            msg(
+                "importer.variable_at_line",
+                "line {line}: {name}={value}",
+                line=setting.line,
+                name=name,
+                value=setting.value,
+            ),
+            hint,
+        )
     return result
 
 
@@ -100,7 +137,12 @@ def _translate_disk(result: ImportResult, settings: dict[str, Assignment], optio
     elif timeout is not None:
         result.skip(
             "SHARED_DISK_MANAGEMENT_WAIT_TIME",
-            f"name the disk: --device and --mount-point; or set spec.unmountTimeout: {timeout} of your SharedDisk",
+            msg(
+                "import_v5.disk_required",
+                "specify the disk with --device and --mount-point, or set spec.unmountTimeout: {timeout} on "
+                "your SharedDisk",
+                timeout=timeout,
+            ),
         )
 
 
@@ -114,26 +156,45 @@ def _translate_condition(result: ImportResult, settings: dict[str, Assignment]) 
     if period is not None and float(period.removesuffix("s")) < MIN_INTERVAL_SECONDS:
         result.skip(
             f"FCONDITION_WTIME={period}",
-            f"a monitor looks every {MIN_INTERVAL_SECONDS:g} s at most; {DEFAULT_GATE_INTERVAL} counts",
+            msg(
+                "import_v5.interval_too_short",
+                "the minimum monitor interval is {seconds:g} s; using {interval}",
+                seconds=MIN_INTERVAL_SECONDS,
+                interval=DEFAULT_GATE_INTERVAL,
+            ),
         )
         period = None
     if condition is None or condition.value.lower() in _DISABLED_VALUES:
         if period is not None:
-            result.skip("FCONDITION_WTIME", "no failover condition is switched on")
+            result.skip("FCONDITION_WTIME", msg("import_v5.condition_disabled", "no failover condition is enabled"))
         return {}
     if not condition.value.startswith("/"):
+        example = f"script: {{command: [PATH]}}, on: Standby, interval: {period or DEFAULT_GATE_INTERVAL}, failures: 1"
         result.skip(
-            f"line {condition.line}: FAILOVER_CONDITION_MANAGEMENT={condition.value}",
-            "name your condition script in a Monitor, and that one in spec.failover.gates of the group:"
-            f" script: {{command: [PATH]}}, on: Standby, interval: {period or DEFAULT_GATE_INTERVAL}, failures: 1;"
-            " its exit status tells, 0 for yes",
+            msg(
+                "importer.variable_at_line",
+                "line {line}: {name}={value}",
+                line=condition.line,
+                name="FAILOVER_CONDITION_MANAGEMENT",
+                value=condition.value,
+            ),
+            msg(
+                "import_v5.condition_script_required",
+                "define a Monitor for your condition script and list it in spec.failover.gates of the group:"
+                " {example}; exit status 0 allows the failover",
+                example=example,
+            ),
         )
         return {}
     interval = period or DEFAULT_GATE_INTERVAL
     result.note(
-        f"{condition.value}: asked every {interval} on each node that does not run the group, not at the failover; "
-        "it must"
-        " tell there, with exit status 0, that the group may come"
+        msg(
+            "import_v5.condition_runs_periodically",
+            "{command} runs every {interval} on each node that does not run the group, not at failover time; "
+            "it must exit with status 0 to allow the group on that node",
+            command=condition.value,
+            interval=interval,
+        )
     )
     return {"script": {"command": condition.value.split()}, "on": "Standby", "interval": interval, "failures": 1}
 
@@ -156,12 +217,29 @@ def _report_members(result: ImportResult, settings: dict[str, Assignment], optio
     first = local_name if local_name in names else names[0]
     second = next((name for name in names if name != first), "PEER")
     cluster = options.cluster or (to_label(group.value, "") if group is not None else "") or "NAME"
-    rename_hint = f" ({server.value} is {first} here)" if server is not None and server.value != first else ""
+    rename_hint = (
+        msg("import_v5.server_renamed", " ({server} becomes {node})", server=server.value, node=first)
+        if server is not None and server.value != first
+        else ""
+    )
     result.skip(
-        f"line {', '.join(str(assignment.line) for assignment in assignments)}: "
-        f"{', '.join(assignment.name for assignment in assignments)}",
-        f"they make the cluster{rename_hint}: hasys init --cluster {cluster} --node {first}={','.join(own)}"
-        f" --node {second}={','.join(peer)} --witness w=ADDRESS --out {cluster}",
+        msg(
+            "importer.text_at_line",
+            "line {line}: {text}",
+            line=", ".join(str(assignment.line) for assignment in assignments),
+            text=", ".join(assignment.name for assignment in assignments),
+        ),
+        msg(
+            "import_v5.init_command",
+            "these settings define the cluster{hint}: hasys init --cluster {cluster} --node "
+            "{first}={first_addresses} --node {second}={second_addresses} --witness w=ADDRESS --out {cluster}",
+            hint=rename_hint,
+            cluster=cluster,
+            first=first,
+            first_addresses=",".join(own),
+            second=second,
+            second_addresses=",".join(peer),
+        ),
     )
 
 
@@ -170,7 +248,16 @@ def _pop_address(result: ImportResult, settings: dict[str, Assignment], name: st
     if setting is None:
         return "ADDRESS"
     if string_formats.check_ip_address(setting.value):
-        result.skip(f"line {setting.line}: {name}={setting.value}", "is no IP address")
+        result.skip(
+            msg(
+                "importer.variable_at_line",
+                "line {line}: {name}={value}",
+                line=setting.line,
+                name=name,
+                value=setting.value,
+            ),
+            msg("importer.not_an_ip_address", "not an IP address"),
+        )
         return "ADDRESS"
     return setting.value
 
@@ -190,13 +277,22 @@ def _translate_heartbeat(result: ImportResult, settings: dict[str, Assignment], 
         else "wan"
     )
     del settings[interval.name], settings[misses.name]
-    summary = (
-        f"{interval.name}={interval.value} x {misses.name}={misses.value} is {detection_time:g} s: profile {profile}"
+    summary = msg(
+        "import_v5.detection_time",
+        "{interval_name}={interval_value} x {misses_name}={misses_value} is {seconds:g} s: profile {profile}",
+        interval_name=interval.name,
+        interval_value=interval.value,
+        misses_name=misses.name,
+        misses_value=misses.value,
+        seconds=detection_time,
+        profile=profile,
     )
     if options.cluster:
         result.add("Cluster", options.cluster, {"profile": profile})
     else:
-        result.skip(summary, "name the cluster to change its profile: --cluster")
+        result.skip(
+            summary, msg("import_v5.cluster_required", "specify the cluster with --cluster to change its profile")
+        )
 
 
 def _find_unique_number(settings: dict[str, Assignment], pattern: re.Pattern[str]) -> Assignment | None:
@@ -215,6 +311,15 @@ def _pop_duration(result: ImportResult, settings: dict[str, Assignment], name: s
     if setting is None:
         return None
     if not _SECONDS_PATTERN.fullmatch(setting.value) or float(setting.value) > 3600:
-        result.skip(f"line {setting.line}: {name}={setting.value}", "expected seconds, at most 3600")
+        result.skip(
+            msg(
+                "importer.variable_at_line",
+                "line {line}: {name}={value}",
+                line=setting.line,
+                name=name,
+                value=setting.value,
+            ),
+            msg("import_v5.invalid_seconds", "expected a number of seconds, at most 3600"),
+        )
         return None
     return f"{setting.value}s"

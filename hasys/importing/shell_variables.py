@@ -5,6 +5,8 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass
 
+from hasys.model.text import msg
+
 _ASSIGNMENT = re.compile(r"\s*(?:export\s+)?([A-Za-z_][A-Za-z0-9_]*)=(.*)")
 _EXPORT = re.compile(r"\s*export(\s+[A-Za-z_][A-Za-z0-9_]*)+\s*;?\s*(#.*)?")
 """Matches an ``export`` of existing variables, which adds no information."""
@@ -31,12 +33,19 @@ def parse_assignments(text: str) -> tuple[list[Assignment], list[str]]:
             continue
         match = _ASSIGNMENT.fullmatch(line)
         if match is None:
-            unparsed.append(f"line {number}: {line.strip()[:80]}")
+            unparsed.append(msg("importer.text_at_line", "line {line}: {text}", line=number, text=line.strip()[:80]))
             continue
         value = _parse_value(match[2])
         if value is None:
             raw = match[2].strip()[:80]
-            assignments.append(Assignment(number, match[1], raw, "its value takes a shell to know: write it out"))
+            assignments.append(
+                Assignment(
+                    number,
+                    match[1],
+                    raw,
+                    msg("import_v5.needs_shell", "the value requires shell expansion; write it as a literal"),
+                )
+            )
         else:
             assignments.append(Assignment(number, match[1], value))
     return assignments, unparsed

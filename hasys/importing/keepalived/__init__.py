@@ -11,6 +11,7 @@ from hasys.importing.keepalived.setting_tracker import SettingTracker
 from hasys.importing.keepalived.stop_script_detection import ScriptReader, read_nothing
 from hasys.importing.keepalived.virtual_servers import VirtualServerTranslator
 from hasys.importing.result import ImportResult
+from hasys.model.text import msg
 
 __all__ = ["translate"]
 
@@ -42,9 +43,17 @@ def translate(text: str, nodes: Sequence[str], read_script: ScriptReader = read_
     if settings.blocks("virtual_server"):
         VirtualServerTranslator(result, settings, groups.script_user, read_script).translate()
     if result.objects:
-        result.note("keepalived must not run beside it: 'systemctl disable --now keepalived' on every node first")
+        result.note(
+            msg(
+                "keepalived.disable_first",
+                "keepalived must not run alongside hasys; run 'systemctl disable --now keepalived' on every node first",
+            )
+        )
 
-    skipped = [(number, f"line {number}: {message}") for number, message in faults]
+    skipped = [
+        (number, msg("importer.message_at_line", "line {line}: {message}", line=number, message=message))
+        for number, message in faults
+    ]
     untranslated = [
         *settings.untranslated(),
         *((line.number, line.text, reason) for line, reason in preprocessed.skipped),
@@ -56,7 +65,16 @@ def translate(text: str, nodes: Sequence[str], read_script: ScriptReader = read_
         if line.number not in used_by_others
     ]
     skipped += [
-        (number, f"line {number}: {' '.join(message.split())[:MAX_QUOTED_CHARS]}: {reason}")
+        (
+            number,
+            msg(
+                "keepalived.skipped_line",
+                "line {line}: {text}: {reason}",
+                line=number,
+                text=" ".join(message.split())[:MAX_QUOTED_CHARS],
+                reason=reason,
+            ),
+        )
         for number, message, reason in untranslated
     ]
     result.skipped = [text for _, text in sorted(skipped, key=lambda item: item[0])]
@@ -65,5 +83,12 @@ def translate(text: str, nodes: Sequence[str], read_script: ScriptReader = read_
 
 def _other_host_reason(host: str, names: Sequence[str]) -> str:
     if host in names:
-        return f"it is for {host} alone, and a group is the same on every node"
-    return f"it is for a machine that keepalived calls {host}: write @{names[0]} there if {names[0]} is meant"
+        return msg(
+            "keepalived.host_specific", "applies only to {host}, but a group is the same on every node", host=host
+        )
+    return msg(
+        "keepalived.unknown_host",
+        "applies to a host that keepalived calls {host}; if that is {node}, write @{node} instead",
+        host=host,
+        node=names[0],
+    )

@@ -10,6 +10,7 @@ from hasys.importing.keepalived import unsupported_settings
 from hasys.importing.keepalived.parser import ConfigEntry
 from hasys.importing.keepalived.setting_tracker import SettingTracker
 from hasys.importing.result import ImportResult, to_label
+from hasys.model.text import msg
 
 _OPTIONS_WITH_VALUE = ("dev", "label", "scope", "brd", "broadcast", "peer", "preferred_lft", "track_group")
 _UNSUPPORTED_ROUTE_WORDS = ("or", "nexthop", "track_group")
@@ -39,12 +40,16 @@ class AddressTranslator:
         error = next(filter(None, map(interface_fault, _interface_names(interface))), "")
         if address is None or error:
             if error:
-                self._settings.skip(entry, f"its interface is not known: {error}")
+                self._settings.skip(
+                    entry, msg("keepalived.unknown_interface", "cannot determine the interface: {error}", error=error)
+                )
             return ""
         self._line_by_address[str(address.ip)] = entry.line
         dropped = _unsupported_options(entry.words[1:])
         if dropped:
-            self._settings.skip(entry, f"carried over without {', '.join(dropped)[:80]}")
+            self._settings.skip(
+                entry, msg("keepalived.options_dropped", "imported without {options}", options=", ".join(dropped)[:80])
+            )
         spec = {
             "address": str(address),
             "interface": interface,
@@ -57,12 +62,20 @@ class AddressTranslator:
         try:
             address = ipaddress.ip_interface(entry.name)
         except ValueError:
-            self._settings.skip(entry, unsupported_settings.placeholder_reason(entry) or "is no address")
+            self._settings.skip(
+                entry,
+                unsupported_settings.placeholder_reason(entry)
+                or msg("importer.not_an_ip_address", "not an IP address"),
+            )
             return None
         error = string_formats.check_ip_prefix(str(address))
         line = self._line_by_address.get(str(address.ip))
         if error or line is not None:
-            self._settings.skip(entry, error or f"the address stands on line {line} already")
+            self._settings.skip(
+                entry,
+                error
+                or msg("keepalived.duplicate_address", "the address is already defined on line {line}", line=line),
+            )
             return None
         return address
 
@@ -73,7 +86,11 @@ def interface_fault(name: str) -> str:
         ipaddress.ip_interface(name)
     except ValueError:
         return string_formats.check_interface(name)
-    return f"{name} is an IP address; write the name of the interface that has it, such as eth0"
+    return msg(
+        "keepalived.address_as_interface",
+        "{name} is an IP address; specify the interface that has it, such as eth0",
+        name=name,
+    )
 
 
 def explicit_device(entry: ConfigEntry) -> str:
@@ -109,7 +126,11 @@ def add_ip_command(
     words = ["via" if word == "gw" else word for word in entry.words if word not in ignored]
     error = unsupported_settings.placeholder_reason(entry)
     if not error and set(_UNSUPPORTED_ROUTE_WORDS) & set(words):
-        error = f"write it as a Command that runs 'ip {kind} ...', with an undo"
+        error = msg(
+            "keepalived.ip_command_unsupported",
+            "write it as a Command that runs 'ip {kind} ...' and has an undo",
+            kind=kind,
+        )
     if error:
         settings.skip(entry, error)
         return

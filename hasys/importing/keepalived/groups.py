@@ -15,8 +15,10 @@ from hasys.importing.keepalived.setting_tracker import SettingTracker, find_same
 from hasys.importing.keepalived.stop_script_detection import ScriptReader
 from hasys.importing.keepalived.track_rules import TrackTranslator, clamped_duration
 from hasys.importing.result import ImportResult, to_label
+from hasys.model.text import msg
 
 _DEFAULT_INTERFACE = "eth0"
+_GROUP_BLOCK = "group { ... }"
 _MAX_AFTER_ENTRIES = 64
 
 
@@ -36,7 +38,7 @@ def find_failover_units(settings: SettingTracker) -> list[FailoverUnit]:
     for name, sync_group in settings.blocks_by_name("vrrp_sync_group").items():
         member_list = settings.use_first(settings.mark_used(sync_group), "group")
         for extra in (entry for entry in sync_group.children if entry.name == "group" and entry is not member_list):
-            settings.skip_block(extra, "keepalived takes the first list alone")
+            settings.skip_block(extra, msg("keepalived.extra_group_list", "keepalived uses only the first list"))
         members = [
             unassigned.pop(word)
             for entry in (member_list.children if member_list is not None else ())
@@ -46,9 +48,16 @@ def find_failover_units(settings: SettingTracker) -> list[FailoverUnit]:
         if members:
             units.append(FailoverUnit(name, members, sync_group))
         elif member_list is None:
-            settings.skip_block(sync_group, "keepalived looks for its instances in a block 'group { ... }'")
+            settings.skip_block(
+                sync_group,
+                msg(
+                    "keepalived.group_block_missing",
+                    "keepalived expects the instances in a block '{example}'",
+                    example=_GROUP_BLOCK,
+                ),
+            )
         else:
-            settings.skip_block(sync_group, "there is no instance left that it could move")
+            settings.skip_block(sync_group, msg("keepalived.empty_sync_group", "the sync group has no instances left"))
     return units + [FailoverUnit(name, [entry]) for name, entry in unassigned.items()]
 
 
@@ -60,11 +69,21 @@ def _is_unassigned(
     if name in unassigned:
         return True
     if name in instances:
-        settings.skip(entry, f"{name} moves with a sync group already")
+        settings.skip(
+            entry, msg("keepalived.already_in_sync_group", "{name} already belongs to a sync group", name=name)
+        )
         return False
     similar = get_close_matches(name, list(unassigned), n=1)
-    hint = f"; did you mean {similar[0]}?" if similar else ""
-    settings.skip(entry, f"no vrrp_instance is called {name}; one that is not listed moves alone{hint}")
+    hint = msg("keepalived.similar_instance", "; did you mean {name}?", name=similar[0]) if similar else ""
+    settings.skip(
+        entry,
+        msg(
+            "keepalived.instance_not_found",
+            "no vrrp_instance is named {name}; an unlisted instance fails over on its own{hint}",
+            name=name,
+            hint=hint,
+        ),
+    )
     return False
 
 

@@ -9,6 +9,7 @@ from hasys.importing.keepalived.parser import ConfigEntry
 from hasys.importing.keepalived.scripts import Script
 from hasys.importing.keepalived.setting_tracker import SettingTracker
 from hasys.importing.result import ImportResult
+from hasys.model.text import msg
 
 NOOP_COMMAND = {"command": ["true"]}
 
@@ -53,7 +54,11 @@ class NotifyTranslator:
             self._result.note(note, setting.line)
         if not script.user:
             self._result.note(
-                "scripts without a user run as root; keepalived takes the user keepalived_script, where there is one",
+                msg(
+                    "keepalived.script_runs_as_root",
+                    "scripts without a user run as root, whereas keepalived uses the user keepalived_script if "
+                    "it exists",
+                ),
                 setting.line,
             )
         return script

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 
 from hasys.importing.keepalived.preprocessor import SourceLine
+from hasys.model.text import msg
 
 _TOKEN = re.compile(
     r""" "(?:[^"\\]|\\.)*"?                                      # a quote that does not end takes the rest of its line
@@ -71,11 +72,16 @@ class _Parser:
                 self.position += 1
                 if depth:
                     return
-                self.errors.append((token.line.number, "a '}' too many"))
+                self.errors.append((token.line.number, msg("keepalived.unexpected_brace", "unexpected closing brace")))
                 continue
             yield self._parse_entry(token, depth)
         if depth:
-            self.errors.append((self.tokens[-1].line.number, "a '}' is missing at the end"))
+            self.errors.append(
+                (
+                    self.tokens[-1].line.number,
+                    msg("keepalived.missing_brace", "missing closing brace at the end of the file"),
+                )
+            )
 
     def _parse_entry(self, first: _Token, depth: int) -> ConfigEntry:
         words: list[str] = []
@@ -95,7 +101,7 @@ class _Parser:
 
     def _parse_block(self, brace: _Token, depth: int) -> tuple[ConfigEntry, ...]:
         if depth >= MAX_BLOCK_DEPTH:
-            self.errors.append((brace.line.number, "blocks are nested too deep"))
+            self.errors.append((brace.line.number, msg("keepalived.nested_too_deeply", "blocks are nested too deeply")))
             self.position = len(self.tokens)
             return ()
         return tuple(self.parse_entries(depth + 1))

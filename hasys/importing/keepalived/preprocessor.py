@@ -9,6 +9,8 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass, field
 
+from hasys.model.text import msg
+
 _FRAGMENT = re.compile(r'"(?:[^"\\]|\\.)*"?|\\.|[#!]|[^"\\#!]+|\\')
 _CONDITION = re.compile(r"@(\^?)(\S+)\s+(\S.*)")
 _DEFINITION = re.compile(r"\$([A-Za-z_]\w*)\s*=\s*(.*)", re.ASCII)
@@ -95,15 +97,22 @@ class _Preprocessor:
             self._open_definition = name
             self._continue_definition(value)
         elif text.startswith(("~SEQ", "~LST")):
-            self._skip(number, text, "write out the lines that it stands for")
+            self._skip(number, text, msg("keepalived.sequence_unsupported", "write out the lines that it expands to"))
         elif _INCLUDE.fullmatch(text):
-            self._skip(number, text, "no other file is read: put its text here, or import it too")
+            self._skip(
+                number,
+                text,
+                msg(
+                    "keepalived.include_unsupported",
+                    "included files are not read; paste the content here, or import the file too",
+                ),
+            )
         elif text:
             self._substitute(number, text, depth)
 
     def finish(self) -> None:
         for name, line in self._unused.items():
-            self.result.skipped.append((line, f"nothing uses ${name}"))
+            self.result.skipped.append((line, msg("keepalived.unused_definition", "${name} is not used", name=name)))
 
     def _continue_definition(self, text: str) -> None:
         """Append a line to the open definition. A line without a trailing backslash ends the definition."""
@@ -125,7 +134,11 @@ class _Preprocessor:
         expanded = text[: reference.start()] + first + ("" if rest else text[reference.end() :])
         self._substitutions += 1
         if depth >= MAX_SUBSTITUTION_DEPTH or len(expanded) > MAX_LINE_CHARS or self._substitutions > MAX_SUBSTITUTIONS:
-            self._skip(number, text[:MAX_LINE_CHARS], f"${name} goes on without end")
+            self._skip(
+                number,
+                text[:MAX_LINE_CHARS],
+                msg("keepalived.endless_expansion", "the expansion of ${name} does not end", name=name),
+            )
             return
         for line in (expanded, *rest):
             self.feed(number, line.strip(), depth + 1)

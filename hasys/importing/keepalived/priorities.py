@@ -10,6 +10,7 @@ from hasys.importing.keepalived.parser import ConfigEntry
 from hasys.importing.keepalived.setting_tracker import SettingTracker, find_same_instance
 from hasys.importing.keepalived.track_rules import clamped_duration
 from hasys.importing.result import ImportResult, parse_nodes
+from hasys.model.text import msg
 
 _PRIORITY_STEP = 50
 """The difference between the priorities of nodes that the file does not mention, as keepalived's manual recommends."""
@@ -59,14 +60,23 @@ class PriorityTranslator:
         guessed = len(nodes) > 1 and not any(explicit.values())
         if guessed and highest is not None:
             self._result.note(
-                f"all instances have state BACKUP, so {nodes[0]['name']} is preferred only where its priority is"
-                f" {highest}, the highest in the file; compare the priorities with the other nodes' files",
+                msg(
+                    "keepalived.all_backup",
+                    "all instances have state BACKUP, so {node} is preferred only where its priority is "
+                    "{highest}, the highest in the file; compare the priorities with the other nodes' files",
+                    node=nodes[0]["name"],
+                    highest=highest,
+                ),
                 instance.line,
             )
         elif guessed and is_backup:
             self._result.note(
-                f"its state is BACKUP, so the other nodes come before {nodes[0]['name']}; --node NAME=PRIORITY says it"
-                " otherwise",
+                msg(
+                    "keepalived.backup_ranks_last",
+                    "the state is BACKUP, so the other nodes are preferred to {node}; override this with "
+                    "--node NAME=PRIORITY",
+                    node=nodes[0]["name"],
+                ),
                 instance.line,
             )
         return nodes
@@ -90,8 +100,15 @@ class PriorityTranslator:
             self._settings.use_value(instance, "state")
             if _read_priority(self._settings, instance) not in (None, priority):
                 setting = self._settings.use_last(instance, "priority")
-                assert setting is not None, "it has a value"
-                self._settings.skip(setting, f"they move together: the priority of {first.words[1]} counts")
+                assert setting is not None, "the priority was just read from this setting"
+                self._settings.skip(
+                    setting,
+                    msg(
+                        "keepalived.priority_conflict",
+                        "the instances fail over together, so the priority of {instance} applies",
+                        instance=first.words[1],
+                    ),
+                )
 
     def failback_delay(self, instances: Sequence[ConfigEntry]) -> str:
         """Return the quiet time after which the group returns to the preferred node, or "" if it does not return."""
@@ -103,8 +120,12 @@ class PriorityTranslator:
             no_preempt = self._settings.use_last(instance, "nopreempt") is not None or no_preempt
         if not quiet and not no_preempt:
             self._result.note(
-                "keepalived goes back to the preferred node as soon as it is there; a group stays where it is, unless"
-                " its spec.failover has failback: {quiet: 10m}",
+                msg(
+                    "keepalived.no_failback",
+                    "keepalived fails back as soon as the preferred node returns; a group stays where it is unless"
+                    " its spec.failover has {example}",
+                    example="failback: {quiet: 10m}",
+                ),
                 instances[0].line,
             )
         return "" if no_preempt else quiet
@@ -126,5 +147,9 @@ def _read_priority(settings: SettingTracker, instance: ConfigEntry) -> int | Non
         return int(text)
     setting = settings.use_last(instance, "priority")
     if setting is not None:
-        settings.skip(setting, unsupported_settings.placeholder_reason(setting) or "expected a number from 1 to 255")
+        settings.skip(
+            setting,
+            unsupported_settings.placeholder_reason(setting)
+            or msg("keepalived.invalid_priority", "expected a number from 1 to 255"),
+        )
     return None

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from hasys.api.schema import string_formats
 from hasys.importing.keepalived import unsupported_settings
 from hasys.importing.keepalived.parser import ConfigEntry
+from hasys.model.text import msg
 
 _WORD = re.compile(r""" (?: "(?:[^"\\]|\\.)*"? | '(?:[^'\\]|\\.)*'? | \\. | [^\s"'\\]+ )+ """, re.VERBOSE)
 _QUOTES = re.compile(r""" "((?:[^"\\]|\\.)*)"? | '((?:[^'\\]|\\.)*)'? | (\\.) """, re.VERBOSE)
@@ -44,20 +45,43 @@ def parse_script(setting: ConfigEntry, default_user: str = "", *, accepts_user: 
     """
     words = [_unquote(match[0]) for match in _WORD.finditer(setting.text)][1:]
     if not words or not words[0].strip():
-        return Script(error="no script is named")
+        return Script(error=msg("keepalived.script_missing", "no script is specified"))
     text, *rest = words
-    quoting_hint = "put script and arguments in quotes"
+    quoting_hint = msg("keepalived.quote_script", "put the script and its arguments in quotes")
     if not accepts_user:
         ignored_hint = (
-            unsupported_settings.same_line_reason(setting) or f"keepalived runs its first word alone: {quoting_hint}"
+            unsupported_settings.same_line_reason(setting)
+            or msg(
+                "keepalived.script_arguments_ignored",
+                "keepalived runs only the first word; {advice}",
+                advice=quoting_hint,
+            )
             if rest
             else ""
         )
         return _build_script(text, default_user, (), ignored_hint)
     user, group = (*rest, "", "")[:2]
     if len(rest) > 2 or (user and string_formats.check_system_user(user)):
-        return Script(error=f"keepalived takes {rest[0][:40]!r} for the user that runs it: {quoting_hint}")
-    notes = (f"the groups of {user} count, not {group} alone",) if group and group != user else ()
+        return Script(
+            error=msg(
+                "keepalived.argument_taken_as_user",
+                "keepalived treats {word!r} as the user that runs the script; {advice}",
+                word=rest[0][:40],
+                advice=quoting_hint,
+            )
+        )
+    notes = (
+        (
+            msg(
+                "keepalived.script_groups",
+                "the script runs with all groups of {user}, not only {group}",
+                user=user,
+                group=group,
+            ),
+        )
+        if group and group != user
+        else ()
+    )
     return _build_script(text, user or default_user, notes)
 
 
@@ -65,9 +89,16 @@ def _build_script(text: str, user: str, notes: tuple[str, ...], ignored_hint: st
     command = _split_arguments(text)
     if _SHELL_SYNTAX.search(_QUOTES.sub("", text)):
         command = ["/bin/bash" if "/dev/tcp/" in text or "[[" in text else "/bin/sh", "-c", text]
-        notes = (*notes, "it is given to a shell, as keepalived did before version 2")
+        notes = (
+            *notes,
+            msg("keepalived.script_uses_shell", "the script runs in a shell, as in keepalived before version 2"),
+        )
     if not command or not command[0] or len(command) > MAX_ARGUMENTS:
-        return Script(error=f"expected a script with at most {MAX_ARGUMENTS} arguments")
+        return Script(
+            error=msg(
+                "keepalived.too_many_arguments", "expected a script with at most {limit} arguments", limit=MAX_ARGUMENTS
+            )
+        )
     return Script(tuple(command), user, notes, ignored_hint=ignored_hint)
 
 

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 
 from hasys.importing.keepalived import unsupported_settings
 from hasys.importing.keepalived.parser import ConfigEntry
+from hasys.model.text import msg
 
 
 class SettingTracker:
@@ -32,9 +33,22 @@ class SettingTracker:
         for entry in self.blocks(kind):
             name = entry.words[1] if len(entry.words) > 1 else ""
             if not name or entry.block is None:
-                self.skip_block(entry, f"keepalived skips a {kind} without a name or a block")
+                self.skip_block(
+                    entry,
+                    msg(
+                        "keepalived.incomplete_block", "keepalived skips a {kind} without a name or a block", kind=kind
+                    ),
+                )
             elif name in by_name:
-                self.skip_block(entry, f"{name} stands on line {by_name[name].line} already: keepalived skips this one")
+                self.skip_block(
+                    entry,
+                    msg(
+                        "keepalived.duplicate_block",
+                        "{name} is already defined on line {line}; keepalived skips this definition",
+                        name=name,
+                        line=by_name[name].line,
+                    ),
+                )
             else:
                 by_name[name] = entry
         return by_name
@@ -73,11 +87,15 @@ class SettingTracker:
         if setting is None:
             return ""
         if len(setting.words) < 2:
-            self.skip(setting, "a value is missing")
+            self.skip(setting, msg("keepalived.value_missing", "a value is missing"))
             return ""
         if len(setting.words) > 2:
             rest = " ".join(setting.words[2:])[:60]
-            self.skip(setting, unsupported_settings.same_line_reason(setting) or f"carried over without {rest!r}")
+            self.skip(
+                setting,
+                unsupported_settings.same_line_reason(setting)
+                or msg("keepalived.options_dropped", "imported without {options}", options=repr(rest)),
+            )
         return setting.words[1]
 
     @property
@@ -108,11 +126,17 @@ class SettingTracker:
         siblings = parent.children if parent is not None else ()
         effective = next((e for e in siblings if e is not entry and e.name == entry.name and e in self._used), None)
         if effective is not None and entry.block is None and len(entry.words) > 1:
-            return f"keepalived takes the one on line {effective.line} alone"
+            return msg(
+                "keepalived.duplicate_setting", "keepalived uses only the setting on line {line}", line=effective.line
+            )
         inherited = ""
         while parent is not None and not inherited:
             inherited = "" if parent in self._used else unsupported_settings.block_reason(parent)
-            inherited = f"see line {parent.line}" if parent in self._skip_reasons else inherited
+            inherited = (
+                msg("keepalived.see_line", "see line {line}", line=parent.line)
+                if parent in self._skip_reasons
+                else inherited
+            )
             parent = self._parents.get(parent)
         return unsupported_settings.skip_reason(entry, inherited)
 

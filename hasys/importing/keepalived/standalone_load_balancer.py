@@ -12,6 +12,7 @@ from hasys.importing.keepalived.addresses import interface_fault
 from hasys.importing.keepalived.parser import ConfigEntry
 from hasys.importing.keepalived.setting_tracker import SettingTracker
 from hasys.importing.result import ImportResult, parse_nodes, to_label
+from hasys.model.text import msg
 
 _GROUP_NAME = "load-balancer"
 
@@ -24,7 +25,11 @@ def add_group(result: ImportResult, settings: SettingTracker, nodes: Sequence[st
         for item in (*servers, *settings.blocks("virtual_server_group")):
             settings.mark_block_used(item)
             settings.skip(
-                item, "it names no address: add a vrrp_instance with the one that clients use, and import again"
+                item,
+                msg(
+                    "keepalived.server_without_address",
+                    "no address is specified; add a vrrp_instance with the address that clients use, and import again",
+                ),
             )
         return
     group = result.add("Group", _GROUP_NAME, {"nodes": parse_nodes(nodes)})
@@ -39,8 +44,13 @@ def add_group(result: ImportResult, settings: SettingTracker, nodes: Sequence[st
         device = "eth0" if interface_fault(device) else device
         result.add("VirtualIP", to_label(f"ip-{address}", "ip"), {"address": cidr, "interface": device}, group)
         result.note(
-            f"{address} has no vrrp_instance: from now on it is on the Active node alone, on {device}: change"
-            " that if it is wrong. Take it out of the machines' own network settings",
+            msg(
+                "keepalived.address_without_instance",
+                "{address} has no vrrp_instance and will be only on the Active node, on {interface}; change "
+                "the interface if it is wrong, and remove the address from the hosts' own network configuration",
+                address=address,
+                interface=device,
+            ),
             entry.line,
         )
 

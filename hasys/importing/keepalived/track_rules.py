@@ -12,6 +12,7 @@ from hasys.importing.keepalived.addresses import interface_fault
 from hasys.importing.keepalived.parser import ConfigEntry
 from hasys.importing.keepalived.setting_tracker import SettingTracker
 from hasys.importing.result import ImportResult, to_label
+from hasys.model.text import msg
 
 _SECONDS_PATTERN = re.compile(r"\d{1,6}(\.\d{1,6})?", re.ASCII)
 _SpecBuilder: TypeAlias = Callable[[ConfigEntry], dict[str, object]]
@@ -64,9 +65,15 @@ class TrackTranslator:
         """Add a monitor for a tracked script or process that is defined in ``definitions``."""
         definition = definitions.get(tracked.name)
         if definition is None:
-            self._settings.skip(tracked, "nothing in this file has that name: keepalived ignores it")
+            self._settings.skip(
+                tracked,
+                msg("keepalived.tracked_not_defined", "this name is not defined in the file, so keepalived ignores it"),
+            )
         elif self._is_reversed(tracked) or self._is_reversed(self._settings.use_last(definition, "weight")):
-            self._settings.skip(tracked, "'reverse' cannot be said: turn the exit status round in a script")
+            self._settings.skip(
+                tracked,
+                msg("keepalived.reverse_script", "'reverse' is not supported; invert the exit status in a script"),
+            )
         elif (definition.name, tracked.name) in self._monitored:
             self._settings.mark_used(tracked)
         else:
@@ -77,12 +84,12 @@ class TrackTranslator:
                 self._monitored.add((definition.name, tracked.name))
                 self._add_monitor(tracked, spec, self._settings.use_value(definition, "weight"))
             else:
-                self._settings.skip(tracked, f"see line {definition.line}")
+                self._settings.skip(tracked, msg("keepalived.see_line", "see line {line}", line=definition.line))
 
     def _script_spec(self, definition: ConfigEntry) -> dict[str, object]:
         setting = self._settings.use_last(definition, "script")
         if setting is None:
-            self._settings.skip(definition, "it names no script")
+            self._settings.skip(definition, msg("keepalived.script_missing", "no script is specified"))
             return {}
         script = scripts.parse_script(setting, self._user, accepts_user=False)
         if script.error or script.ignored_hint:
@@ -108,15 +115,22 @@ class TrackTranslator:
         inspection = stop_script_detection.inspect_command(script.command, self._read_script)
         if inspection.stops_keepalived:
             self._result.note(
-                "this check stops keepalived, which no longer moves the address, so NOTHING WILL FAIL OVER; make it"
-                " exit with status 1 instead",
+                msg(
+                    "keepalived.check_stops_keepalived",
+                    "this check stops keepalived, which no longer moves the address, so NOTHING WILL FAIL "
+                    "OVER; make it exit with status 1 instead",
+                ),
                 line,
             )
             return
         for path in inspection.unreadable:
             self._result.note(
-                f"{path} cannot be read here; if it reports a failure by stopping keepalived, nothing will fail over"
-                " until it exits with status 1 instead",
+                msg(
+                    "keepalived.script_unreadable",
+                    "{path} cannot be read here; if it reports a failure by stopping keepalived, nothing will "
+                    "fail over until it exits with status 1 instead",
+                    path=path,
+                ),
                 line,
             )
 
@@ -124,7 +138,7 @@ class TrackTranslator:
         setting = self._settings.use_last(definition, "process")
         words = setting.words[1:] if setting is not None else ()
         if not words:
-            self._settings.skip(setting or definition, "no process is named")
+            self._settings.skip(setting or definition, msg("keepalived.process_missing", "no process is specified"))
             return {}
         is_full_command = len(words) > 1 or self._settings.use_last(definition, "full_command") is not None
         selector = {"pattern": " ".join(words) + "*"} if is_full_command else {"name": words[0].rpartition("/")[2]}
@@ -136,7 +150,9 @@ class TrackTranslator:
 
     def _add_interface(self, tracked: ConfigEntry) -> None:
         if self._is_reversed(tracked):
-            self._settings.skip(tracked, "'reverse' cannot be said: a Monitor 'script' can")
+            self._settings.skip(
+                tracked, msg("keepalived.reverse_interface", "'reverse' is not supported; use a 'script' Monitor")
+            )
         elif fault := interface_fault(tracked.name):
             self._settings.skip(tracked, fault)
         elif ("interface", tracked.name) not in self._monitored:
@@ -158,7 +174,10 @@ class TrackTranslator:
         self._result.add("Monitor", to_label(tracked.name, "watch"), {**spec, **action}, self._group)
         if effective_weight not in ("", "0"):
             self._result.note(
-                "weights are not added up: where something tracked fails, the group moves to a node where it does not",
+                msg(
+                    "keepalived.weights_not_summed",
+                    "weights are not added up; if a tracked item fails, the group moves to a node where it passes",
+                ),
                 tracked.line,
             )
 

@@ -14,6 +14,7 @@ from hasys.importing.keepalived.setting_tracker import SettingTracker
 from hasys.importing.keepalived.track_rules import clamped_duration
 from hasys.importing.result import ImportResult, to_label
 from hasys.model.addresses import strip_prefix
+from hasys.model.text import msg
 from hasys.v1 import objects_pb2 as pb
 
 KEEPALIVED_CHECKER_COMMAND = ["keepalived", "--dont-fork", "--log-console", "--check"]
@@ -52,13 +53,22 @@ class VirtualServerTranslator:
         Two load balancer managers would undo each other's changes.
         """
         reason = next(
-            (f"line {entry.line}: {reason}" for entry in self._servers if (reason := self._unsupported_reason(entry))),
+            (
+                msg("importer.message_at_line", "line {line}: {message}", line=entry.line, message=reason)
+                for entry in self._servers
+                if (reason := self._unsupported_reason(entry))
+            ),
             "",
         )
         frontends = [frontend for server in self._servers for frontend in (() if reason else self._frontends(server))]
         for address in self._virtual_ips if not reason else ():
             if sum(frontend[0] == address for frontend in frontends) > MAX_BALANCERS_PER_ADDRESS:
-                reason = f"{address} has more than {MAX_BALANCERS_PER_ADDRESS} ports"
+                reason = msg(
+                    "keepalived.too_many_ports",
+                    "{address} has more than {limit} ports",
+                    address=address,
+                    limit=MAX_BALANCERS_PER_ADDRESS,
+                )
         if reason:
             self._leave_to_keepalived(reason)
             return
@@ -103,11 +113,14 @@ class VirtualServerTranslator:
         )
         frontends = self._frontends(server)
         if len(frontends) != expected_count or not frontends or len({*frontends}) != expected_count:
-            return "its address and port must be one of a vrrp_instance"
+            return msg(
+                "keepalived.frontend_not_in_instance",
+                "the virtual server needs a port and an address of a vrrp_instance",
+            )
         if value(("protocol",), "TCP").upper() not in ("TCP", "UDP"):
-            return "neither TCP nor UDP"
+            return msg("keepalived.unsupported_protocol", "the protocol is neither TCP nor UDP")
         if value(_SCHEDULER_KEYS, "wlc") not in SCHEDULERS or value(_FORWARDING_KEYS, "NAT").upper() not in FORWARDING:
-            return "its lb_algo or lb_kind is unknown"
+            return msg("keepalived.unknown_algorithm", "unknown lb_algo or lb_kind")
         backends = [
             _parse_endpoint(real.words[1:], port) for real in _real_servers(server) for _, port in frontends[:1]
         ]
@@ -118,14 +131,14 @@ class VirtualServerTranslator:
             or len(versions) > 1
             or len({*backends}) < len(backends)
         ):
-            return "its real servers cannot be read"
+            return msg("keepalived.invalid_real_servers", "the real servers cannot be parsed")
         is_direct = value(_FORWARDING_KEYS, "NAT").upper() != "NAT"
         if is_direct and any(port != frontend[1] for _, port in backends for frontend in frontends):
-            return "its real servers have another port, which needs lb_kind NAT"
+            return msg("keepalived.port_needs_nat", "the real servers use a different port, which requires lb_kind NAT")
         return (
             ""
             if {endpoint[0] for endpoint in backends}.isdisjoint(frontend[0] for frontend in frontends)
-            else "it serves itself"
+            else msg("keepalived.server_is_own_backend", "a real server has the address of the virtual server")
         )
 
     @staticmethod
@@ -175,9 +188,15 @@ class VirtualServerTranslator:
         group = self._virtual_ips[address]["metadata"]["group"]
         self._result.add("Monitor", f"port-{port}", {**spec, "on": "All", "action": "Failover"}, group)
         self._result.note(
-            f"the only real server, {real.words[1]}, has a notify_down and is taken to be this node itself, so a"
-            " Monitor checks each node's own service and no LoadBalancer is made; the service must listen on"
-            f" {address} and 127.0.0.1. If it is another machine, remove notify_down and import again",
+            msg(
+                "keepalived.local_health_check",
+                "the only real server, {server}, has a notify_down and is assumed to be this node, so a "
+                "Monitor checks each node's own service and no LoadBalancer is created; the service must "
+                "listen on {address} and 127.0.0.1. If it is another machine, remove notify_down and import "
+                "again",
+                server=real.words[1],
+                address=address,
+            ),
             server.line,
         )
 
@@ -197,7 +216,10 @@ class VirtualServerTranslator:
         scheduler = value(server, *_SCHEDULER_KEYS) or "wlc"
         spec["scheduler"] = scheduler
         if scheduler not in ("mh", "sh"):
-            self._result.note("with scheduler: mh open connections would outlive a failover", server.line)
+            self._result.note(
+                msg("keepalived.suggest_mh", "with scheduler: mh, open connections would survive a failover"),
+                server.line,
+            )
         spec["forwarding"] = FORWARDING[(value(server, *_FORWARDING_KEYS) or "NAT").upper()]
         if persistence := self._settings.use_last(server, "persistence_timeout"):
             text = persistence.words[1] if len(persistence.words) > 1 else "360"
@@ -226,10 +248,15 @@ class VirtualServerTranslator:
         elif weight.isdecimal() and int(weight) <= 65535:
             spec["weight"] = int(weight)
         elif weight:
-            settings.skip(real, f"{weight[:20]!r} is no weight")
+            settings.skip(
+                real, msg("keepalived.invalid_weight", "{weight!r} is not a valid weight", weight=weight[:20])
+            )
         checks = [entry for entry in real.children if entry.name in CHECK_BLOCKS]
         for extra in checks[1:]:
-            settings.skip_block(extra, "a server has one check: write a script that makes both")
+            settings.skip_block(
+                extra,
+                msg("keepalived.extra_check", "a server can have only one check; write a script that performs both"),
+            )
         retries = next(
             (
                 text
@@ -262,14 +289,19 @@ class VirtualServerTranslator:
             case "MISC_CHECK":
                 spec |= self._script_check_spec(checker)
             case _:
-                settings.skip(checker, "its port, or a ping, is asked instead: a script can ask more")
+                settings.skip(
+                    checker,
+                    msg("keepalived.check_replaced", "replaced by a port check or a ping; use a script to check more"),
+                )
         return spec
 
     def _http_check_spec(self, checker: ConfigEntry) -> dict[str, object]:
         settings, spec = self._settings, dict[str, object]()
         urls = [entry for entry in checker.children if entry.name == "url"]
         for extra in urls[1:]:
-            settings.skip_block(extra, "one page is asked for: a script can ask for more")
+            settings.skip_block(
+                extra, msg("keepalived.extra_url", "only one URL is requested; use a script to request more")
+            )
         for url in urls[:1]:
             settings.mark_used(url)
             path = settings.use_value(url, "path")
@@ -284,9 +316,22 @@ class VirtualServerTranslator:
         for setting in (self._settings.mark_used(entry) for entry in url.children if entry.name == "status_code"):
             combined = accepted.union(*map(_parse_statuses, setting.words[1:]))
             if len(setting.words) < 2 or not all(map(_parse_statuses, setting.words[1:])):
-                self._settings.skip(setting, "expected statuses from 100 to 599, or ranges of them such as 200-299")
+                self._settings.skip(
+                    setting,
+                    msg(
+                        "keepalived.invalid_statuses",
+                        "expected status codes from 100 to 599, or ranges such as 200-299",
+                    ),
+                )
             elif len(_limit_statuses(combined)) > _MAX_STATUSES:
-                self._settings.skip(setting, f"a check accepts at most {_MAX_STATUSES} statuses")
+                self._settings.skip(
+                    setting,
+                    msg(
+                        "keepalived.too_many_statuses",
+                        "a check accepts at most {limit} status codes",
+                        limit=_MAX_STATUSES,
+                    ),
+                )
             else:
                 accepted = combined
         return _limit_statuses(accepted or _parse_statuses(_DEFAULT_STATUSES))
@@ -299,7 +344,7 @@ class VirtualServerTranslator:
         script = (
             scripts.parse_script(path, user, accepts_user=False)
             if path is not None
-            else scripts.Script(error="no script")
+            else scripts.Script(error=msg("keepalived.script_missing", "no script is specified"))
         )
         if script.error:
             self._settings.skip(path or checker, script.error)
@@ -329,8 +374,13 @@ class VirtualServerTranslator:
             "Application", "load-balancer", {"run": {"command": KEEPALIVED_CHECKER_COMMAND}, **after}, group
         )
         self._result.note(
-            "keepalived goes on balancing, as a program of the group on its Active node; it reads its virtual servers"
-            f" from /etc/keepalived/keepalived.conf there. They are no LoadBalancer: {reason}",
+            msg(
+                "keepalived.balancing_kept",
+                "keepalived continues to balance the load, as an application of the group on its Active node, "
+                "where it reads its virtual servers from /etc/keepalived/keepalived.conf. They cannot be "
+                "converted to a LoadBalancer: {reason}",
+                reason=reason,
+            ),
             self._servers[0].line,
         )
 
