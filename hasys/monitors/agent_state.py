@@ -9,6 +9,7 @@ import anyio
 
 from hasys.api.schema.kinds import Resource
 from hasys.linux.netlink import Link
+from hasys.model.text import msg
 from hasys.resources.postgresql.interfaces import ReplicaStatus
 from hasys.resources.spec_defaults import address_of
 from hasys.resources.virtual_ip.addresses import AssignedAddress
@@ -74,11 +75,13 @@ class AgentState:
 
     async def check_own_processes(self) -> Mapping[str, str]:
         """Check this node's ``Store`` and ``Guard`` processes, and return the error of each, or "" if it is healthy."""
-        guard_error = "" if self._is_guard_connected() else "the guard does not answer"
+        guard_error = (
+            "" if self._is_guard_connected() else msg("check.guard_unresponsive", "the guard does not respond")
+        )
         store_error = ""
         try:
             async with await anyio.connect_tcp(*self._store_endpoint):
                 pass
         except OSError:
-            store_error = "the store does not answer"
+            store_error = msg("check.store_unresponsive", "the store does not respond")
         return {"Guard": guard_error, "Store": store_error}

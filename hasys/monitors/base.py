@@ -6,6 +6,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
+from hasys.model.text import join_texts, msg
 from hasys.monitors.agent_state import AgentState
 from hasys.monitors.command_runner import MonitorCommandRunner
 from hasys.v1 import monitors_pb2 as mpb
@@ -67,15 +68,21 @@ class CheckContext:
     """The environment variables for commands and scripts."""
 
 
-def bounds_violation(bounds: SpecWithBounds, value: float, below_word: str = "less") -> str:
+def bounds_violation(bounds: SpecWithBounds, value: float, below_word: str = "less", unit: str = "") -> str:
     """Return a phrase such as ``more than 5`` if ``value`` is out of bounds, or "" otherwise."""
     if bounds.HasField("minimum") and value < bounds.minimum:
-        return f"{below_word} than {bounds.minimum}"
-    return f"more than {bounds.maximum}" if bounds.HasField("maximum") and value > bounds.maximum else ""
+        return msg(
+            "check.below_minimum", "{en_less} than {limit}{unit}", en_less=below_word, limit=bounds.minimum, unit=unit
+        )
+    return (
+        msg("check.above_maximum", "more than {limit}{unit}", limit=bounds.maximum, unit=unit)
+        if bounds.HasField("maximum") and value > bounds.maximum
+        else ""
+    )
 
 
 def combine_errors(rule: int, errors: Mapping[str, str]) -> CheckResult:
     """Combine the errors of several items ("" for a healthy item) into one result according to a ``SetRule``."""
     messages = [text for text in errors.values() if text]
     passed = not messages if rule == mpb.All else len(messages) < len(errors)
-    return CheckResult("" if passed else "; ".join(messages))
+    return CheckResult("" if passed else join_texts("; ", messages))

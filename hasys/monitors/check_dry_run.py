@@ -13,6 +13,7 @@ import anyio
 from google.protobuf.duration_pb2 import Duration
 
 from hasys.api.schema.kinds import Resource, resource_in
+from hasys.api.schema.prose_fields import set_prose
 from hasys.api.schema.protobuf_conversion import duration, seconds
 from hasys.config import NodeConfig
 from hasys.linux.netlink import Link, RouteNetlink
@@ -74,7 +75,7 @@ async def try_monitor(monitor: pb.Monitor, objects: Iterable[pb.Object], config:
     """
     response = api.TryMonitorResponse(node=config.name)
     result = await _run_once(monitor, objects, config, response.took)
-    response.trouble, response.detail = result.error, result.detail
+    set_prose(response, trouble=result.error, detail=result.detail)
     return response
 
 

@@ -9,6 +9,7 @@ import anyio
 
 from hasys.api.schema.field_rules import fill_defaults
 from hasys.api.schema.protobuf_conversion import seconds
+from hasys.model.text import msg
 from hasys.monitors import (
     cpu_memory_check,
     database_replica,
@@ -79,7 +80,7 @@ class CheckFactory:
         for kind, factory in factories.items():
             if spec.HasField(kind):  # type: ignore[arg-type]  # every key is a field
                 return factory(getattr(spec, kind))
-        raise ValueError("this version knows no such monitor")
+        raise ValueError(msg("check.unknown_type", "this version of hasys does not support this monitor type"))
 
 
 def with_defaults(spec: mpb.MonitorSpec) -> mpb.MonitorSpec:

@@ -15,6 +15,7 @@ from pathlib import Path
 import anyio
 
 from hasys.model.errors import HasysError
+from hasys.model.text import msg
 from hasys.resources.application import process
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.process import CommandSpec
@@ -55,7 +56,13 @@ class MonitorCommandRunner:
         """
         if not self._keep_processes and self._cgroup.is_populated():
             self._cgroup.kill()
-            raise HasysError(f"{argv[0]}: the last one still hangs and cannot be killed")
+            raise HasysError(
+                msg(
+                    "check.previous_command_hung",
+                    "{command}: the previous run is still hung and cannot be killed",
+                    command=argv[0],
+                )
+            )
         read_fd, write_fd = os.pipe2(os.O_CLOEXEC | os.O_NONBLOCK)
         output = bytearray()
         succeeded = False

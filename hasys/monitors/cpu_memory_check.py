@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import psutil
 
+from hasys.model.text import msg
 from hasys.monitors.base import Check, CheckResult
 from hasys.v1 import monitors_pb2 as mpb
 
@@ -44,7 +45,7 @@ class CpuCheck(Check):
         self._cpu = CpuSampler()
 
     async def run(self) -> CheckResult:
-        return _compare_with_limit(self._cpu.read(), self._limit, "processor use")
+        return _compare_with_limit(self._cpu.read(), self._limit, msg("check.cpu_usage", "CPU usage"))
 
 
 class MemoryCheck(Check):
@@ -54,11 +55,16 @@ class MemoryCheck(Check):
         self._limit = spec.limit
 
     async def run(self) -> CheckResult:
-        return _compare_with_limit(memory_percent(), self._limit, "memory use")
+        return _compare_with_limit(memory_percent(), self._limit, msg("check.memory_usage", "memory usage"))
 
 
 def _compare_with_limit(percent: float | None, limit: int, label: str) -> CheckResult:
     if percent is None:
         return CheckResult()
     is_exceeded = percent >= limit
-    return CheckResult(f"{label} is at or over {limit} %" if is_exceeded else "", f"{percent:.0f} %", percent, "%")
+    return CheckResult(
+        msg("check.usage_limit", "{metric} is at or above {limit} %", metric=label, limit=limit) if is_exceeded else "",
+        f"{percent:.0f} %",
+        percent,
+        "%",
+    )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from hasys.api.schema.protobuf_conversion import seconds
+from hasys.model.text import concat, msg
 from hasys.monitors.agent_state import AgentState
 from hasys.monitors.base import Check, CheckResult
 from hasys.resources.postgresql.interfaces import ReplicaState
@@ -23,16 +24,47 @@ class ReplicaCheck(Check):
         group, name = self._spec.group, self._spec.database
         replica = self._agent.replica_status(group, name)
         if replica is None:
-            return CheckResult(f"this node has no copy of {name} of {group}")
+            return CheckResult(
+                msg(
+                    "check.replica_missing",
+                    "this node has no replica of {name} in group {group}",
+                    name=name,
+                    group=group,
+                )
+            )
         if replica.state is ReplicaState.PRIMARY:
             return CheckResult(
-                f"the copy of {name} is the primary, and {replica.sync_standby} follows" if replica.sync_standby else ""
+                msg(
+                    "check.replica_is_primary",
+                    "the replica of {name} is the primary, with synchronous standby {node}",
+                    name=name,
+                    node=replica.sync_standby,
+                )
+                if replica.sync_standby
+                else ""
             )
         if replica.state not in (ReplicaState.FOLLOWING, ReplicaState.IN_SYNC):
-            reason = f": {replica.message}" if replica.message else ""
-            return CheckResult(f"the copy of {name} is {replica.state}{reason}")
-        detail = f"{replica.age:.1f} s behind, {replica.lag + replica.replay_backlog} bytes to come"
+            reason = concat(": ", replica.message) if replica.message else ""
+            return CheckResult(
+                msg("check.replica_state", "the replica of {name} is {state}", name=name, state=replica.state) + reason
+            )
+        detail = msg(
+            "check.replica_lag",
+            "{seconds:.1f} s behind, {bytes} bytes pending",
+            seconds=replica.age,
+            bytes=replica.lag + replica.replay_backlog,
+        )
         is_lagging = replica.age > (max_lag := seconds(self._spec.max_lag))
         return CheckResult(
-            f"the copy of {name} is more than {max_lag:g} s behind" if is_lagging else "", detail, replica.age, "s"
+            msg(
+                "check.replica_lagging",
+                "the replica of {name} is more than {seconds:g} s behind",
+                name=name,
+                seconds=max_lag,
+            )
+            if is_lagging
+            else "",
+            detail,
+            replica.age,
+            "s",
         )

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from hasys.model.errors import HasysError
 from hasys.model.mount_table import MOUNTINFO_PATH
+from hasys.model.text import msg
 from hasys.monitors.base import Check, CheckResult
 from hasys.monitors.command_runner import MonitorCommandRunner
 from hasys.monitors.mount import find_mount, read_mounts, write_error
@@ -39,13 +40,18 @@ class VolumeCheck(Check):
         argv = ("dd", f"if={device}", "of=/dev/null", "bs=4096", "count=1", "iflag=direct")
         result = await self._runner.run(argv, env={"LC_ALL": "C"})
         if result.exit_code == 0 and result.output.startswith("0+0 records in"):
-            return CheckResult(f"{device} has no data: the disk behind it is gone")
-        return CheckResult("" if result.exit_code == 0 else f"{device} cannot be read", _last_line(result.output))
+            return CheckResult(
+                msg("check.device_empty", "{device} has no data: the underlying disk is gone", device=device)
+            )
+        return CheckResult(
+            "" if result.exit_code == 0 else msg("check.device_unreadable", "cannot read {device}", device=device),
+            _last_line(result.output),
+        )
 
     async def _check_file_system(self, path: str) -> CheckResult:
         mount = await find_mount(path, read_mounts(self._table), self._thread)
         if mount is None:
-            return CheckResult(f"nothing is mounted at {path}")
+            return CheckResult(msg("check.not_mounted", "nothing is mounted at {path}", path=path))
         if error := write_error(mount):
             return CheckResult(error)
         used = await self._used_percent(path)
@@ -54,10 +60,22 @@ class VolumeCheck(Check):
             argv = ("dd", "if=/dev/zero", f"of={probe}", "bs=512", "count=1", "conv=notrunc,fsync")
             result = await self._runner.run(argv)
             if result.exit_code != 0:
-                return CheckResult(f"{path} cannot be written", _last_line(result.output), used, "%")
+                return CheckResult(
+                    msg("check.path_unwritable", "cannot write to {path}", path=path),
+                    _last_line(result.output),
+                    used,
+                    "%",
+                )
         limit = self._spec.used_limit if self._spec.HasField("used_limit") else 0
         is_full = limit and used >= limit
-        return CheckResult(f"{path} is at or over {limit} % full" if is_full else "", f"{used:.0f} %", used, "%")
+        return CheckResult(
+            msg("check.file_system_full", "{path} is at least {limit} % full", path=path, limit=limit)
+            if is_full
+            else "",
+            f"{used:.0f} %",
+            used,
+            "%",
+        )
 
     async def _used_percent(self, path: str) -> float:
         """Return the percentage of space or of inodes, whichever is higher, that is unavailable to ordinary users."""
@@ -65,7 +83,14 @@ class VolumeCheck(Check):
         try:
             blocks, free, available, files, files_free = map(int, result.output.split())
         except ValueError:
-            raise HasysError(f"{path} does not tell its space: {_last_line(result.output)}") from None
+            raise HasysError(
+                msg(
+                    "check.free_space_unknown",
+                    "cannot determine the free space of {path}: {output}",
+                    path=path,
+                    output=_last_line(result.output),
+                )
+            ) from None
         space = 100.0 * (blocks - free) / max(1, blocks - free + available)
         return max(space, 100.0 * (files - files_free) / files if files else 0.0)
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from hasys.model.text import msg
 from hasys.monitors.agent_state import AgentState
 from hasys.monitors.base import Check, CheckResult
 from hasys.v1 import monitors_pb2 as mpb
@@ -21,9 +22,15 @@ class GroupCheck(Check):
         name = self._spec.name
         status = self._agent.group_status(name)
         if status is None:
-            return CheckResult(f"group {name} does not exist")
+            return CheckResult(msg("check.group_missing", "group {name} does not exist", name=name))
         if status.phase not in (self._spec.phases or SERVING_PHASES):
-            return CheckResult(f"group {name} is {status.phase or 'Stopped'}")
+            return CheckResult(
+                msg("check.group_phase", "group {name} is {phase}", name=name, phase=status.phase or "Stopped")
+            )
         if self._spec.same_node and status.assignment.node != self._node:
-            return CheckResult(f"group {name} is on {status.assignment.node or 'no node'}")
+            return CheckResult(
+                msg("check.group_elsewhere", "group {name} is on {node}", name=name, node=status.assignment.node)
+                if status.assignment.node
+                else msg("check.group_unassigned", "group {name} is not assigned to a node", name=name)
+            )
         return CheckResult()

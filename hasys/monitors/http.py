@@ -10,6 +10,7 @@ import time
 from collections.abc import Callable, Sequence
 from urllib.parse import urlsplit
 
+from hasys.model.text import msg
 from hasys.monitors.base import Check, CheckResult
 from hasys.monitors.name_resolution import HostResolver, ResolutionError
 from hasys.monitors.tcp_self_connect_detection import reject_self_connection
@@ -45,16 +46,25 @@ class HttpCheck(Check):
         try:
             status, body = fetch(self._spec.url, connection, insecure=self._spec.insecure)
         except ssl.SSLCertVerificationError as e:
-            return CheckResult(f"{self._spec.url}: certificate refused: {e.verify_message}")
+            return CheckResult(
+                msg(
+                    "check.certificate_rejected",
+                    "{url}: certificate rejected: {output}",
+                    url=self._spec.url,
+                    output=e.verify_message,
+                )
+            )
         except (OSError, http.client.HTTPException) as e:
-            return CheckResult(f"{self._spec.url} does not answer", str(e)[:200])
+            return CheckResult(
+                msg("check.no_response", "{target} does not respond", target=self._spec.url), str(e)[:200]
+            )
         elapsed_ms = (time.monotonic() - started_at) * 1000
         accepted_statuses = list(self._spec.statuses) or range(200, 400)
         error = ""
         if status not in accepted_statuses:
-            error = f"{self._spec.url} answers with status {status}"
+            error = msg("check.http_status", "{url} returned status {status}", url=self._spec.url, status=status)
         elif self._spec.contains and self._spec.contains.encode() not in body:
-            error = f"{self._spec.url} does not contain the expected text"
+            error = msg("check.http_content", "{url} does not contain the expected text", url=self._spec.url)
         return CheckResult(error, f"{elapsed_ms:.0f} ms", elapsed_ms, "ms")
 
 
@@ -78,7 +88,7 @@ class AbortableConnection:
             except OSError:
                 if address == self._addresses[-1]:
                     raise
-        assert self._socket is not None, "there is an address"
+        assert self._socket is not None, "the list of addresses is empty"
         reject_self_connection(self._socket)
         self._socket.settimeout(self._timeout)
         self._socket = wrap(self._socket)
@@ -94,7 +104,7 @@ class AbortableConnection:
 def url_host(url: str) -> str:
     """Return the host name or address in ``url``."""
     host = urlsplit(url).hostname
-    assert host, "checked when it was applied"
+    assert host, "the URL was validated when it was applied"
     return host
 
 

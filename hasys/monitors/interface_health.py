@@ -11,6 +11,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 from hasys.model.network_faults import FaultLevel, InterfaceFault
+from hasys.model.text import join_texts, msg
 
 MAX_MISSED_PROBES = 4
 """The number of consecutive unanswered probes after which a neighbor counts as unreachable."""
@@ -92,7 +93,11 @@ class InterfaceHealth:
         )
         if self._damper.observe(fault is None, now) or fault is not None:
             return fault
-        return InterfaceFault(self.interface, FaultLevel.UNSTEADY, f"{self.interface} came back a moment ago")
+        return InterfaceFault(
+            self.interface,
+            FaultLevel.UNSTEADY,
+            msg("network_check.just_recovered", "{interface} has just recovered", interface=self.interface),
+        )
 
     def _neighbor_fault(self, neighbors: Sequence[Neighbor]) -> InterfaceFault | None:
         """Return the fault that follows from unreachable gateways and members, if any."""
@@ -102,10 +107,26 @@ class InterfaceHealth:
             return None
         if not self._are_all_unreachable(members):
             addresses = ", ".join(n.address for n in gateways)
-            message = f"gateway {addresses} does not answer on {self.interface}"
+            message = msg(
+                "network_check.gateway_unreachable",
+                "gateway {addresses} does not respond on {interface}",
+                addresses=addresses,
+                interface=self.interface,
+            )
             return InterfaceFault(self.interface, FaultLevel.GATEWAY, message) if gateways else None
-        probed = ", ".join([*(f"gateway {n.address}" for n in gateways), *(n.member for n in members)])
-        message = f"nobody answers on {self.interface}, asked were {probed}"
+        probed = join_texts(
+            ", ",
+            [
+                *(msg("network_check.gateway", "gateway {address}", address=n.address) for n in gateways),
+                *(n.member for n in members),
+            ],
+        )
+        message = msg(
+            "network_check.no_response",
+            "no response on {interface} from {targets}",
+            interface=self.interface,
+            targets=probed,
+        )
         names = tuple(sorted({n.member for n in members}))
         return InterfaceFault(self.interface, FaultLevel.SILENT, message, names, bool(gateways))
 

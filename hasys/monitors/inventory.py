@@ -21,8 +21,10 @@ from pathlib import Path
 import psutil
 from google.protobuf.timestamp_pb2 import Timestamp
 
+from hasys.api.schema.prose_fields import set_prose
 from hasys.linux.disks.stable_names import stable_name
 from hasys.model import mount_table
+from hasys.model.text import concat, msg
 from hasys.v1 import api_pb2 as api
 
 COMMAND_TIMEOUT_SECONDS = 4.0
@@ -65,14 +67,18 @@ def collect_inventory(node: str, paths: Iterable[str] = (), run: RunCommand = ru
     )
     response.users.extend(sorted({user.pw_name for user in pwd.getpwall()}))
     response.paths.extend(map(inspect_path, paths))
+    missing: list[str] = []
     for field, read in (("disks", list_disks), ("units", lambda _: list_units()), ("drbd", _list_drbd_resources)):
         try:
             getattr(response, field).extend(read(run))
         except FileNotFoundError as e:
             if field != "drbd":  # few hosts have DRBD
-                response.missing.append(f"{field}: there is no {e.filename}")
+                missing.append(
+                    msg("inventory.program_missing", "{field}: {program} not found", field=field, program=e.filename)
+                )
         except (OSError, subprocess.SubprocessError, ValueError) as e:
-            response.missing.append(f"{field}: {e}")
+            missing.append(concat(field, ": ", str(e)))
+    set_prose(response, missing=missing)
     return response
 
 

@@ -19,6 +19,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import StrEnum
 
+from hasys.model.text import msg
 from hasys.monitors.base import CheckResult
 
 MIN_STABLE_SECONDS = 60.0
@@ -105,7 +106,7 @@ class Evaluator:
         self._healthy_since: float | None = None
         self._inconclusive_count = 0
         self._conclusive_verdict = Verdict(
-            MonitorState.WAITING, "waits for its start delay" if policy.start_delay else ""
+            MonitorState.WAITING, msg("check.start_delay", "waiting for the start delay") if policy.start_delay else ""
         )
         """The verdict according to the conclusive results only."""
         self.verdict = self._conclusive_verdict

@@ -11,6 +11,7 @@ from pathlib import Path
 
 from hasys.linux.disks.device import is_removed
 from hasys.model.mount_table import MOUNTINFO_PATH, SHUTDOWN_OPTIONS, Mount, parse_mountinfo
+from hasys.model.text import msg
 from hasys.monitors.base import Check, CheckResult, combine_errors
 from hasys.monitors.threads import ThreadRunner
 from hasys.v1 import monitors_pb2 as mpb
@@ -34,13 +35,19 @@ async def find_mount(path: str, mounts: Mapping[str, Mount], thread: ThreadRunne
 def mount_error(mount: Mount) -> str:
     """Return the reason why an existing mount is unusable, or "" if none is known."""
     if is_removed(mount.device):
-        return f"the disk behind {mount.point} is gone"
-    return f"{mount.point} was stopped by the kernel after an error" if SHUTDOWN_OPTIONS & set(mount.options) else ""
+        return msg("check.mount_disk_gone", "the disk behind {path} is gone", path=mount.point)
+    return (
+        msg("check.mount_shut_down", "the kernel shut down {path} after an error", path=mount.point)
+        if SHUTDOWN_OPTIONS & set(mount.options)
+        else ""
+    )
 
 
 def write_error(mount: Mount) -> str:
     """Return the reason why a mount cannot be written to, or "" if none is known."""
-    return mount_error(mount) or ("" if mount.writable else f"{mount.point} is read-only")
+    return mount_error(mount) or (
+        "" if mount.writable else msg("check.mount_read_only", "{path} is read-only", path=mount.point)
+    )
 
 
 class MountCheck(Check):
@@ -59,7 +66,7 @@ class MountCheck(Check):
     def _path_error(self, path: str, mount: Mount | None) -> str:
         point = path.rstrip("/") or "/"
         if self._spec.unmounted:
-            return f"something is mounted at {point}" if mount else ""
+            return msg("check.unexpectedly_mounted", "a file system is mounted at {path}", path=point) if mount else ""
         if mount is None:
-            return f"nothing is mounted at {point}"
+            return msg("check.not_mounted", "nothing is mounted at {path}", path=point)
         return mount_error(mount) if self._spec.read_only_allowed else write_error(mount)

@@ -9,6 +9,7 @@ from collections.abc import Sequence
 
 import anyio
 
+from hasys.model.text import msg
 from hasys.monitors.base import CheckResult
 from hasys.monitors.threads import PreviousCallHung, ThreadRunner
 
@@ -19,7 +20,10 @@ class ResolutionError(Exception):
     @property
     def result(self) -> CheckResult:
         """The inconclusive result of a check that this error prevented."""
-        return CheckResult(f"{self}; with an address no name service is needed", inconclusive=True)
+        return CheckResult(
+            msg("check.resolution_advice", "{error}; use an IP address to avoid depending on DNS", error=str(self)),
+            inconclusive=True,
+        )
 
 
 class HostResolver:
@@ -39,10 +43,22 @@ class HostResolver:
             with anyio.fail_after(self._timeout):
                 records = await self._thread.call(self._getaddrinfo, self.host)
         except (TimeoutError, PreviousCallHung):
-            raise ResolutionError(f"the name {self.host} was not resolved within {self._timeout:g} s") from None
+            raise ResolutionError(
+                msg(
+                    "check.resolution_timeout",
+                    "resolving {host} timed out after {seconds:g} s",
+                    host=self.host,
+                    seconds=self._timeout,
+                )
+            ) from None
         except (OSError, UnicodeError) as e:
             raise ResolutionError(
-                f"the name {self.host} cannot be resolved ({getattr(e, 'strerror', '') or e})"
+                msg(
+                    "check.resolution_failed",
+                    "cannot resolve {host} ({error})",
+                    host=self.host,
+                    error=getattr(e, "strerror", "") or e,
+                )
             ) from None
         return list(dict.fromkeys(str(address[0]) for *_, address in records))
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import ipaddress
 from collections.abc import Mapping
 
+from hasys.model.text import concat, msg
 from hasys.monitors.agent_state import AgentState
 from hasys.monitors.base import Check, CheckResult, combine_errors
 from hasys.v1 import monitors_pb2 as mpb
@@ -55,7 +56,7 @@ class VirtualIPCheck(Check):
         errors = {
             name: _address_error(addresses[name], self._agent, needs_carrier=True)
             if name in addresses
-            else f"the group has no virtual IP {name}"
+            else msg("check.virtual_ip_missing", "the group has no virtual IP {name}", name=name)
             for name in names
         }
         return combine_errors(self._spec.need, errors)
@@ -71,17 +72,17 @@ def _address_error(address: str, agent: AgentState, *, needs_carrier: bool = Fal
         return _missing_message(address)
     link = agent.link(interface)
     error = _interface_error(interface, agent) if needs_carrier or link is None or not link.up else ""
-    return f"{address}: {error}" if error else ""
+    return concat(address, ": ", error) if error else ""
 
 
 def _missing_message(address: str) -> str:
-    return f"address {address} is not on this node"
+    return msg("check.address_missing", "address {address} is not on this node", address=address)
 
 
 def _interface_error(name: str, agent: AgentState) -> str:
     link = agent.link(name)
     if link is None:
-        return f"interface {name} does not exist"
+        return msg("check.interface_missing", "interface {name} does not exist", name=name)
     if not link.up:
-        return f"interface {name} is down"
-    return "" if link.carrier else f"interface {name} has no carrier"
+        return msg("check.interface_down", "interface {name} is down", name=name)
+    return "" if link.carrier else msg("check.interface_no_carrier", "interface {name} has no carrier", name=name)

@@ -26,6 +26,7 @@ from hasys.linux.neighbor_discovery import ArpListener, NdpListener, NeighborLis
 from hasys.model import compat
 from hasys.model.arp import ArpClaim
 from hasys.model.network_faults import FaultLevel, InterfaceFault
+from hasys.model.text import msg
 from hasys.monitors import default_gateways
 from hasys.monitors.interface_health import InterfaceHealth, Neighbor
 from hasys.resources.virtual_ip.addresses import AddressTable
@@ -270,7 +271,7 @@ class NetworkMonitor:
                     for claim in listener.receive():
                         self._handle_claim(name, state, claim)
                 except OSError as e:  # the link went down; reading resumes once it is up
-                    log.debug("%s: cannot hear: %s", name, e)
+                    log.debug("%s: cannot receive: %s", name, e)
 
     # ------------------------------------------------------------ probe rounds
     def _send_probes(self, *, probe_conflicts: bool) -> None:
@@ -289,14 +290,19 @@ class NetworkMonitor:
         state.health.record_reply(claim.address)
         on_conflict = self._defended.get((name, claim.address))
         if on_conflict is not None and bytes.fromhex(claim.mac.replace(":", "")) not in self._local_macs:
-            on_conflict(claim.mac or "a machine that does not name itself")
+            on_conflict(claim.mac or msg("network_check.unidentified_host", "an unidentified host"))
 
     def _evaluate_faults(self, now: float) -> None:
         faults = []
         for name, state in sorted(self._interfaces.items()):
             fault = state.health.evaluate(self._link_error(name), state.neighbors, now)
             if fault is None and self._links.error:  # possibly stale state must not move groups
-                message = f"{self._links.error}: what is known of interface {name} may be old"
+                message = msg(
+                    "network_check.stale_state",
+                    "{error}: the state of interface {name} may be stale",
+                    error=self._links.error,
+                    name=name,
+                )
                 fault = InterfaceFault(name, FaultLevel.UNSTEADY, message)
             if fault is not None:
                 faults.append(fault)

@@ -12,6 +12,7 @@ import anyio
 
 from hasys.model.errors import HasysError
 from hasys.model.icmp import build_echo_request
+from hasys.model.text import msg
 from hasys.monitors import default_gateways
 from hasys.monitors.base import Check, CheckResult, combine_errors
 from hasys.v1 import monitors_pb2 as mpb
@@ -36,7 +37,7 @@ class PingCheck(Check):
                 a for per_interface in default_gateways.read_gateways().values() for a in per_interface if ":" not in a
             }
             if not gateways:
-                return CheckResult("this node has no default gateway")
+                return CheckResult(msg("check.no_default_gateway", "this node has no default gateway"))
             addresses += sorted(gateways)
         round_trips: dict[str, float] = {}
 
@@ -50,7 +51,11 @@ class PingCheck(Check):
             for address in addresses:
                 tasks.start_soon(measure, address)
         result = combine_errors(
-            self._spec.need, {a: "" if a in round_trips else f"{a} does not answer" for a in addresses}
+            self._spec.need,
+            {
+                a: "" if a in round_trips else msg("check.no_response", "{target} does not respond", target=a)
+                for a in addresses
+            },
         )
         slowest = max(round_trips.values(), default=None)
         return CheckResult(result.error, value=None if slowest is None else slowest * 1000, unit="ms")
@@ -67,7 +72,7 @@ async def ping(address: str) -> float | None:
     try:
         sock = socket.socket(family, socket.SOCK_RAW | socket.SOCK_NONBLOCK, protocol)
     except PermissionError:
-        raise HasysError("ping needs root or CAP_NET_RAW") from None
+        raise HasysError(msg("check.ping_not_permitted", "ping requires root or CAP_NET_RAW")) from None
     identifier = secrets.randbelow(0xFFFF) + 1
     with sock:
         for sequence in range(MAX_ATTEMPTS):

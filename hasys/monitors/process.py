@@ -5,6 +5,7 @@ from __future__ import annotations
 import fnmatch
 import re
 
+from hasys.model.text import msg
 from hasys.monitors.base import Check, CheckResult, bounds_violation, combine_errors
 from hasys.monitors.process_table import ProcessInfo, ProcessTable
 from hasys.v1 import monitors_pb2 as mpb
@@ -44,7 +45,9 @@ class ProcessCheck(Check):
     async def run(self) -> CheckResult:
         processes = await self._table.read()
         errors = {
-            matcher.text: "" if any(map(matcher.matches, processes)) else f"no process {matcher.text}"
+            matcher.text: ""
+            if any(map(matcher.matches, processes))
+            else msg("check.process_missing", "no process matches {pattern}", pattern=matcher.text)
             for matcher in self._matchers
         }
         return combine_errors(self._rule, errors)
@@ -62,8 +65,10 @@ class ProcessCountCheck(Check):
         count = sum(map(self._matcher.matches, await self._table.read()))
         violation = bounds_violation(self._spec, count, "fewer")
         return CheckResult(
-            f"{violation} processes {self._matcher.text}" if violation else "",
-            f"{count} found",
+            msg("check.process_count", "{bound} processes match {pattern}", bound=violation, pattern=self._matcher.text)
+            if violation
+            else "",
+            msg("check.processes_found", "{count} found", count=count),
             float(count),
             "processes",
         )

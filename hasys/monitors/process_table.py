@@ -8,6 +8,7 @@ from dataclasses import dataclass
 
 import anyio
 
+from hasys.model.text import msg
 from hasys.monitors.threads import ThreadRunner
 
 CACHE_SECONDS = 0.15
@@ -52,7 +53,7 @@ class ProcessTable:
         """Return the processes as of at most :data:`CACHE_SECONDS` ago. Zombies are omitted."""
         async with self._lock:
             if anyio.current_time() >= self._scanned_at + CACHE_SECONDS:
-                self._processes = await self._thread.call(self._scan, "the list of processes")
+                self._processes = await self._thread.call(self._scan, msg("check.process_list", "process list"))
                 self._scanned_at = anyio.current_time()
             return self._processes
 

@@ -11,6 +11,7 @@ from collections.abc import Mapping
 
 from hasys.model.failure_reason_extraction import best_error_line
 from hasys.model.not_ready_detection import is_not_ready
+from hasys.model.text import concat, msg
 from hasys.monitors.base import Check, CheckResult, bounds_violation
 from hasys.monitors.command_runner import MonitorCommandRunner
 from hasys.v1 import monitors_pb2 as mpb
@@ -38,10 +39,18 @@ class ScriptCheck(Check):
         if result.exit_code == 0:
             return self._check_value(lines[-1] if lines else "")
         outcome = (
-            f"exit status {result.exit_code}" if result.exit_code is not None and result.exit_code >= 0 else "killed"
+            msg("check.exit_status", "exit status {status}", status=result.exit_code)
+            if result.exit_code is not None and result.exit_code >= 0
+            else msg("check.killed", "killed")
         )
         is_starting = is_not_ready(spec.command, result.exit_code, result.output)
-        error = f"{spec.command[0]}: {outcome}{': not yet: it starts or recovers' if is_starting else ''}"
+        error = concat(
+            spec.command[0],
+            ": ",
+            msg("check.still_starting", "{outcome}: not ready yet (starting or recovering)", outcome=outcome)
+            if is_starting
+            else outcome,
+        )
         return CheckResult(error, best_error_line(result.output), inconclusive=is_starting)
 
     def _check_value(self, last_line: str) -> CheckResult:
@@ -51,8 +60,15 @@ class ScriptCheck(Check):
             return CheckResult()
         match = _NUMBER.fullmatch(last_line)
         if match is None:
-            return CheckResult(f"{spec.command[0]}: its last line is no number", last_line[:200])
+            return CheckResult(
+                msg(
+                    "check.output_not_numeric",
+                    "{command}: the last line of output is not a number",
+                    command=spec.command[0],
+                ),
+                last_line[:200],
+            )
         value, unit = float(match[1]), "%" if match[2] else ""
-        if violation := bounds_violation(spec, value):
-            return CheckResult(f"{spec.command[0]}: {violation}{unit}", last_line[:200], value=value, unit=unit)
+        if violation := bounds_violation(spec, value, unit=unit):
+            return CheckResult(concat(spec.command[0], ": ", violation), last_line[:200], value=value, unit=unit)
         return CheckResult(value=value, unit=unit)

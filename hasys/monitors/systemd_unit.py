@@ -5,6 +5,7 @@ from __future__ import annotations
 import anyio
 
 from hasys.model.errors import HasysError
+from hasys.model.text import msg
 from hasys.monitors.base import Check, CheckResult
 from hasys.monitors.command_runner import MonitorCommandRunner
 from hasys.v1 import monitors_pb2 as mpb
@@ -43,8 +44,17 @@ class ServiceCheck(Check):
                     return next((failure for failure in failures if failure is not None and not failure.ok), result)
                 return result
             except HasysError as e:  # for example, while systemd re-executes itself
-                return CheckResult(f"systemctl does not answer: {e}", inconclusive=True)
-        return CheckResult(f"systemd does not answer within {SYSTEMCTL_TIMEOUT_SECONDS:g} s", inconclusive=True)
+                return CheckResult(
+                    msg("check.systemctl_failed", "systemctl does not respond: {error}", error=e), inconclusive=True
+                )
+        return CheckResult(
+            msg(
+                "check.systemd_timeout",
+                "systemd did not respond within {seconds:g} s",
+                seconds=SYSTEMCTL_TIMEOUT_SECONDS,
+            ),
+            inconclusive=True,
+        )
 
     async def _read_properties(self, *units: str) -> list[dict[str, str]]:
         """Return the properties of each unit. Raises ``HasysError`` if ``systemctl`` fails."""
@@ -63,27 +73,44 @@ class ServiceCheck(Check):
         )
         if "auto-restart" in sub_state:
             reaction = self._spec.hung if result in HUNG_RESULTS else self._spec.restarting
-            return self._failure_result(f"{unit} is started again by systemd ({result})", reaction)
+            return self._failure_result(
+                msg("check.unit_restarting", "systemd is restarting {unit} ({result})", unit=unit, result=result),
+                reaction,
+            )
         if active_state == "failed" or (active_state == "deactivating" and result not in ("", "success")):
             if result in HUNG_RESULTS:
-                return self._failure_result(f"{unit} hung ({result})", self._spec.hung)
-            return self._failure_result(f"{unit} crashed ({result})", self._spec.crashed)
+                return self._failure_result(
+                    msg("check.unit_hung", "{unit} hung ({result})", unit=unit, result=result), self._spec.hung
+                )
+            return self._failure_result(
+                msg("check.unit_crashed", "{unit} crashed ({result})", unit=unit, result=result), self._spec.crashed
+            )
         return None
 
     def _evaluate_unit(self, unit: str, properties: dict[str, str]) -> CheckResult:
         active_state = properties.get("ActiveState", "")
         if properties.get("LoadState") == "not-found":
-            return self._failure_result(f"{unit} does not exist", self._spec.not_started)
+            return self._failure_result(
+                msg("check.unit_missing", "{unit} does not exist", unit=unit), self._spec.not_started
+            )
         if properties.get("LoadState") == "masked" and active_state == "inactive":
-            return self._failure_result(f"{unit} is masked", self._spec.not_started)
+            return self._failure_result(msg("check.unit_masked", "{unit} is masked", unit=unit), self._spec.not_started)
         if (failure := self._detect_failure(unit, properties)) is not None:
             return failure
         if active_state in RUNNING_STATES:
             return CheckResult()
         if active_state in STOPPED_STATES:
-            return self._failure_result(f"{unit} is not started", self._spec.not_started)
+            return self._failure_result(
+                msg("check.unit_not_started", "{unit} is not started", unit=unit), self._spec.not_started
+            )
         return self._failure_result(
-            f"{unit} is in an unknown state ({active_state or 'none'})", mpb.ServiceMonitor.AsMonitor
+            msg(
+                "check.unit_unknown_state",
+                "{unit} is in an unknown state ({active_state})",
+                unit=unit,
+                active_state=active_state or "none",
+            ),
+            mpb.ServiceMonitor.AsMonitor,
         )
 
     @staticmethod

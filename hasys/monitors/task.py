@@ -13,6 +13,7 @@ from dataclasses import dataclass
 import anyio
 
 from hasys.model.errors import HasysError
+from hasys.model.text import concat, msg
 from hasys.monitors.base import Check, CheckResult
 from hasys.monitors.monitor_state_machine import EvaluationPolicy, Evaluator, MonitorState, Verdict
 
@@ -51,14 +52,17 @@ async def run_check(check: Check, timeout: float) -> CheckResult:
         with anyio.fail_after(timeout):
             return await check.run()
     except TimeoutError:
-        return CheckResult(f"no answer within {timeout:g} s")
+        return CheckResult(msg("check.timeout", "no response within {seconds:g} s", seconds=timeout))
     except HasysError as e:
         return CheckResult(str(e))
     except OSError as e:
         return CheckResult(e.strerror or str(e))
     except Exception as e:
-        log.exception("a monitor failed")
-        return CheckResult(f"internal error: {type(e).__name__}: {e}", inconclusive=True)
+        log.exception("a monitor check raised an exception")
+        return CheckResult(
+            msg("agent.internal_error", "internal error: {type}: {output}", type=type(e).__name__, output=e),
+            inconclusive=True,
+        )
 
 
 class MonitorTask:
@@ -104,20 +108,34 @@ class MonitorTask:
     async def _restart(self, evaluator: Evaluator, verdict: Verdict) -> None:
         """Make one restart attempt and record its outcome as an event."""
         await anyio.sleep(verdict.restart_delay or 0.0)
-        attempt = f"restart {verdict.restarts} of {self._policy.restart_policy.retries}"
+        attempt = msg(
+            "check.restart_attempt",
+            "restart {restarts} of {retries}",
+            restarts=verdict.restarts,
+            retries=self._policy.restart_policy.retries,
+        )
         try:
             outcome = await self._callbacks.restart()
         except HasysError as e:
-            outcome = f"failed: {e}"
-        self._callbacks.record_event("MonitorRestart", f"{verdict.message}; {attempt}: {outcome}")
+            outcome = msg("check.restart_failed", "failed: {error}", error=e)
+        self._callbacks.record_event("MonitorRestart", concat(verdict.message, "; ", attempt, ": ", outcome))
         evaluator.record_restart(anyio.current_time())
 
     def _record_transition(self, before: Verdict, after: Verdict, result: CheckResult) -> None:
         if after.state is MonitorState.FAILED and before.state is not MonitorState.FAILED:
-            detail = f" ({result.detail})" if result.detail else ""
-            restarts = f" after {after.restarts} restarts" if after.restarts else ""
-            action = f"; {after.action.value}" if after.action is not None else ""
-            self._callbacks.record_event("MonitorFailed", f"{after.message}{detail}{restarts}{action}")
+            detail = concat(" (", result.detail, ")") if result.detail else ""
+            restarts = (
+                msg(
+                    "check.after_restarts",
+                    " after {count} restart{en_s}",
+                    count=after.restarts,
+                    en_s="s" * (after.restarts != 1),
+                )
+                if after.restarts
+                else ""
+            )
+            action = concat("; ", after.action.value) if after.action is not None else ""
+            self._callbacks.record_event("MonitorFailed", concat(after.message, detail, restarts, action))
         elif after.state is MonitorState.OK and before.state in (MonitorState.FAILED, MonitorState.RESTARTING):
             self._callbacks.record_event("MonitorRecovered", "")
         elif after.state is MonitorState.OK and before.state is MonitorState.WAITING:

@@ -10,6 +10,7 @@ from collections.abc import Sequence
 import anyio
 from anyio.abc import SocketAttribute
 
+from hasys.model.text import msg
 from hasys.monitors.base import Check, CheckResult
 from hasys.monitors.name_resolution import HostResolver, ResolutionError
 from hasys.monitors.tcp_self_connect_detection import reject_self_connection
@@ -31,7 +32,7 @@ class TcpCheck(Check):
         self._resolver = resolver
 
     async def run(self) -> CheckResult:
-        target = f"{self._resolver.host} port {self._spec.port}"
+        target = msg("check.tcp_target", "{host} port {port}", host=self._resolver.host, port=self._spec.port)
         try:
             addresses = await self._resolver.resolve()
         except ResolutionError as e:
@@ -40,14 +41,21 @@ class TcpCheck(Check):
         try:
             stream = await _open_stream(addresses, self._spec.port)
         except OSError as e:
-            return CheckResult(f"{target} takes no connection", _describe_error(e))
+            return CheckResult(
+                msg("check.connection_failed", "cannot connect to {target}", target=target), _describe_error(e)
+            )
         async with stream:
             if self._spec.send:
                 await stream.send(self._spec.send.encode())
             is_expected = not self._spec.expect or await self._receive_expected(stream)
         elapsed_ms = (time.monotonic() - started_at) * 1000
         return CheckResult(
-            "" if is_expected else f"{target} does not answer as expected", f"{elapsed_ms:.0f} ms", elapsed_ms, "ms"
+            ""
+            if is_expected
+            else msg("check.unexpected_response", "{target} did not send the expected response", target=target),
+            f"{elapsed_ms:.0f} ms",
+            elapsed_ms,
+            "ms",
         )
 
     async def _receive_expected(self, stream: anyio.abc.SocketStream) -> bool:

@@ -13,6 +13,7 @@ import anyio
 from anyio import to_thread
 
 from hasys.model.errors import HasysError
+from hasys.model.text import msg
 
 MAX_THREADS = 64
 """The maximum number of concurrent blocking calls."""
@@ -37,7 +38,9 @@ class ThreadRunner:
         Raises :class:`PreviousCallHung`, with ``label`` in its message, while an abandoned thread is still running.
         """
         if self._is_busy:
-            raise PreviousCallHung(f"{label}: the last look still hangs")
+            raise PreviousCallHung(
+                msg("check.previous_call_hung", "{subject}: the previous check is still hung", subject=label)
+            )
         self._is_busy = True
 
         def call_and_release() -> T:

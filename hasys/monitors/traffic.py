@@ -7,6 +7,7 @@ from collections.abc import Callable
 import anyio
 import psutil
 
+from hasys.model.text import msg
 from hasys.monitors.base import Check, CheckResult, bounds_violation
 from hasys.v1 import monitors_pb2 as mpb
 
@@ -59,7 +60,12 @@ class TrafficCheck(Check):
         name = self._spec.interface
         rates = self._meter.sample().get(name)
         if rates is None:
-            return CheckResult(f"interface {name} does not exist")
+            return CheckResult(msg("check.interface_missing", "interface {name} does not exist", name=name))
         rate = sum(rates)
-        violation = bounds_violation(self._spec, rate)
-        return CheckResult(f"{violation} B/s through {name}" if violation else "", f"{rate:.0f} B/s", rate, "B/s")
+        violation = bounds_violation(self._spec, rate, unit=" B/s")
+        return CheckResult(
+            msg("check.traffic", "{bound} through {name}", bound=violation, name=name) if violation else "",
+            f"{rate:.0f} B/s",
+            rate,
+            "B/s",
+        )

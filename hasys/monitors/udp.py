@@ -9,6 +9,7 @@ from contextlib import suppress
 
 import anyio
 
+from hasys.model.text import msg
 from hasys.monitors.base import Check, CheckResult
 
 REFUSAL_VALID_SECONDS = 1.5
@@ -32,5 +33,12 @@ class UdpCheck(Check):
             if sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR) == errno.ECONNREFUSED:
                 self._refused_at = anyio.current_time()
         if result.ok and anyio.current_time() - self._refused_at < REFUSAL_VALID_SECONDS:
-            return CheckResult(f"{self._address} port {self._port} refuses datagrams")
+            return CheckResult(
+                msg(
+                    "check.udp_refused",
+                    "{address} port {port} refuses datagrams",
+                    address=self._address,
+                    port=self._port,
+                )
+            )
         return result

@@ -8,6 +8,7 @@ from __future__ import annotations
 from hasys.linux import drbd
 from hasys.linux.drbd import DrbdPaths
 from hasys.model.drbd_status import UP_TO_DATE, StatusParseError, Volume
+from hasys.model.text import concat, join_texts, msg
 from hasys.monitors.agent_state import AgentState
 from hasys.monitors.base import Check, CheckResult
 from hasys.monitors.command_runner import MonitorCommandRunner
@@ -37,28 +38,51 @@ class ReplicationCheck(Check):
     async def run(self) -> CheckResult:
         name_and_device = self._agent.replicated_volumes(self._group).get(self._spec.volume)
         if name_and_device is None:
-            return CheckResult(f"the group has no replicated volume {self._spec.volume}")
+            return CheckResult(
+                msg("check.volume_missing", "the group has no replicated volume {volume}", volume=self._spec.volume)
+            )
         try:
             volume = await drbd.read_volume(*name_and_device, self._run_command, self._paths)
         except StatusParseError as e:
             return CheckResult(str(e), inconclusive=True)
-        detail = f"{volume.percent_in_sync:.2f} % in sync, {volume.out_of_sync} KiB are not; {_describe_states(volume)}"
-        return CheckResult("; ".join(self._find_errors(volume)), detail, volume.percent_in_sync, "%")
+        detail = msg(
+            "check.volume_progress",
+            "{percent:.2f} % in sync, {kib} KiB out of sync; {states}",
+            percent=volume.percent_in_sync,
+            kib=volume.out_of_sync,
+            states=_describe_states(volume),
+        )
+        return CheckResult(join_texts("; ", self._find_errors(volume)), detail, volume.percent_in_sync, "%")
 
     def _find_errors(self, volume: Volume) -> list[str]:
         """Return the volume's problems as messages that stay the same while the problem lasts."""
         allows_partial_sync = self._spec.HasField("in_sync")
         accepted_states = (UP_TO_DATE, SYNCING_DISK_STATE) if allows_partial_sync else (UP_TO_DATE,)
-        errors = [] if volume.disk in accepted_states else [f"the local disk is {volume.disk}"]
+        errors = (
+            []
+            if volume.disk in accepted_states
+            else [msg("check.volume_local_disk", "the local disk is {disk}", disk=volume.disk)]
+        )
         for peer in volume.replicas:
             if not peer.is_connected and not self._spec.disconnected_allowed:
-                errors.append(f"not connected to {peer} ({peer.state})")
+                errors.append(
+                    msg(
+                        "check.volume_disconnected",
+                        "not connected to {peer} ({connection})",
+                        peer=peer,
+                        connection=peer.state,
+                    )
+                )
             elif peer.is_connected and peer.disk not in accepted_states:
-                errors.append(f"the disk of {peer} is {peer.disk}")
+                errors.append(msg("check.volume_peer_disk", "the disk of {peer} is {disk}", peer=peer, disk=peer.disk))
         if allows_partial_sync and volume.percent_in_sync < self._spec.in_sync:
-            errors.append(f"less than {self._spec.in_sync} % in sync")
+            errors.append(
+                msg("check.volume_below_in_sync", "less than {percent} % in sync", percent=self._spec.in_sync)
+            )
         if self._spec.HasField("out_of_sync") and volume.out_of_sync * 1024 > self._spec.out_of_sync:
-            errors.append(f"more than {self._spec.out_of_sync} bytes out of sync")
+            errors.append(
+                msg("check.volume_out_of_sync", "more than {bytes} bytes out of sync", bytes=self._spec.out_of_sync)
+            )
         return errors
 
     async def _run_command(self, argv: tuple[str, ...]) -> tuple[int | None, str]:
@@ -68,4 +92,6 @@ class ReplicationCheck(Check):
 
 def _describe_states(volume: Volume) -> str:
     peers = ", ".join(f"{peer}: {peer.state}, {peer.role}, {peer.disk}" for peer in volume.peers)
-    return f"here: {volume.role}, {volume.disk}" + (f"; {peers}" if peers else "")
+    return msg(
+        "check.volume_local_state", "this node: {drbd_role}, {disk}", drbd_role=volume.role, disk=volume.disk
+    ) + (concat("; ", peers) if peers else "")
