@@ -14,6 +14,7 @@ import anyio
 from hasys.api.schema.virtual_ip_interfaces import interface_on
 from hasys.config import NodeConfig
 from hasys.guard.fence_plan_entries import Address, AnyAddress
+from hasys.model.text import msg
 from hasys.monitors.network_monitor import MonitoredNetworks, NetworkMonitor
 from hasys.reconciler.cache import ObjectCache
 from hasys.reconciler.guard_connection import GuardConnection
@@ -88,7 +89,13 @@ class AddressRegistrar:
             self._is_preexisting[uid] = not is_managed and since < resource.metadata.created.ToNanoseconds() / 1e9
         if not self._is_preexisting[uid]:
             return ""
-        return f"{address} is this server's own address on {interface}: give {resource.metadata.name} a free one"
+        return msg(
+            "agent.address_is_native",
+            "{address} is this server's own address on {interface}; give {name} an unused address",
+            address=address,
+            interface=interface,
+            name=resource.metadata.name,
+        )
 
 
 class NetworkWatcher:

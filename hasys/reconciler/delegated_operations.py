@@ -16,11 +16,13 @@ from anyio.abc import TaskGroup
 
 from hasys.api.schema.kinds import executor_of
 from hasys.api.schema.operation_validation import drilled_groups
+from hasys.api.schema.prose_fields import get_prose
 from hasys.config import CONFIG_VARIABLE
 from hasys.model.errors import HasysError
+from hasys.model.text import concat, msg
 from hasys.reconciler.drills import DrillInconclusive
 from hasys.reconciler.process_restart import ProcessRestarter
-from hasys.reconciler.store_client import AgentReport
+from hasys.reconciler.store_client import AgentReport, set_reported_prose
 from hasys.resources import fence_agent
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application import output_files, script_runner
@@ -100,7 +102,7 @@ class CommandExecutor:
             try:
                 result = await self._execute_once(name, spec)
             except OSError as e:  # Usually a full disk, which must not crash the agent.
-                result = pb.RunResult(outcome=f"{e.filename or self._records.directory}: {e.strerror}")
+                result = _build_result(concat(e.filename or self._records.directory, ": ", e.strerror))
         await self._send_report(AgentReport(runs=(api_pb2.RunReport(operation=name, result=result),)))
 
     async def _execute_once(self, name: str, spec: pb.OperationSpec) -> pb.RunResult:
@@ -119,10 +121,26 @@ class CommandExecutor:
         """
         current_pid = self._restarter.pid_of(spec.role) if spec.type == pb.OperationSpec.RestartProcess else 0
         if current_pid and current_pid != pid:
-            return pb.RunResult(outcome=f"pid {pid} ended, pid {current_pid} took over", exited=True)
+            return _build_result(
+                msg(
+                    "agent.process_replaced",
+                    "pid {old_pid} exited and was replaced by pid {new_pid}",
+                    old_pid=pid,
+                    new_pid=current_pid,
+                ),
+                exited=True,
+            )
         if drilled_groups(spec):
-            return pb.RunResult(outcome=f"it was interrupted: the agent of {self._node} ended")
-        return pb.RunResult(outcome="the agent ended while it ran: how it ended is not known")
+            return _build_result(
+                msg(
+                    "agent.drill_agent_exited",
+                    "the drill was interrupted because the agent on {node} exited",
+                    node=self._node,
+                )
+            )
+        return _build_result(
+            msg("agent.operation_result_unknown", "the agent exited during the operation; the result is unknown")
+        )
 
     async def _dispatch(self, name: str, spec: pb.OperationSpec) -> pb.RunResult:
         if spec.type == pb.OperationSpec.Fence:
@@ -133,11 +151,11 @@ class CommandExecutor:
             return await self._run_drill(spec)
         if spec.type == pb.OperationSpec.Run:
             return await self._run_command(name, spec)
-        log.warning("%s restarts the %s", spec.actor, spec.role)
+        log.warning("%s is restarting the %s", spec.actor, spec.role)
         try:
-            return pb.RunResult(outcome=await self._restarter.restart(spec.role), exited=True)
+            return _build_result(await self._restarter.restart(spec.role), exited=True)
         except HasysError as e:
-            return pb.RunResult(outcome=str(e))
+            return _build_result(str(e))
 
     async def _run_verify(self, spec: pb.OperationSpec) -> pb.RunResult:
         """Compare a group's replicas inside the agent, because only the agent talks to the directory worker."""
@@ -145,10 +163,14 @@ class CommandExecutor:
             with anyio.fail_after(spec.timeout.ToNanoseconds() / 1e9 or DEFAULT_TIMEOUT_SECONDS):
                 is_identical, details = await self._verify(spec.command[3])
         except TimeoutError:
-            return pb.RunResult(outcome="it takes longer: it goes on, and what differs becomes an event")
+            return _build_result(
+                msg("agent.verify_continues", "timed out; the comparison continues and reports differences as events")
+            )
         except HasysError as e:
-            return pb.RunResult(outcome=str(e), exited=True, exit_code=1, output=str(e))
-        return pb.RunResult(outcome="compared", exited=True, exit_code=0 if is_identical else 1, output=details)
+            return _build_result(str(e), exited=True, exit_code=1, output=str(e))
+        return _build_result(
+            msg("agent.verify_finished", "compared"), exited=True, exit_code=0 if is_identical else 1, output=details
+        )
 
     async def _run_drill(self, spec: pb.OperationSpec) -> pb.RunResult:
         """Run a drill, and store its report in the groups before the operation ends."""
@@ -157,20 +179,21 @@ class CommandExecutor:
                 drilled_groups(spec), spec.timeout.ToNanoseconds() / 1e9 or DEFAULT_TIMEOUT_SECONDS
             )
         except DrillInconclusive as e:
-            return pb.RunResult(outcome=str(e))
+            return _build_result(str(e))
         except HasysError as e:
-            return pb.RunResult(outcome=str(e), exited=True, exit_code=1)
+            return _build_result(str(e), exited=True, exit_code=1)
         await self._send_report(AgentReport(drills=(result,)))
-        return pb.RunResult(outcome=result.trouble or "proven", exited=True, exit_code=1 if result.trouble else 0)
+        outcome = get_prose(result, "trouble") or msg("agent.drill_passed", "passed")
+        return _build_result(outcome, exited=True, exit_code=1 if result.trouble else 0)
 
     async def _run_fence_agent(self, spec: pb.OperationSpec) -> pb.RunResult:
         log.warning("fencing %s: %s", spec.node, spec.reason)
         try:
             outcome = await fence_agent.fence(spec.fencing)
         except fence_agent.FenceFailed as e:
-            log.error("%s is not fenced: %s", spec.node, e)
-            return pb.RunResult(outcome=str(e), exited=True, exit_code=1)
-        return pb.RunResult(outcome=outcome, exited=True)
+            log.error("cannot fence %s: %s", spec.node, e)
+            return _build_result(str(e), exited=True, exit_code=1)
+        return _build_result(outcome, exited=True)
 
     async def _run_command(self, name: str, spec: pb.OperationSpec) -> pb.RunResult:
         log.warning("%s runs %s as %s", spec.actor, list(spec.command), spec.user or "root")
@@ -182,13 +205,13 @@ class CommandExecutor:
                 command, Cgroup(self._cgroup.path / f"run.{name}"), output_files.pipe_path(file), timeout
             )
         except HasysError as e:
-            return pb.RunResult(outcome=str(e))
+            return _build_result(str(e))
         finally:
             self._outputs.drain(file)
             output_tail = output_files.tail(file)
             self._outputs.remove(file)
         exited = result.code is not None
-        return pb.RunResult(outcome=result.cause, exited=exited, exit_code=result.code or 0, output=output_tail)
+        return _build_result(result.cause, exited=exited, exit_code=result.code or 0, output=output_tail)
 
     async def _send_report(self, report: AgentReport) -> None:
         """Send a report, retrying until it is accepted or permanently refused."""
@@ -198,8 +221,14 @@ class CommandExecutor:
                     log.warning("result refused: %s", line)
                 return
             except HasysError as e:
-                log.info("a result is not reported yet: %s", e)
+                log.info("cannot report a result yet: %s", e)
                 await anyio.sleep(REPORT_RETRY_SECONDS)
+
+
+def _build_result(outcome: str, *, exited: bool = False, exit_code: int = 0, output: str = "") -> pb.RunResult:
+    result = pb.RunResult(exited=exited, exit_code=exit_code, output=output)
+    set_reported_prose(result, outcome=outcome)
+    return result
 
 
 def _resolve_argv(argv: Sequence[str]) -> tuple[str, ...]:

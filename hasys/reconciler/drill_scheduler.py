@@ -13,6 +13,7 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 import anyio
 
 from hasys.api.schema.kinds import Ref
+from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_conversion import event_time, seconds, seconds_of
 from hasys.model.errors import HasysError
 from hasys.model.placement_records import NodeState, Phase
@@ -86,8 +87,10 @@ class DrillScheduler:
                 result.began.CopyFrom(event_time())
             await self._report(AgentReport(drills=(result,)))
         except HasysError as e:  # The status shows that the drill is overdue.
-            log.warning("%s: no drill: %s", name, e)
+            log.warning("%s: the drill did not run: %s", name, e)
             return
         self._attempted_at.pop(name)
         reason, took = ("DrillFailed", None) if result.trouble else ("DrillPassed", seconds(result.took))
-        self._record_event(reason, Ref("Group", "", name), group.status.assignment.epoch, result.trouble, took)
+        self._record_event(
+            reason, Ref("Group", "", name), group.status.assignment.epoch, get_prose(result, "trouble"), took
+        )

@@ -22,13 +22,16 @@ from anyio import to_thread
 from anyio.abc import Process
 
 from hasys.api.schema.kinds import kind_name, wrap
+from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_conversion import duration, event_time
 from hasys.drill import agent_messages
 from hasys.drill.clone import CLONE_SUBDIR
 from hasys.model import cluster_level
 from hasys.model.errors import HasysError, Refused
+from hasys.model.text import concat, msg
 from hasys.reconciler.cache import ObjectCache
 from hasys.reconciler.replicas.directory.worker_supervisor import ReplicaChanged
+from hasys.reconciler.store_client import set_reported_prose
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.drill_behavior import drill_obstacle
 from hasys.resources.postgresql import backup_mode
@@ -93,7 +96,9 @@ class DrillCoordinator:
         self._cgroup = Cgroup(base_cgroup.path / DIRECTORY_NAME)
         self._directory = run_dir / DIRECTORY_NAME
         self._clone_list = data_dir / "drill.json"
-        self._interrupted_message = f"it was interrupted: its processes on {node} were ended"
+        self._interrupted_message = msg(
+            "agent.drill_killed", "the drill was interrupted because its processes on {node} were terminated", node=node
+        )
         self._lock = anyio.Lock()
         self._running: Drill | None = None
         self._ready = anyio.Event()
@@ -102,7 +107,12 @@ class DrillCoordinator:
     def preempt(self, group: str) -> None:
         """Abort any running drill because ``group`` is starting on this node. This does not block."""
         if (running := self._running) is not None and not running.abort_reason:
-            running.abort_reason = f"{group} starts on {self._node}: the drill made way"
+            running.abort_reason = msg(
+                "agent.drill_preempted",
+                "the drill was aborted because {group} is starting on {node}",
+                group=group,
+                node=self._node,
+            )
             self._cgroup.kill()
             running.scope.cancel()
 
@@ -113,7 +123,7 @@ class DrillCoordinator:
         groups.
         """
         if self._lock.locked():
-            raise Refused(f"another drill runs on {self._node}")
+            raise Refused(msg("agent.drill_busy", "another drill is running on {node}", node=self._node))
         async with self._lock:
             drill, result = self._prepare(groups), pb.DrillReport()
             self._running = drill
@@ -161,15 +171,23 @@ class DrillCoordinator:
                 await anyio.sleep(pause)
             await to_thread.run_sync(self._clone_list.unlink)
         except OSError as e:
-            log.warning("clones of a drill are left in %s: %s", ", ".join(paths), e)
+            log.warning("cannot remove the drill's clones in %s: %s", ", ".join(paths), e)
 
     # ------------------------------------------------------------ preparation
     def _prepare(self, groups: Sequence[str]) -> Drill:
         """Check the groups and collect their objects. Raises ``Refused`` if they cannot be drilled here."""
         if not self._cache.synced:
-            raise Refused(f"{self._node} does not know the groups yet")
+            raise Refused(
+                msg(
+                    "agent.drill_cache_not_synced",
+                    "{node} has not received the groups from the store yet",
+                    node=self._node,
+                )
+            )
         if self._cache.level < cluster_level.DRILLS:
-            raise Refused(cluster_level.unsupported_message("a drill", cluster_level.DRILLS))
+            raise Refused(
+                cluster_level.unsupported_message(msg("agent.drill_feature", "a drill"), cluster_level.DRILLS)
+            )
         objects: list[pb.Object] = []
         directories: dict[str, str] = {}
         groups = self._with_dependencies(groups)
@@ -206,17 +224,39 @@ class DrillCoordinator:
         """Raise ``Refused`` if the group cannot be drilled on this node."""
         group = self._cache.groups.get(name)
         if group is None:
-            raise Refused(f"group {name} does not exist")
+            raise Refused(msg("agent.drill_group_missing", "group {name} does not exist", name=name))
         if group.spec.mode == pb.GroupSpec.Farm:
-            raise Refused(f"{name} is a farm, which runs on all of its nodes: there is nothing to drill")
+            raise Refused(
+                msg(
+                    "agent.drill_farm",
+                    "cannot drill {name}: it is a farm, which already runs on all of its nodes",
+                    name=name,
+                )
+            )
         if self._node not in [node.name for node in group.spec.nodes]:
-            raise Refused(f"{self._node} is not one of the nodes of {name}")
+            raise Refused(
+                msg("agent.drill_foreign_node", "{node} is not a node of group {name}", node=self._node, name=name)
+            )
         if self._node in (group.status.assignment.node, group.status.assignment.previous_node):
-            raise Refused(f"{name} is on {self._node}: a drill needs a node that does not have it")
+            raise Refused(
+                msg(
+                    "agent.drill_on_active",
+                    "{name} is on {node}; run the drill on a node that does not hold the group",
+                    name=name,
+                    node=self._node,
+                )
+            )
         for resource in self._cache.resources(name).values():
             if obstacle := drill_obstacle(resource):
                 raise Refused(
-                    f"{name} cannot be drilled, because of {kind_name(resource)} {resource.metadata.name}: {obstacle}"
+                    msg(
+                        "agent.drill_obstacle",
+                        "cannot drill {group} because of {kind} {resource_name}: {reason}",
+                        group=name,
+                        kind=kind_name(resource),
+                        resource_name=resource.metadata.name,
+                        reason=obstacle,
+                    )
                 )
 
     # ------------------------------------------------------------ execution
@@ -226,8 +266,15 @@ class DrillCoordinator:
             await self._execute(drill)
         timed_out = scope.cancelled_caught
         if timed_out and not drill.report.HasField("began"):
-            raise Refused(f"the clone of its data took longer than {timeout:g} s")
-        drill.report.trouble = f"it took longer than {timeout:g} s" if timed_out else _describe_failure(drill.report)
+            raise Refused(
+                msg("agent.drill_clone_timeout", "cloning the data timed out after {seconds:g} s", seconds=timeout)
+            )
+        trouble = (
+            msg("agent.drill_timeout", "timed out after {seconds:g} s", seconds=timeout)
+            if timed_out
+            else _describe_failure(drill.report)
+        )
+        set_reported_prose(drill.report, trouble=trouble)
         return drill.report
 
     async def _execute(self, drill: Drill) -> None:
@@ -280,9 +327,14 @@ class DrillCoordinator:
                 except ReplicaChanged as e:
                     if not remaining:
                         raise Refused(
-                            f"its files change faster than they are cloned ({e}): try at a quieter time"
+                            msg(
+                                "agent.drill_files_changing",
+                                "the files change faster than they can be cloned ({error}); retry when the "
+                                "load is lower",
+                                error=e,
+                            )
                         ) from None
-        raise AssertionError("the last pass ends it")
+        raise AssertionError("the last attempt returns or raises")
 
     async def _clone_database(self, database: BaseBackup, paths: Sequence[str]) -> float:
         """Clone a PostgreSQL replica and return the age of the data in seconds.
@@ -332,7 +384,7 @@ def _make_pass_runner(process: Process) -> Callable[[], Awaitable[None]]:
         assert process.stdin is not None
         await process.stdin.send(b"\n")
         if not isinstance(await anext(messages, None), agent_messages.Cloned):
-            raise Refused("its directories could not be cloned")
+            raise Refused(msg("agent.drill_clone_failed", "cannot clone the directories"))
 
     return run_pass
 
@@ -351,15 +403,20 @@ async def _read_messages(process: Process) -> AsyncIterator[agent_messages.Drill
 
 
 def _to_proto_step(step: agent_messages.Step) -> pb.DrillStep:
-    return pb.DrillStep(
-        group=step.group, kind=step.kind, name=step.name, outcome=step.outcome, took=duration(step.seconds),
-        message=step.message,
-    )  # fmt: skip
+    result = pb.DrillStep(
+        group=step.group, kind=step.kind, name=step.name, outcome=step.outcome, took=duration(step.seconds)
+    )
+    set_reported_prose(result, message=step.message)
+    return result
 
 
 def _describe_failure(result: pb.DrillReport) -> str:
     """Describe the first step of the drill that failed, or return "" if none did."""
     failed = next((step for step in result.steps if step.outcome == agent_messages.Outcome.FAILED), None)
     if failed is not None:
-        return f"{failed.group}/{failed.name}: {failed.message or 'it did not come up'}"
+        return concat(
+            f"{failed.group}/{failed.name}",
+            ": ",
+            get_prose(failed, "message") or msg("agent.drill_step_not_started", "failed to start"),
+        )
     return ""

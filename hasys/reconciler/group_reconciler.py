@@ -21,6 +21,7 @@ from hasys.guard.protocol import DEFAULT_UNMOUNT_SECONDS, Plan
 from hasys.model.errors import HasysError
 from hasys.model.farm_names import is_instance
 from hasys.model.log_format import set_log_context
+from hasys.model.text import msg
 from hasys.placement import start_order
 from hasys.placement.start_order import Step
 from hasys.reconciler.desired_role import DesiredRole, DesiredState, compute_desired_state
@@ -180,10 +181,10 @@ class GroupReconciler:
         """
         runner = self._runners.get(name)
         if runner is None or runner.stopping or not runner.started:
-            raise TemporaryError(f"{name} does not run here now")
+            raise TemporaryError(msg("agent.resource_not_running", "{name} is not running on this node", name=name))
         runner.stop(force=False)
         self._context.wake(self.name)
-        return f"{name} is stopped and started again"
+        return msg("agent.resource_restarting", "restarting {name}", name=name)
 
     async def _reconcile(self) -> float | None:
         context = self._context
@@ -387,7 +388,10 @@ class GroupReconciler:
         )
         for runner in failed:
             if self._is_restarting:
-                runner.driver.set_state(State.STOPPING, "the group restarts because its directory failed")
+                runner.driver.set_state(
+                    State.STOPPING,
+                    msg("agent.restart_after_directory_failure", "restarting the group because its directory failed"),
+                )
             else:
                 runner.start()
 

@@ -8,11 +8,13 @@ from dataclasses import replace
 from hasys.api.schema.kinds import Ref, Resource
 from hasys.model import cluster_level
 from hasys.model.placement_records import Phase, boot_hash
+from hasys.model.text import concat, msg
 from hasys.placement import start_order
 from hasys.placement.start_order import Progress, Step
 from hasys.reconciler.fence_plan_builder import ref_of
 from hasys.reconciler.node_context import NodeContext
 from hasys.reconciler.resource_runner import ResourceRunner
+from hasys.reconciler.store_client import set_reported_prose
 from hasys.resources.driver import ResourceCondition, State
 from hasys.v1 import objects_pb2 as pb
 
@@ -60,7 +62,9 @@ class GroupReporter:
             if runner.progress is Progress.WAITING and not runner.stopping:
                 condition = ResourceCondition(message=start_order.explain_wait(name, steps) if should_run else "")
             elif condition.state is State.STARTING and not permitted:
-                condition = replace(condition, message="waiting for the guard's permit", probing=False)
+                condition = replace(
+                    condition, message=msg("agent.waiting_for_permit", "waiting for the guard's permit"), probing=False
+                )
             self._report_resource(resource, condition, epoch, generation=runner.resource.metadata.generation)
 
     def report_interruptions(self, epoch: int, runners: Mapping[str, ResourceRunner]) -> None:
@@ -90,7 +94,9 @@ class GroupReporter:
         if down:
             condition = required[down[0]].driver.condition
             state = State.STOPPING if required[down[0]].stopping else condition.state
-            cause = f"{down[0]} is {state.value}" + (f": {condition.message}" if condition.message else "")
+            cause = msg("agent.resource_state", "{resource} is {state}", resource=down[0], state=state.value) + (
+                concat(": ", condition.message) if condition.message else ""
+            )
             self._context.reporter.record_event("GroupInterrupted", group, epoch, cause)
         else:
             self._context.reporter.record_event("GroupRestored", group, epoch, "")
@@ -114,7 +120,9 @@ class GroupReporter:
 
         It can restart only at a later epoch.
         """
-        cause = f"the guard gave up epoch {epoch}: its lease ended or was revoked"
+        cause = msg(
+            "agent.epoch_fenced", "the guard fenced epoch {epoch}: the lease expired or was revoked", epoch=epoch
+        )
         if self._fenced_epoch != epoch:
             self._fenced_epoch = epoch
             self._context.reporter.record_event("Fenced", Ref("Group", "", self._group), epoch, cause)
@@ -142,7 +150,6 @@ class GroupReporter:
             node=self._context.node,
             epoch=epoch,
             state=condition.state.value,
-            message=condition.message,
             observed_generation=generation or resource.metadata.generation,
             restarts=condition.restarts,
             output=condition.output,
@@ -150,9 +157,9 @@ class GroupReporter:
             exit_code=condition.exit_code or 0,
             gone=gone,
             servers=condition.servers,
-            move_blocker=condition.move_blocker,
             probing=condition.probing or None,
             degraded=degraded and self._context.cache.level >= cluster_level.DEGRADED_RESOURCES,
             boot=boot_hash(self._context.guard.boot_id) if self._context.cache.level >= cluster_level.FARMS else 0,
         )
+        set_reported_prose(status, message=condition.message, move_blocker=condition.move_blocker)
         self._context.reporter.set_status(ref_of(resource), status, resource.status)

@@ -11,6 +11,7 @@ from anyio import to_thread
 from hasys.guard.client import ReleaseBlocked
 from hasys.guard.fence_plan_entries import AnyAddress, CgroupEntry, FuseEntry
 from hasys.model.farm_names import node_of
+from hasys.model.text import msg
 from hasys.reconciler.fence_plan_builder import planned_mounts, ref_of
 from hasys.reconciler.node_context import NodeContext
 from hasys.resources.driver import MountTarget
@@ -55,8 +56,12 @@ class GroupReleaser:
             await to_thread.run_sync(mount_points.abort, fuse_mounts)
         for assigned in removed:
             if not expected and assigned.address in virtual_ips:
-                cause = (
-                    f"{assigned.address}/{assigned.prefix} was on {assigned.interface}, which does not have the group"
+                cause = msg(
+                    "agent.foreign_address",
+                    "{address}/{prefix} was on {interface} although this node does not run the group",
+                    address=assigned.address,
+                    prefix=assigned.prefix,
+                    interface=assigned.interface,
                 )
                 context.reporter.record_event("ForeignAddressRemoved", ref_of(virtual_ips[assigned.address]), 0, cause)
         await self._remove_foreign(planned_mounts(plan))
@@ -65,7 +70,7 @@ class GroupReleaser:
         try:
             await context.guard.release(self._group, epoch)
         except ReleaseBlocked as entry:
-            log.warning("%s: not released: %s", self._group, entry)
+            log.warning("%s: cannot release the group: %s", self._group, entry)
             return str(entry)
         return ""
 

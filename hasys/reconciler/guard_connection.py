@@ -31,6 +31,7 @@ from hasys.guard.fence_plan_entries import Address
 from hasys.guard.protocol import Plan, StandbyGroup, StoreEndpoint
 from hasys.model.errors import HasysError
 from hasys.model.network_faults import InterfaceFault
+from hasys.model.text import msg
 
 log = logging.getLogger(__name__)
 
@@ -174,7 +175,7 @@ class GuardConnection:
             except GuardUnavailable:
                 return
             except HasysError as e:
-                log.warning("guard: not told of the networks yet: %s", e)
+                log.warning("guard: cannot send the network faults yet: %s", e)
                 await anyio.sleep(RESEND_SECONDS)
 
     async def set_serving(self, group: str, epoch: int, ready: bool) -> None:
@@ -194,7 +195,7 @@ class GuardConnection:
             except (GuardUnavailable, StaleEpoch):  # Resent on reconnect, or an event reports that the epoch ended.
                 pass
             except HasysError as e:
-                log.warning("guard: not told whether %s serves: %s", group, e)
+                log.warning("guard: cannot report whether %s is serving: %s", group, e)
 
     def leader_uptime(self) -> float:
         """Return the seconds for which a leader has responded without interruption, or 0 if none does."""
@@ -254,7 +255,9 @@ class GuardConnection:
 
     def _require_client(self) -> GuardClient:
         if self._client is None:
-            raise GuardUnavailable("guard: not connected: is 'hasys guard run' running?")
+            raise GuardUnavailable(
+                msg("agent.guard_not_connected", "not connected to the guard; is 'hasys guard run' running?")
+            )
         return self._client
 
     def _on_connect(self, client: GuardClient, snapshot: GuardSnapshot) -> None:

@@ -15,10 +15,11 @@ from google.protobuf.timestamp_pb2 import Timestamp
 from hasys.api.schema.kinds import Ref
 from hasys.guard.client import FenceReport, OverrideReport
 from hasys.model import compat, event_catalog
+from hasys.model.text import msg
 from hasys.reconciler.guard_connection import GuardConnection
 from hasys.reconciler.split_brain_record import SplitBrainRecorder
 from hasys.reconciler.state_sender_base import ChangeSender
-from hasys.reconciler.store_client import AgentReport
+from hasys.reconciler.store_client import AgentReport, set_reported_prose
 from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger(__name__)
@@ -37,7 +38,7 @@ class GuardReporter(ChangeSender):
         node: str,
         recorder: SplitBrainRecorder | None = None,
     ) -> None:
-        super().__init__("what the guard has to say is not reported yet")
+        super().__init__("cannot forward the guard's reports yet")
         self._guard = guard
         self._report = report
         self._node = node
@@ -67,35 +68,48 @@ class GuardReporter(ChangeSender):
         try:
             await to_thread.run_sync(self._recorder.write, report)
         except OSError as e:
-            log.warning("%s: not kept aside: %s", path, e.strerror)
+            log.warning("%s: cannot write the split-brain record: %s", path, e.strerror)
             return report
-        return replace(report, cause=f"{report.cause}; what ran there meanwhile: {path} on {self._node}")
+        return replace(
+            report,
+            cause=msg(
+                "agent.split_brain_record",
+                "{cause}; a record of what ran is in {path} on {node}",
+                cause=report.cause,
+                path=path,
+                node=self._node,
+            ),
+        )
 
     def _override_event(self, report: OverrideReport) -> pb.Event:
         reason = "OathSworn" if report.begun else "OathEnded"
-        return pb.Event(
+        event = pb.Event(
             type=event_catalog.get_reason(reason).severity.value,
             reason=reason,
-            message=event_catalog.format_message(reason, group=report.group, node=self._node, cause=report.cause),
             actor=f"agent/{self._node}",
             node=self._node,
             regarding=Ref("Group", "", report.group).key(),
             epoch=report.epoch,
             time=Timestamp(seconds=int(report.time), nanos=int(report.time % 1 * 1e9)),
         )
+        message = event_catalog.format_message(reason, group=report.group, node=self._node, cause=report.cause)
+        set_reported_prose(event, message=message)
+        return event
 
 
 def note_to_event(note: FenceReport, node: str) -> pb.Event:
     """Convert a note from the guard of ``node`` to an event."""
     # A newer guard may have more reasons.
     definition = event_catalog.CATALOG.get(note.reason, event_catalog.get_reason("GuardFenced"))
-    return pb.Event(
+    event = pb.Event(
         type=definition.severity.value,
         reason=definition.name,
-        message=event_catalog.format_message(definition.name, group=note.groups, node=node, cause=note.cause),
         actor=f"guard/{node}",
         node=node,
         regarding=Ref("Node", "", node).key(),
         epoch=note.epoch,
         time=Timestamp(seconds=int(note.time), nanos=int(note.time % 1 * 1e9)),
     )
+    message = event_catalog.format_message(definition.name, group=note.groups, node=node, cause=note.cause)
+    set_reported_prose(event, message=message)
+    return event

@@ -24,6 +24,7 @@ from hasys.guard import client as guard_client
 from hasys.linux import memory_lock, procfs
 from hasys.linux.sd_notify import Notifier
 from hasys.model.log_format import log_to_stderr
+from hasys.model.text import msg
 from hasys.monitors.agent_state import AgentState
 from hasys.monitors.hasys_processes import list_own_processes
 from hasys.monitors.load_balancer_checks import BackendChecker
@@ -106,7 +107,12 @@ async def _main(config: NodeConfig) -> None:
         tasks.start_soon(run_until_cancelled, "runs", lambda: agent.command_executor.run(store.watch_operations()))
         memory_lock.tune_collector()
     if not stop_requested.is_set():
-        raise UnexpectedExit("the agent ended without being asked: what a resource or a monitor awaits was cancelled")
+        raise UnexpectedExit(
+            msg(
+                "agent.unexpected_exit",
+                "the agent exited unexpectedly: a task that a resource or monitor was awaiting was cancelled",
+            )
+        )
 
 
 class Agent:
@@ -337,7 +343,7 @@ class Agent:
         self.standby_sender.notify()
         for name in self.cache.apply(cached):
             self.queue.wake(name)
-        log.warning("no store answers: %d groups as last known", len(self.cache.groups))
+        log.warning("no store is reachable; loaded %d groups from the disk cache", len(self.cache.groups))
 
     async def _watch_store(self) -> None:
         """Keep the cache in sync with the store, and wake the components that each change affects."""
@@ -368,7 +374,7 @@ class Agent:
                         self.guard.planned_groups() | self._groups_with_cgroups() | self._databases.restore(previous)
                     )
                     previous.clear()  # Free the memory, which this task would otherwise keep.
-                    log.info("store: %d groups known", len(self.cache.groups))
+                    log.info("store: received %d groups", len(self.cache.groups))
             self.readiness.notify()
             for name in affected:
                 self.queue.wake(name)
@@ -394,7 +400,7 @@ class Agent:
         """Restart a resource on behalf of a monitor. See :meth:`GroupReconciler.restart`."""
         reconciler = self._groups.get(group)
         if reconciler is None:
-            raise TemporaryError(f"{group} is not here now")
+            raise TemporaryError(msg("agent.group_not_here", "{group} is not running on this node", group=group))
         return reconciler.restart(resource)
 
     def _on_guard_change(self, group: str | None) -> None:
@@ -433,7 +439,7 @@ class Agent:
 async def _stop_on_signal(tasks: TaskGroup, stop_requested: anyio.Event) -> None:
     with anyio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
         async for number in signals:
-            log.info("%s: stopping; what runs stays and is adopted by the next agent", number.name)
+            log.info("%s: stopping; resources keep running and the next agent adopts them", number.name)
             stop_requested.set()
             tasks.cancel_scope.cancel()
             return

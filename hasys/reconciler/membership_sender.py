@@ -31,7 +31,7 @@ class MemberSender(ChangeSender):
     def __init__(
         self, cache: ObjectCache, guard: GuardConnection, set_servers: Callable[[Sequence[str]], None], local: Member
     ) -> None:
-        super().__init__("the guard does not know the members yet")
+        super().__init__("cannot send the member list to the guard yet")
         self._cache = cache
         self._guard = guard
         self._set_servers = set_servers
@@ -71,5 +71,5 @@ class MemberSender(ChangeSender):
         try:
             await self._guard.set_stores(stores, self._cache.level)
         except Refused as e:
-            log.warning("the guard keeps the stores of node.yaml: %s", e)
+            log.warning("the guard keeps using the stores in node.yaml: %s", e)
         self._last_sent = current

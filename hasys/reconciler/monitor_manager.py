@@ -15,9 +15,11 @@ from anyio.abc import TaskGroup
 
 from hasys.api.schema.kinds import Ref
 from hasys.api.schema.monitor_validation import monitor_type
+from hasys.api.schema.prose_fields import set_prose
 from hasys.api.schema.protobuf_conversion import seconds
 from hasys.model.errors import HasysError
 from hasys.model.farm_names import farm_of
+from hasys.model.text import msg
 from hasys.monitors.agent_state import AgentState
 from hasys.monitors.base import CheckContext
 from hasys.monitors.check_factory import CheckFactory, check_schedule, evaluation_policy, with_defaults
@@ -27,7 +29,7 @@ from hasys.monitors.monitor_state_machine import MonitorState, Verdict
 from hasys.monitors.task import MonitorCallbacks, MonitorTask
 from hasys.reconciler.cache import ObjectCache
 from hasys.reconciler.reporter import Reporter
-from hasys.reconciler.store_client import AgentReport, StoreClient
+from hasys.reconciler.store_client import AgentReport, StoreClient, set_reported_prose
 from hasys.resources import driver as resources_driver
 from hasys.resources.application.cgroup import AGENT_DIR, GROUPS_DIR, Cgroup
 from hasys.v1 import monitors_pb2 as mpb
@@ -149,13 +151,13 @@ class MonitorManager:
         metrics.monitors.extend(self._metrics.values())
         metrics.own.extend(self._deps.own_processes())
         metrics.addresses.update(self._deps.addresses())
-        metrics.unable.update(self._deps.standby_problems())
+        set_prose(metrics, unable=self._deps.standby_problems())
         metrics.seen = version = self._node_version()
         try:
             with anyio.fail_after(timeout):
                 await self._deps.store.report(AgentReport(metrics=metrics))
         except (HasysError, TimeoutError) as e:
-            log.debug("live figures not told: %s", e)
+            log.debug("cannot send the live metrics: %s", e)
             return False
         self._confirmed_version = version
         return True
@@ -237,14 +239,15 @@ class MonitorManager:
             self._deps.reporter.set_status(ref, idle, stored)
 
     def _to_result(self, verdict: Verdict, key: tuple[str, int, int]) -> mpb.MonitorResult:
-        return mpb.MonitorResult(
+        result = mpb.MonitorResult(
             state=verdict.state.value,
-            message=verdict.message,
             epoch=key[2],
             action=verdict.action.value if verdict.action is not None else "",
             restarts=verdict.restarts,
             observed_generation=key[1],
         )
+        set_reported_prose(result, message=verdict.message)
+        return result
 
     def _stored_result(self, ref: Ref) -> mpb.MonitorResult:
         monitor = self._deps.cache.monitors(ref.group).get(ref.name)
@@ -265,7 +268,7 @@ class MonitorManager:
     async def _restart(self, ref: Ref, epoch: int, spec: mpb.MonitorRestart, environment: Mapping[str, str]) -> str:
         """Run a monitor's restart action and describe the outcome. Raises ``HasysError`` if it fails."""
         if not await self._deps.request_permit(ref.group, epoch):
-            raise HasysError("the guard does not permit it now")
+            raise HasysError(msg("agent.restart_not_permitted", "the guard does not currently permit a restart"))
         if spec.resource:
             return self._deps.restart(ref.group, spec.resource)
         commands = MonitorCommandRunner(
@@ -276,10 +279,23 @@ class MonitorManager:
             with anyio.fail_after(timeout):
                 result = await commands.run(tuple(spec.command), user=spec.user or "root", env=environment)
         except TimeoutError:
-            raise HasysError(f"{spec.command[0]} did not end within {timeout:g} s") from None
+            raise HasysError(
+                msg(
+                    "agent.restart_command_timeout",
+                    "{command} timed out after {seconds:g} s",
+                    command=spec.command[0],
+                    seconds=timeout,
+                )
+            ) from None
         if result.exit_code != 0:
             lines = result.output.strip().splitlines()
             raise HasysError(
-                f"{spec.command[0]}: exit status {result.exit_code}" + (f": {lines[-1][:200]}" if lines else "")
+                msg(
+                    "agent.restart_command_failed",
+                    "{command}: exit status {status}",
+                    command=spec.command[0],
+                    status=result.exit_code,
+                )
+                + (f": {lines[-1][:200]}" if lines else "")
             )
-        return f"{spec.command[0]} ended well"
+        return msg("agent.restart_command_succeeded", "{command} succeeded", command=spec.command[0])

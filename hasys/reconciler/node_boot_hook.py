@@ -13,6 +13,7 @@ import anyio
 
 from hasys.config import CommonStart
 from hasys.model.errors import HasysError
+from hasys.model.text import concat
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application import output_files, script_runner
 from hasys.resources.application.cgroup import Cgroup
@@ -64,4 +65,4 @@ async def run_node_command(
     if result.code == 0:
         return ""
     last_line = output_files.last_line(file)
-    return f"{result.cause}{': ' + last_line if last_line else ''}"
+    return concat(result.cause, ": " + last_line if last_line else "")

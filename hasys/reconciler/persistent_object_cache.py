@@ -55,7 +55,7 @@ class DiskCache(ChangeSender):
     """Writes the object cache to disk whenever it changes."""
 
     def __init__(self, path: Path, cache: ObjectCache) -> None:
-        super().__init__("last known objects not kept", DEBOUNCE_SECONDS)
+        super().__init__("cannot update the disk cache", DEBOUNCE_SECONDS)
         self._path = path
         self._cache = cache
 
@@ -71,7 +71,9 @@ class DiskCache(ChangeSender):
         if self._cache.synced:
             return None  # A store responded in the meantime.
         if cached is None:
-            log.warning("no store answers and %s holds nothing: an oath would have nothing to run", self._path)
+            log.warning(
+                "no store is reachable and %s is empty; a quorum override would have nothing to run", self._path
+            )
         return cached
 
     async def _send(self) -> None:
@@ -81,7 +83,7 @@ class DiskCache(ChangeSender):
         try:
             await to_thread.run_sync(_write_file, self._path, self._serialize())
         except OSError as e:
-            log.warning("%s: last known objects not kept: %s", self._path, e.strerror)
+            log.warning("%s: cannot write the disk cache: %s", self._path, e.strerror)
 
     def _serialize(self) -> bytes:
         listing = api_pb2.ListResponse()

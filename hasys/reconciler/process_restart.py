@@ -12,6 +12,7 @@ import anyio
 
 from hasys.linux import syscalls
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 from hasys.util.role_lock import ProcessIdentity, RoleLock
 
 POLL_SECONDS = 0.05
@@ -43,10 +44,14 @@ class ProcessRestarter:
         lock = RoleLock(self._run_dir, role)
         old = lock.recorded_holder()
         if old is None:
-            raise Refused(f"no {role} runs here")
+            raise Refused(msg("agent.process_not_running", "no {process} is running on this node", process=role))
         if not self._is_supervised():
             raise Refused(
-                f"nothing would start the {role} again: neither systemd nor 'hasys node run' keeps it running"
+                msg(
+                    "agent.process_unsupervised",
+                    "cannot restart the {process}: it is not supervised by systemd or 'hasys node run'",
+                    process=role,
+                )
             )
         self._send(old, signal.SIGTERM)
         with anyio.move_on_after(RESTART_TIMEOUT_SECONDS):
@@ -56,8 +61,21 @@ class ProcessRestarter:
                     self._send(old, signal.SIGKILL)
                 await anyio.sleep(POLL_SECONDS)
             assert current is not None
-            return f"pid {old.pid} ended, pid {current.pid} took over"
-        raise Refused(f"pid {old.pid} was stopped, and no new {role} runs after {RESTART_TIMEOUT_SECONDS:g} s")
+            return msg(
+                "agent.process_replaced",
+                "pid {old_pid} exited and was replaced by pid {new_pid}",
+                old_pid=old.pid,
+                new_pid=current.pid,
+            )
+        raise Refused(
+            msg(
+                "agent.process_not_replaced",
+                "pid {pid} was stopped, but no new {process} started within {seconds:g} s",
+                pid=old.pid,
+                process=role,
+                seconds=RESTART_TIMEOUT_SECONDS,
+            )
+        )
 
     def _is_supervised(self) -> bool:
         by_systemd = "INVOCATION_ID" in os.environ

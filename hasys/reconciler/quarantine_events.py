@@ -12,7 +12,7 @@ from hasys.api.schema.kinds import Ref
 from hasys.model import event_catalog
 from hasys.model.errors import HasysError
 from hasys.reconciler.cache import ObjectCache
-from hasys.reconciler.store_client import AgentReport
+from hasys.reconciler.store_client import AgentReport, set_reported_prose
 from hasys.util.quarantine import Quarantine, QuarantineEntry
 from hasys.v1 import objects_pb2 as pb
 
@@ -49,7 +49,7 @@ class QuarantineReporter:
             try:
                 await self.report_new_entries()
             except (HasysError, OSError) as error:
-                log.info("quarantined data is not reported yet: %s", error)
+                log.info("cannot report quarantined data yet: %s", error)
 
     async def report_new_entries(self) -> None:
         """Send one event for each entry that has none. Raises ``HasysError`` and ``OSError``."""
@@ -69,12 +69,12 @@ class QuarantineReporter:
             reason.name, resource=origin.resource, node=self._node, entry=entry.id, path=entry.location,
             cause=origin.reason,
         )  # fmt: skip
-        return pb.Event(
+        event = pb.Event(
             type=reason.severity.value,
             reason=reason.name,
-            message=message,
             actor=f"agent/{self._node}",
             node=self._node,
             regarding=Ref(origin.kind, origin.group, origin.resource).key(),
-            cause=origin.reason,
         )
+        set_reported_prose(event, message=message, cause=origin.reason)
+        return event

@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable
 
 from hasys.config import NodeCommand
 from hasys.model.errors import HasysError
+from hasys.model.text import msg
 from hasys.reconciler.cache import ObjectCache
 from hasys.reconciler.state_sender_base import ChangeSender
 from hasys.resources.adoption_records import RuntimeRecords
@@ -36,7 +37,7 @@ class RebootHandler(ChangeSender):
         records: RuntimeRecords,
         callbacks: tuple[Callable[[NodeCommand], Awaitable[str]], Callable[[str], None]],
     ) -> None:
-        super().__init__("a request to reboot was not obeyed")
+        super().__init__("cannot carry out the reboot request")
         self._node = node
         self._spec = spec
         self._cache = cache
@@ -66,7 +67,7 @@ class RebootHandler(ChangeSender):
     async def _reboot(self, request: str) -> None:
         self._records.write(RECORD_GROUP, RECORD_NAME, {"request": request})
         if self._spec is None:
-            self._on_failure("node.yaml names no reboot command")
+            self._on_failure(msg("agent.no_reboot_command", "node.yaml has no reboot command"))
             return
         log.warning("rebooting: %s", " ".join(self._spec.command))
         try:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import logging
 import time
 from collections import deque
@@ -15,7 +16,7 @@ from hasys.api.schema.protobuf_conversion import duration
 from hasys.model import event_catalog
 from hasys.model.errors import HasysError, Refused
 from hasys.reconciler.state_sender_base import ChangeSender
-from hasys.reconciler.store_client import AgentReport, StoreClient
+from hasys.reconciler.store_client import AgentReport, StoreClient, set_reported_prose
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 
@@ -36,6 +37,15 @@ RATE_LIMIT_EVENTS, RATE_LIMIT_SECONDS = 5, 600.0
 ReportedStatus = pb.ResourceStatus | mpb.MonitorResult
 
 
+def _is_equal_except_codes(first: ReportedStatus, second: ReportedStatus) -> bool:
+    """Compare two statuses without their codes, which the leader omits if the object would become too large."""
+    if first.codes == second.codes:
+        return first == second
+    first = copy.deepcopy(first)
+    first.codes = second.codes
+    return first == second
+
+
 class Reporter(ChangeSender):
     """Queues statuses and events and sends them to the store.
 
@@ -43,7 +53,7 @@ class Reporter(ChangeSender):
     """
 
     def __init__(self, store: StoreClient, node: str, wall_clock: Callable[[], float] = time.time) -> None:
-        super().__init__("a report did not leave", DEBOUNCE_SECONDS)
+        super().__init__("cannot send a report", DEBOUNCE_SECONDS)
         self._store = store
         self._node = node
         self._wall_clock = wall_clock
@@ -64,7 +74,7 @@ class Reporter(ChangeSender):
         last = self._last_reported.get(ref, stored)
         if last.HasField("since"):
             status.since.CopyFrom(last.since)
-        if last == status:
+        if _is_equal_except_codes(last, status):
             return
         if (last.state, last.epoch) != (status.state, status.epoch):
             status.since.CopyFrom(self._now())
@@ -99,14 +109,13 @@ class Reporter(ChangeSender):
         event = pb.Event(
             type=definition.severity.value,
             reason=reason,
-            message=message,
             actor=f"agent/{self._node}",
             node=self._node,
             regarding=ref.key(),
             epoch=epoch,
             time=self._now(),
-            cause=cause,
         )
+        set_reported_prose(event, message=message, cause=cause)
         if took is not None:
             event.duration.CopyFrom(duration(round(max(0.0, took), 6)))
         self._events.append((anyio.current_time(), event))

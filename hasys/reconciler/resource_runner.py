@@ -9,6 +9,7 @@ from anyio.abc import TaskGroup
 
 from hasys.api.schema.kinds import Resource
 from hasys.model.errors import HasysError
+from hasys.model.text import msg
 from hasys.placement.start_order import Progress
 from hasys.resources.driver import Driver, State
 from hasys.v1 import objects_pb2 as pb
@@ -95,8 +96,8 @@ class ResourceRunner:
 
     def start(self) -> None:
         """Start the driver, or start it again after it has given up."""
-        assert not self.stopping, "a unit that stops is not started again"
-        assert self._idle.is_set(), "it runs already"
+        assert not self.stopping, "a stopping resource must not be started again"
+        assert self._idle.is_set(), "the driver is already running"
         self.started = True
         self._began_at = anyio.current_time()
         self._launch()
@@ -144,7 +145,10 @@ class ResourceRunner:
                 driver.set_state(State.FAILED, str(e))
             except Exception as e:
                 log.exception("%s: driver failed", self.resource.metadata.name)
-                driver.set_state(State.FAILED, f"internal error: {type(e).__name__}: {e}")
+                driver.set_state(
+                    State.FAILED,
+                    msg("agent.internal_error", "internal error: {type}: {output}", type=type(e).__name__, output=e),
+                )
         done.set()
 
     async def _stop(self, scope: anyio.CancelScope, previous_done: anyio.Event, done: anyio.Event) -> None:
@@ -164,7 +168,10 @@ class ResourceRunner:
                 self.driver.set_state(State.STOPPING, str(e))
             except Exception as e:
                 log.exception("%s: driver failed to stop", self.resource.metadata.name)
-                self.driver.set_state(State.STOPPING, f"internal error: {type(e).__name__}: {e}")
+                self.driver.set_state(
+                    State.STOPPING,
+                    msg("agent.internal_error", "internal error: {type}: {output}", type=type(e).__name__, output=e),
+                )
             await anyio.sleep(delay)
             delay = min(delay * 2, MAX_STOP_RETRY_SECONDS)
         self.gone = True

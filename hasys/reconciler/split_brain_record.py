@@ -19,9 +19,7 @@ from hasys.reconciler import persistent_object_cache
 from hasys.util.files import replace_file
 from hasys.v1 import objects_pb2 as pb
 
-FILE_HEADER = (
-    "# {group} ran on {node} beside the history that counts. What was written meanwhile lies on {node}'s disks.\n"
-)
+FILE_HEADER = "# {group} ran on {node} in a split brain. The data written during that time is on the disks of {node}.\n"
 
 
 class SplitBrainRecorder:

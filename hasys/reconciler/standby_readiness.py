@@ -101,7 +101,7 @@ class StandbyReadiness:
         try:
             return await self._preflight(dict(self._cache.resources(group)), mount_points)
         except Exception:  # A mere hint must not crash the agent.
-            log.exception("%s: nobody knows whether it could run here", group)
+            log.exception("%s: cannot determine whether the group could run on this node", group)
             return ""
 
     def _is_standby_for(self, group: pb.Group) -> bool:

@@ -7,11 +7,15 @@ from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass, field
 
 import anyio
+from google.protobuf.message import Message
 
 from hasys.api.client import Client
 from hasys.api.schema.errors import NotAMember, UnknownKind
 from hasys.api.schema.kinds import MEMBER_KINDS, Ref
+from hasys.api.schema.prose_fields import set_prose
 from hasys.model.errors import Unavailable, Unknown
+from hasys.model.log_format import one_line
+from hasys.store.limits import MAX_EVENT_BYTES
 from hasys.v1 import api_pb2
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
@@ -23,6 +27,8 @@ MAX_INTERVAL_FACTOR = 8
 REMOVED_RETRY_SECONDS = 5.0
 """The delay between connection attempts after this node was removed from the cluster. It may be added again."""
 WATCHED_KINDS = ("Group", "Node", "Fencing", "Cluster", "Event", *MEMBER_KINDS)
+MAX_MESSAGE_CHARS = 1_024
+"""The length to which the leader truncates a reported message."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,7 +101,9 @@ class StoreClient:
                 # does not know, so that kind can be omitted.
                 if e.kind not in kinds:
                     raise
-                log.warning("the leader's version knows no kind %s: left out until this agent restarts", e.kind)
+                log.warning(
+                    "the leader's version does not support kind %s; not watching it until this agent restarts", e.kind
+                )
                 kinds.remove(e.kind)
 
     def set_servers(self, servers: Sequence[str]) -> None:
@@ -125,7 +133,10 @@ class StoreClient:
         """Record whether this node has been removed from the cluster, and log each transition."""
         if removed and not self._is_removed:
             log.error(
-                "%s is no member of the cluster any more: stop hasys here and remove its folder, or add it again",
+                (
+                    "%s is no longer a member of the cluster; stop hasys on this node and remove its "
+                    "directory, or add it again"
+                ),
                 self._node,
             )
         elif self._is_removed and not removed:
@@ -167,6 +178,17 @@ class StoreClient:
             raise
         self.metrics_interval = self._client.spread = response.pause
         return list(response.refused)
+
+
+def set_reported_prose(message: Message, /, **texts: str) -> None:
+    """Set prose fields of a part of a report, with their codes, in the form in which the leader stores them.
+
+    An older leader escapes and truncates the texts without updating the codes, which would then no longer match. It
+    also counts the codes against the size limit of an event, so a large event is sent without them.
+    """
+    set_prose(message, **{name: one_line(text)[:MAX_MESSAGE_CHARS] for name, text in texts.items()})
+    if isinstance(message, pb.Event) and message.ByteSize() > MAX_EVENT_BYTES // 2:
+        message.ClearField("codes")
 
 
 def to_batch(response: api_pb2.WatchResponse) -> WatchBatch:

@@ -22,7 +22,7 @@ class StandbySender(ChangeSender):
     """Sends the Standby groups to the guard. Call ``notify`` when objects change or the guard connects."""
 
     def __init__(self, cache: ObjectCache, guard: GuardConnection, node: str) -> None:
-        super().__init__("the guard does not know yet what this node stands by for")
+        super().__init__("cannot send the list of Standby groups to the guard yet")
         self._cache = cache
         self._guard = guard
         self._node = node

@@ -89,7 +89,7 @@ class WorkQueue:
             log.warning("%s: %s", key, e)
             return self._backoff(failures), failures + 1
         except Exception:  # A bug must not affect the other groups, so retry this key.
-            log.exception("%s: reconciling failed", key)
+            log.exception("%s: reconciliation failed", key)
             return self._backoff(failures), failures + 1
 
     def _backoff(self, failures: int) -> float:

@@ -20,12 +20,13 @@ from anyio.abc import TaskGroup
 from hasys.api.schema.kinds import Ref
 from hasys.lease.wire import parse_secret
 from hasys.model.errors import HasysError, Refused
+from hasys.model.text import msg
 from hasys.reconciler.cache import ObjectCache
 from hasys.reconciler.fence_plan_builder import ref_of
 from hasys.reconciler.replicas.directory.message_conversion import find_async_nodes
 from hasys.reconciler.replicas.replica_record import ReplicaRecordClient
 from hasys.reconciler.reporter import Reporter
-from hasys.reconciler.store_client import StoreClient
+from hasys.reconciler.store_client import StoreClient, set_reported_prose
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application.cgroup import AGENT_DIR, HUNG_AFTER_SECONDS, REPLICAS_DIR, Cgroup
 from hasys.resources.application.output_files import OutputFiles
@@ -102,7 +103,14 @@ def derive_password(secret: Path, group: str, name: str) -> str:
     try:
         key = parse_secret(secret.read_bytes())
     except OSError as e:
-        raise Refused(f"{secret}: {e.strerror}: copies of a database live on nodes that vote") from None
+        raise Refused(
+            msg(
+                "agent.database_secret_unreadable",
+                "cannot read {path} ({error}); database replicas require a voting node",
+                path=secret,
+                error=e.strerror,
+            )
+        ) from None
     return hmac.digest(key, f"hasys copies 1\0{group}/{name}".encode(), "sha256").hex()
 
 
@@ -170,9 +178,19 @@ class ManagedReplica(ReplicaRecordClient):
                     except HasysError as e:
                         self._report_status(ReplicaStatus(ReplicaState.BROKEN, str(e)))
                     except Exception as e:  # Do not affect the other groups on this node.
-                        log.exception("%s of %s: it follows nobody", self.ref, self.ref.group)
+                        log.exception(
+                            "%s of %s: unexpected error while following the primary", self.ref, self.ref.group
+                        )
                         self._report_status(
-                            ReplicaStatus(ReplicaState.BROKEN, f"internal error: {type(e).__name__}: {e}")
+                            ReplicaStatus(
+                                ReplicaState.BROKEN,
+                                msg(
+                                    "agent.internal_error",
+                                    "internal error: {type}: {output}",
+                                    type=type(e).__name__,
+                                    output=e,
+                                ),
+                            )
                         )
                     await anyio.sleep(BROKEN_RETRY_SECONDS)
         finally:
@@ -247,7 +265,8 @@ class ManagedReplica(ReplicaRecordClient):
         self.on_change()
 
     def _report_status(self, replica_status: ReplicaStatus) -> None:
-        status = pb.CopyStatus(state=replica_status.state.value, message=replica_status.message)
+        status = pb.CopyStatus(state=replica_status.state.value)
+        set_reported_prose(status, message=replica_status.message)
         self._context.reporter.set_replica_status(self.ref, status)
 
     def _on_event(self, reason: str, cause: str) -> None:

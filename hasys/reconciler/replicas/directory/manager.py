@@ -9,6 +9,7 @@ import anyio
 
 from hasys.directories.listener import ReplicationListener
 from hasys.model.errors import HasysError, Refused
+from hasys.model.text import msg
 from hasys.reconciler.replicas.directory.message_conversion import DirectoryContext
 from hasys.reconciler.replicas.directory.worker_supervisor import RETRY_SECONDS, WorkerSupervisor
 from hasys.resources.driver import PermanentError
@@ -46,7 +47,7 @@ class DirectoryReplicaManager:
             try:
                 await ReplicationListener(local.run_dir).serve(local.addresses, local.port)
             except OSError as e:
-                log.warning("TCP port %d for replicated directories: %s", local.port, e)
+                log.warning("cannot listen on TCP port %d for replicated directories: %s", local.port, e)
                 await anyio.sleep(LISTEN_RETRY_SECONDS)
 
     def reconcile_standby(self, group: str) -> None:
@@ -95,14 +96,27 @@ class DirectoryReplicaManager:
         """Compare the replicas of a group. See :meth:`WorkerSupervisor.verify`."""
         worker = self._workers.get(group)
         if worker is None:
-            raise Refused(f"group {group} has no replicated directory here")
+            raise Refused(
+                msg(
+                    "agent_directory.none_in_group",
+                    "group {group} has no replicated directory on this node",
+                    group=group,
+                )
+            )
         return await worker.verify()
 
     def freeze(self, group: str) -> AbstractAsyncContextManager[float]:
         """Return a context that freezes the replica of a group. See :meth:`WorkerSupervisor.freeze`."""
         worker = self._workers.get(group)
         if worker is None:
-            raise Refused(f"{self._context.local.node} has no copy of the directories of {group}")
+            raise Refused(
+                msg(
+                    "agent_directory.no_replica",
+                    "{node} has no replica of the directories of {group}",
+                    node=self._context.local.node,
+                    group=group,
+                )
+            )
         return worker.freeze()
 
     async def suspend(self, group: str) -> None:
@@ -117,7 +131,7 @@ class DirectoryReplicaManager:
             try:
                 await worker.remove()
             except (HasysError, OSError, PermanentError) as e:
-                log.warning("%s: the worker of its directories: %s", worker.group, e)
+                log.warning("%s: cannot remove the directory worker: %s", worker.group, e)
                 await anyio.sleep(RETRY_SECONDS)
             else:
                 return

@@ -16,9 +16,10 @@ from hasys.directories.control_protocol import PeerStatus, Role, Settings, State
 from hasys.model import cluster_level
 from hasys.model.in_sync_set import Add, Begin, CopySet, Drop, GiveBack, Report, Settle
 from hasys.model.rates import parse_rate
+from hasys.model.text import concat, msg
 from hasys.reconciler.cache import ObjectCache
 from hasys.reconciler.reporter import Reporter
-from hasys.reconciler.store_client import StoreClient
+from hasys.reconciler.store_client import StoreClient, set_reported_prose
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.output_files import OutputFiles
 from hasys.resources.postgresql.interfaces import ReplicaState as DatabaseState
@@ -34,7 +35,10 @@ _STATE_BY_ROLE = {
     Role.ENDING: "Writing",
 }
 _Request = api_pb2.ChangeCopySetRequest
-NFS_RESTART_NOTICE = "clients of NFS lose their open files when the group moves, until it has stopped and started once"
+NFS_RESTART_NOTICE = msg(
+    "agent_directory.nfs_restart_needed",
+    "until the group is restarted once, NFS clients lose their open files when it moves",
+)
 """NFS clients identify files by inode number, and the numbers match on both nodes only after the next start."""
 
 
@@ -251,8 +255,10 @@ def to_replica_status(
     a Unix timestamp.
     """
     if state is None or not state.life:
-        reason = error or "its worker does not run"
-        return pb.CopyStatus(state="Broken", message=reason, directory=pb.DirectoryCopy())
+        reason = error or msg("agent_directory.worker_not_running", "the directory worker is not running")
+        status = pb.CopyStatus(state="Broken", directory=pb.DirectoryCopy())
+        set_reported_prose(status, message=reason)
+        return status
     metadata = state.notes if state.notes is not None and state.notes.copies.generation else None
     replica = pb.DirectoryCopy(
         life=state.life,
@@ -262,7 +268,9 @@ def to_replica_status(
         others={node: _to_peer_status(peer, now) for node, peer in state.nodes.items()},
         listed=state.listed,
     )
-    return pb.CopyStatus(state=_STATE_BY_ROLE.get(Role(state.role), "Broken"), message=error, directory=replica)
+    status = pb.CopyStatus(state=_STATE_BY_ROLE.get(Role(state.role), "Broken"), directory=replica)
+    set_reported_prose(status, message=error)
+    return status
 
 
 def describe_pending_change(state: State | None, desired: Settings | None) -> str:
@@ -294,7 +302,6 @@ def to_monitor_status(state: State | None, error: str, members: Mapping[str, str
 def _to_peer_status(peer: PeerStatus, now: float) -> pb.OtherCopy:
     message = pb.OtherCopy(
         in_step=peer.in_step,
-        why=peer.why,
         bytes_left=peer.bytes_left,
         files_left=peer.files_left,
         rate=float(f"{peer.rate:.3g}"),
@@ -303,6 +310,7 @@ def _to_peer_status(peer: PeerStatus, now: float) -> pb.OtherCopy:
         far=peer.far,
         current=peer.current,
     )
+    set_reported_prose(message, why=peer.why)
     if peer.until:
         message.until.CopyFrom(_to_timestamp(peer.until))
     if peer.since:
@@ -344,7 +352,16 @@ def membership_events(
     if before is None or after is None or answer.refused or before.begun != after.begun:
         return
     for node in sorted(after.members.keys() - before.members.keys()):
-        yield "PartnerJoined", after.epoch, f"{node} has everything, and may take over"
+        yield (
+            "PartnerJoined",
+            after.epoch,
+            msg("agent_directory.replica_in_sync", "{node} is in sync and can take over", node=node),
+        )
     for node in sorted(before.members.keys() - after.members.keys()):
         reason = nodes[node].why if node in nodes else ""
-        yield "PartnerDropped", after.epoch, f"{node} is left behind" + (f": {reason}" if reason else "")
+        yield (
+            "PartnerDropped",
+            after.epoch,
+            msg("agent_directory.replica_dropped", "{node} is no longer in sync", node=node)
+            + (concat(": ", reason) if reason else ""),
+        )

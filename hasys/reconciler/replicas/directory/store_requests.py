@@ -13,6 +13,7 @@ from pathlib import Path
 import anyio
 from anyio import to_thread
 
+from hasys.api.schema.prose_fields import get_prose
 from hasys.directories import control_protocol
 from hasys.directories.control_protocol import Role, State
 from hasys.directories.storage.local_replica import marker_file
@@ -28,6 +29,7 @@ from hasys.model.in_sync_set import (
     Settle,
     resolve_divergence,
 )
+from hasys.model.text import msg
 from hasys.reconciler.fence_plan_builder import ref_of
 from hasys.reconciler.replicas.directory import message_conversion
 from hasys.reconciler.replicas.directory.message_conversion import DirectoryContext
@@ -95,7 +97,10 @@ class StoreRequestHandler:
         is_overridden = context.is_overridden(self._group)
         if is_overridden or (context.local.is_two_node and not context.has_leader()):
             if isinstance(change, Begin) and not is_overridden and self._give_back_marker.exists():
-                reason = "the group was on its way to the other node: it begins when both see each other"
+                reason = msg(
+                    "agent_directory.move_pending",
+                    "the group was moving to the other node; it starts when the nodes can reach each other",
+                )
                 return control_protocol.StoreReply(query.number, refused=reason)
             self._may_have_local_changes = True
             return control_protocol.StoreReply(query.number, alone=True)
@@ -109,9 +114,11 @@ class StoreRequestHandler:
             if context.local.can_take_over and isinstance(change, Drop | Report) and not response.refused:
                 response = await self._settle(in_sync_set_of(response.copies), epoch)
         except HasysError as e:
-            log.info("%s: the set of copies: %s", self._group, e)
+            log.info("%s: cannot change the in-sync set: %s", self._group, e)
             return control_protocol.StoreReply(query.number)
-        answer = control_protocol.StoreReply(query.number, in_sync_set_of(response.copies), response.refused)
+        answer = control_protocol.StoreReply(
+            query.number, in_sync_set_of(response.copies), get_prose(response, "refused")
+        )
         if isinstance(change, Begin) and await self._must_wait(change, answer, epoch):
             return control_protocol.StoreReply(query.number)
         if isinstance(change, Begin | Report) and not response.refused:
@@ -189,7 +196,9 @@ class StoreRequestHandler:
         if context.leader_uptime() > PEER_REPORT_SECONDS and resolve_divergence(record, metadata) is record:
             self.wait_reason = ""
             return False
-        self.wait_reason = "it begins when it is known whether the other node wrote alone"
+        self.wait_reason = msg(
+            "agent_directory.waiting_for_peer", "waiting to learn whether the other node wrote without quorum"
+        )
         await anyio.sleep(RETRY_SECONDS)
         return True
 
@@ -280,12 +289,10 @@ class StoreRequestHandler:
                 try:
                     await self._context.store.change_copy_set(request, message_conversion.STORE_TIMEOUT_SECONDS)
                 except HasysError as e:
-                    log.info("%s: the set of copies is not given back yet: %s", self._group, e)
+                    log.info("%s: cannot hand back the in-sync set yet: %s", self._group, e)
                 await anyio.sleep(RETRY_SECONDS)  # Wait for the change to reach the cache.
         except OSError as e:
-            log.warning(
-                "%s: %s: the set of copies is not given back: %s", self._group, self._give_back_marker, e.strerror
-            )
+            log.warning("%s: %s: cannot hand back the in-sync set: %s", self._group, self._give_back_marker, e.strerror)
         finally:
             self._is_giving_back = False
 

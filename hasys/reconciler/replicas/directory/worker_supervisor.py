@@ -28,6 +28,7 @@ from hasys.model import compat
 from hasys.model.errors import HasysError, Refused
 from hasys.model.in_sync_set import CopySet
 from hasys.model.message_codes import SAME
+from hasys.model.text import msg
 from hasys.reconciler.fence_plan_builder import ref_of
 from hasys.reconciler.replicas.directory import message_conversion
 from hasys.reconciler.replicas.directory.message_conversion import DirectoryContext
@@ -91,7 +92,11 @@ class LivenessProbe:
                 await connection.send(settings)
         waited = now - self._probed_at
         return (
-            f"the disk of its directories has not answered for {waited:.0f} s"
+            msg(
+                "agent_directory.disk_unresponsive",
+                "the disk of the directories has not responded for {seconds:.0f} s",
+                seconds=waited,
+            )
             if waited >= PROBE_TIMEOUT_SECONDS
             else ""
         )
@@ -169,7 +174,7 @@ async def _receive(receiver: MemoryObjectReceiveStream[control_protocol.Event]) 
         with anyio.fail_after(RESPONSE_TIMEOUT_SECONDS):
             return await receiver.receive()
     except TimeoutError:
-        raise Refused("the worker of its directories does not answer") from None
+        raise Refused(msg("agent_directory.worker_unresponsive", "the directory worker does not respond")) from None
 
 
 async def start_worker(
@@ -180,7 +185,11 @@ async def start_worker(
     ``paths`` maps each directory to its excluded paths. Raises ``TemporaryError``.
     """
     if cgroup.is_populated():
-        raise TemporaryError("an earlier worker still waits for the disk of the directories")
+        raise TemporaryError(
+            msg(
+                "agent_directory.previous_worker_blocked", "the previous directory worker is still waiting for the disk"
+            )
+        )
     if writers := await to_thread.run_sync(bypass_detection.describe_writers, paths):
         raise TemporaryError(writers)
     try:
@@ -197,7 +206,9 @@ async def start_worker(
                     return
             except WorkerGone:
                 await anyio.sleep(0.05)
-    raise TemporaryError(f"the worker of the directories does not start: its output is in {log_file}")
+    raise TemporaryError(
+        msg("agent_directory.worker_start_failed", "the directory worker failed to start; see {path}", path=log_file)
+    )
 
 
 class WorkerSupervisor:
@@ -335,17 +346,29 @@ class WorkerSupervisor:
         """Compare all in-sync replicas byte by byte. Return whether they are identical, and a report."""
         connection, state = self._connection, self.state
         if connection is None or state is None or state.role != Role.WRITING or state.copies is None:
-            raise Refused(f"the directories of {self.group} are not written on {self._context.local.node}")
+            raise Refused(
+                msg(
+                    "agent_directory.not_primary",
+                    "{node} is not the primary for the directories of {group}",
+                    node=self._context.local.node,
+                    group=self.group,
+                )
+            )
         others = set(state.copies.members) - {self._context.local.node}
         if not others:
-            raise Refused("there is no other copy that is in step: hasys directory status says why")
+            raise Refused(
+                msg(
+                    "agent_directory.no_other_in_sync",
+                    "no other replica is in sync; 'hasys directory status' shows why",
+                )
+            )
         verification = self._verification = Verification(others)
         await connection.send(control_protocol.Verify())
         while not verification.is_done:
             change_event = self._change_event
             await change_event.wait()
             if self._connection is not connection:
-                raise Refused("the group has moved meanwhile")
+                raise Refused(msg("agent_directory.group_moved", "the group moved during the comparison"))
         return verification.result()
 
     def freeze(self) -> AbstractAsyncContextManager[float]:
@@ -356,10 +379,23 @@ class WorkerSupervisor:
         state, connection, node = self.state, self._connection, self._context.local.node
         group = self._context.cache.groups.get(self.group)
         if connection is None or state is None or state.notes is None or state.role != Role.RECEIVING:
-            raise Refused(f"{node} has no copy of the directories of {self.group} that follows another one")
+            raise Refused(
+                msg(
+                    "agent_directory.no_secondary",
+                    "{node} has no secondary replica of the directories of {group}",
+                    node=node,
+                    group=self.group,
+                )
+            )
         is_in_sync = group is not None and node in group.status.directories.members
         if state.notes.joining or not (is_in_sync or state.notes.until):
-            raise Refused(f"the copy on {node} lacks something: 'hasys directory status' says what it waits for")
+            raise Refused(
+                msg(
+                    "agent_directory.replica_incomplete",
+                    "the replica on {node} is incomplete; 'hasys directory status' shows what it is waiting for",
+                    node=node,
+                )
+            )
         age = 0.0 if is_in_sync else max(0.0, time.time() - state.notes.until / 1e9)
         return self._freezer.freeze(connection, age)
 
@@ -394,7 +430,9 @@ class WorkerSupervisor:
                 record, self._epoch, is_overridden, lost_nodes, context.local.is_two_node, has_won
             )
             if order.is_refused(context.local.node, state.notes):
-                self._end_reason = state.trouble or "the replica on this node was modified outside hasys"
+                self._end_reason = state.trouble or msg(
+                    "agent_directory.modified_externally", "the replica on this node was modified outside hasys"
+                )
                 self._on_change()
                 return
             self._write_ordered = True
@@ -447,7 +485,7 @@ class WorkerSupervisor:
                 users = await to_thread.run_sync(mount_points.describe_holders, paths, is_overdue)
                 if anyio.current_time() > started_at + 2 * KILL_GRACE_SECONDS:
                     if users:
-                        raise TemporaryError(f"in use by {users}")
+                        raise TemporaryError(msg("agent_directory.in_use", "in use by {processes}", processes=users))
                     break  # The kernel holds the mount, e.g. for NFS clients. The caller aborts it.
 
     async def _kill(self) -> None:
@@ -468,8 +506,10 @@ class WorkerSupervisor:
                         if not (isinstance(e, WorkerGone) and self._is_exit_expected()):
                             self.error = str(e)
                     except Exception as e:  # Do not affect the other groups on this node.
-                        log.exception("%s: the worker of its directories", self.group)
-                        self.error = f"internal error: {type(e).__name__}: {e}"
+                        log.exception("%s: unexpected error while supervising the directory worker", self.group)
+                        self.error = msg(
+                            "agent.internal_error", "internal error: {type}: {output}", type=type(e).__name__, output=e
+                        )
                     self._on_exit()
                     await anyio.sleep(0 if self._is_restarting else RETRY_SECONDS)
                     self._is_restarting = False
@@ -514,7 +554,7 @@ class WorkerSupervisor:
 
     def _on_exit(self) -> None:
         if self._epoch and self._write_ordered and not self._end_reason:
-            self._end_reason = self.error or "the worker of the directories has ended"
+            self._end_reason = self.error or msg("agent_directory.worker_exited", "the directory worker exited")
         self._connection, self.state, self._sent_settings = None, None, None
         self._on_change()
 
