@@ -17,6 +17,7 @@ from hasys.lease.group_hold_rules import ExtendedBy, Right
 from hasys.lease.holder import LeaseHolder
 from hasys.lease.holder_actions import Effect
 from hasys.model.farm_names import farm_of, instance_name, is_instance
+from hasys.model.text import msg
 
 ROUNDS_PER_LIFETIME = 8
 """The number of disk rounds within the lifetime of a lock."""
@@ -59,7 +60,9 @@ class ArbiterLocks:
         for group in lost:
             if group in owned and is_instance(group):  # this node's instance, or the peer's that it took over
                 group = instance_name(farm_of(group), self.holder.node)
-            effects += self.holder.give_up(group, "the lock on the arbiter's disk was lost")
+            effects += self.holder.give_up(
+                group, msg("arbiter_disk.lock_lost", "the lock on the arbiter disk was lost")
+            )
         if lost:
             self.up_to_date, self._lost_at = False, now  # the peer has the lock
         elif self.claim_table.peer_changed_at != before != _DISTANT_PAST:

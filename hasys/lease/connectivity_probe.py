@@ -83,7 +83,7 @@ def decode(datagram: bytes, cluster: str, key_of: Callable[[str], bytes | None])
             return ProbeRequest(node, number, _parse_path(path), frozenset(map(_parse_path, rest[0])))
     except (ValueError, TypeError):
         pass
-    raise DatagramRefused("malformed", "a probe")
+    raise DatagramRefused("malformed", "invalid probe")
 
 
 def _parse_path(raw: object) -> NetworkPath:
@@ -92,4 +92,4 @@ def _parse_path(raw: object) -> NetworkPath:
         store, network, large = raw
         if len(store) <= 255 and store.isprintable() and 0 <= network < 256:
             return NetworkPath(store, network, large)
-    raise ValueError("no way")
+    raise ValueError("invalid network path")

@@ -41,9 +41,11 @@ class ExtendedBy(Flag):
 
 
 EXTENSION_DESCRIPTIONS = {
-    ExtendedBy.GRANTS: "grants that name or keep it",
-    ExtendedBy.SELF: "each keep-alive that leaves, answered or not; an oath or a takeover only until a leader answers",
-    ExtendedBy.LOCK: "each look at the arbiter's disk that shows the group's lock here",
+    ExtendedBy.GRANTS: "grants that name or continue it",
+    ExtendedBy.SELF: (
+        "each keep-alive that is sent, even if unanswered; a quorum override or a takeover only until a leader answers"
+    ),
+    ExtendedBy.LOCK: "each read of the arbiter disk that shows that this node owns the group's lock",
 }
 
 
@@ -51,13 +53,13 @@ class OnExpiry(Enum):
     """What happens when a right expires."""
 
     FENCE = "the group is fenced"
-    BLOCK = "the kernel mutes it; nothing is stopped, for nobody else may have it"
+    BLOCK = "the kernel blocks its addresses; nothing is stopped, because no other node may hold the group"
 
 
 class OnProbe(Enum):
     """How a right is affected by a probe, which is the answer of a leader that is not yet ready to grant."""
 
-    REVOKE = "ends it, unless the probe leaves it to this node"
+    REVOKE = "ends it, unless the probe leaves the group with this node"
     IGNORE = "changes nothing"
 
 
@@ -67,9 +69,9 @@ class FreedBy(Enum):
     An operator's confirmation that the machine is powered off always frees the group as well.
     """
 
-    EXPIRY = "it was released, or the last grant is over for certain"
-    REPORT = "its guard said that it has nothing of the group"
-    FRESH_REPORT = "its guard said that it has nothing of the group; the new right lives one TTL from that word"
+    EXPIRY = "the group was released, or the last grant has certainly expired"
+    REPORT = "the guard reported that nothing of the group is left"
+    FRESH_REPORT = "the guard reported that nothing of the group is left; the new right lasts one TTL from that report"
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,8 +86,8 @@ class RightRule:
 
 
 _GRANT_SOURCE = "a leader's grant names the group"
-_OWNERSHIP_SOURCE = "the first effect under a grant; kept on the disk until a leader takes it back"
-_OVERRIDE_SOURCE = "an operator swears that no majority exists elsewhere"
+_OWNERSHIP_SOURCE = "the first action under a grant; stored on disk until a leader revokes it"
+_OVERRIDE_SOURCE = "an operator confirms that no majority exists elsewhere"
 
 
 def _policy_rules(freed_by: FreedBy, **others: RightRule) -> Mapping[Right, RightRule]:
@@ -109,8 +111,11 @@ RULES_BY_POLICY: Mapping[str, Mapping[Right, RightRule]] = {
         FreedBy.REPORT,
         TOKEN=_TOKEN_RULE,
         TAKEOVER=RightRule(
-            "this node, when nothing was heard of the other for long enough",
-            ExtendedBy.GRANTS | ExtendedBy.SELF, OnExpiry.FENCE, OnProbe.REVOKE, FreedBy.REPORT,
+            "this node, after the other node has been unreachable for long enough",
+            ExtendedBy.GRANTS | ExtendedBy.SELF,
+            OnExpiry.FENCE,
+            OnProbe.REVOKE,
+            FreedBy.REPORT,
         ),
     ),
     ARBITER: _policy_rules(
@@ -119,11 +124,14 @@ RULES_BY_POLICY: Mapping[str, Mapping[Right, RightRule]] = {
             _OWNERSHIP_SOURCE, ExtendedBy.GRANTS | ExtendedBy.LOCK, OnExpiry.FENCE, OnProbe.REVOKE, FreedBy.FRESH_REPORT
         ),
         TAKEOVER=RightRule(
-            "this node, when it won the lock of the other, which stands still",
-            ExtendedBy.LOCK, OnExpiry.FENCE, OnProbe.IGNORE, FreedBy.FRESH_REPORT,
+            "this node, after it won the lock from the other node, which stopped writing to the arbiter disk",
+            ExtendedBy.LOCK,
+            OnExpiry.FENCE,
+            OnProbe.IGNORE,
+            FreedBy.FRESH_REPORT,
         ),
     ),
-}  # fmt: skip
+}
 
 
 def policy_wire_name(policy: str) -> str:

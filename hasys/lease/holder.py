@@ -43,6 +43,7 @@ from hasys.lease.holder_state import (
 from hasys.lease.keepalive_schedule import KeepAliveSchedule
 from hasys.lease.wire import UNKNOWN_HEALTH, Grant, GuardHealth, KeepAlive
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 from hasys.model.timing import Timing, format_seconds, with_drift
 
 ISOLATION_TTLS = 10
@@ -139,8 +140,12 @@ class LeaseHolder:
             if self.rules[held.right].on_expiry is OnExpiry.BLOCK:
                 del self._held[group]
             else:
-                delay_note = f", overslept by {format_seconds(late)}" if _LATE_WAKEUP_SECONDS < late < _NEVER else ""
-                effects.append(self._give_up(group, f"lease ended{delay_note}"))
+                delay_note = (
+                    msg("lease.late_wakeup", ", detected {duration} late", duration=format_seconds(late))
+                    if _LATE_WAKEUP_SECONDS < late < _NEVER
+                    else ""
+                )
+                effects.append(self._give_up(group, (msg("lease.expired", "lease expired") + delay_note)))
         return effects + self._lease.poll(now)
 
     def on_grant_ignored(self, now: float) -> None:
@@ -284,7 +289,16 @@ class LeaseHolder:
         """
         own = {(group, epoch) for group, epoch, _ in grant.groups} | {*grant.withheld, *grant.continued}
         return [
-            self._give_up(group, f"{REVOKED_BY} {grant.leader} in term {grant.term}")
+            self._give_up(
+                group,
+                msg(
+                    "lease.revoked",
+                    "{en_phrase} {node} in term {term}",
+                    en_phrase=REVOKED_BY,
+                    node=grant.leader,
+                    term=grant.term,
+                ),
+            )
             for group, held in list(self._held.items())
             if (group, held.epoch) not in own
             and not (grant.probe and self.rules[held.right].on_probe is OnProbe.IGNORE)
@@ -327,7 +341,19 @@ class LeaseHolder:
             plan = self.epochs.plans.get(group)
             if plan is not None:
                 self.epochs.give_up(group, plan.epoch)
-                effects.append(Revoke(group, plan.epoch, f"{REVOKED_BY} {grant.leader} in term {grant.term}"))
+                effects.append(
+                    Revoke(
+                        group,
+                        plan.epoch,
+                        msg(
+                            "lease.revoked",
+                            "{en_phrase} {node} in term {term}",
+                            en_phrase=REVOKED_BY,
+                            node=grant.leader,
+                            term=grant.term,
+                        ),
+                    )
+                )
             else:
                 effects.append(self._tokens.drop(group))
         return effects
@@ -436,7 +462,13 @@ class LeaseHolder:
             )
         until = self.claim_table.valid_until(group)
         if until - self.fence_budget <= now:
-            raise Refused(f"group {group}: its lock on the arbiter's disk is not here")
+            raise Refused(
+                msg(
+                    "arbiter_disk.lock_not_held",
+                    "group {group}: this node does not own its lock on the arbiter disk",
+                    group=group,
+                )
+            )
         # Winning the lock already included the wait for all of the peer's rights to expire.
         return self._begin_override(group, QuorumOverride(epoch, now), Right.TAKEOVER, until, now)
 
@@ -444,10 +476,20 @@ class LeaseHolder:
         self, group: str, override: QuorumOverride, right: Right, until: float, now: float
     ) -> QuorumOverride:
         if self._lease.until > now or now - self.answered_at < self.ttl:
-            reason = f"{self.schedule.leader} granted a moment ago; give the command without force"
-            raise Refused(f"there is a majority: {reason}")
+            reason = msg(
+                "lease.recent_grant",
+                "{node} granted a lease moments ago; run the command without --force",
+                node=self.schedule.leader,
+            )
+            raise Refused(msg("lease.quorum_exists", "the cluster has quorum: {reason}", reason=reason))
         if group in self._held or group in self.epochs.fencing:
-            raise Refused(f"group {group} is held here already, or being given up: look at 'hasys status'")
+            raise Refused(
+                msg(
+                    "lease.already_held",
+                    "group {group} is already held or being fenced on this node; see 'hasys status'",
+                    group=group,
+                )
+            )
         self.epochs.check(group, override.epoch)
         self._held[group] = HeldGroup(override.epoch, _CARRIED_OVER, until, None, right, override)
         self.schedule.broadcast_now(now)

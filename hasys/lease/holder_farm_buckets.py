@@ -12,6 +12,7 @@ from hasys.lease.wire import Grant, InstanceReport
 from hasys.model.buckets import ALL_BUCKETS
 from hasys.model.errors import Refused
 from hasys.model.farm_names import MAX_INSTANCES_PER_NODE
+from hasys.model.text import msg
 
 _NO_BUCKETS = (0, 0)
 _ALL_BUCKETS = (ALL_BUCKETS, ALL_BUCKETS)
@@ -66,7 +67,14 @@ class FarmInstances:
         Raise ``Refused`` if the node already serves the maximum number of farms.
         """
         if instance not in self._ready and len(self._ready) >= MAX_INSTANCES_PER_NODE:
-            raise Refused(f"group {instance}: a node serves at most {MAX_INSTANCES_PER_NODE} farms")
+            raise Refused(
+                msg(
+                    "lease.too_many_farms",
+                    "group {group}: a node can serve at most {count} farms",
+                    group=instance,
+                    count=MAX_INSTANCES_PER_NODE,
+                )
+            )
         self._ready[instance] = ready
         if ready:
             return []

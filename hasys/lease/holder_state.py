@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 
 from hasys.lease.group_hold_rules import Right
 from hasys.lease.holder_actions import Effect, LeaseChanged, StaleEpoch, TokenAcquired, TokenDropped
+from hasys.model.text import msg
 
 _DISTANT_PAST = float("-inf")
 _MAX_MIN_EPOCHS = 512
@@ -110,12 +111,36 @@ class EpochTracker:
     def check(self, group: str, epoch: int) -> None:
         """Raise :class:`StaleEpoch` if the epoch was released, is being fenced, or is older than the plan."""
         if epoch <= self.min_epochs.get(group, -1):
-            raise StaleEpoch(f"group {group}: epoch {epoch} was released on {self._node}, wait for a newer one")
+            raise StaleEpoch(
+                msg(
+                    "lease.epoch_released",
+                    "group {group}: epoch {epoch} was released on {node}; wait for a newer epoch",
+                    group=group,
+                    epoch=epoch,
+                    node=self._node,
+                )
+            )
         if epoch <= self.fencing.get(group, -1):
-            raise StaleEpoch(f"group {group}: epoch {epoch} is being fenced on {self._node}")
+            raise StaleEpoch(
+                msg(
+                    "lease.epoch_being_fenced",
+                    "group {group}: epoch {epoch} is being fenced on {node}",
+                    group=group,
+                    epoch=epoch,
+                    node=self._node,
+                )
+            )
         plan = self.plans.get(group)
         if plan is not None and epoch < plan.epoch:
-            raise StaleEpoch(f"group {group}: epoch {epoch} is older than the plan's {plan.epoch}")
+            raise StaleEpoch(
+                msg(
+                    "lease.epoch_older_than_plan",
+                    "group {group}: epoch {epoch} is older than the planned epoch {planned}",
+                    group=group,
+                    epoch=epoch,
+                    planned=plan.epoch,
+                )
+            )
 
     def give_up(self, group: str, epoch: int) -> None:
         """Record that the group must be fenced at this epoch and below."""

@@ -21,6 +21,7 @@ from typing import Any, NoReturn
 from hasys.model.buckets import from_hex, to_hex
 from hasys.model.errors import Refused
 from hasys.model.network_faults import FaultLevel, InterfaceFault
+from hasys.model.text import msg
 
 MAX_DATAGRAM_BYTES = 60_000
 """Longer datagrams are refused before any parsing."""
@@ -231,7 +232,9 @@ def parse_secret(content: bytes) -> bytes:
     except ValueError:
         secret = b""
     if len(secret) != 32:
-        raise Refused("secret: expected 64 hexadecimal digits, as 'hasys init' writes them")
+        raise Refused(
+            msg("lease.invalid_secret", "invalid secret: expected 64 hexadecimal digits, as written by 'hasys init'")
+        )
     return secret
 
 
@@ -276,7 +279,7 @@ def verify_signed(datagram: bytes, start: int, length: int, key_of: Callable[[st
     """
     end = start + length
     if length == 0 or end + MAC_LENGTH > len(datagram):
-        raise DatagramRefused("malformed", "length of the name")
+        raise DatagramRefused("malformed", "invalid name length")
     node = datagram[start:end].decode("utf-8", "replace")
     key = key_of(node)
     if key is None:
@@ -286,7 +289,7 @@ def verify_signed(datagram: bytes, start: int, length: int, key_of: Callable[[st
     try:
         return node, json.loads(datagram[end:-MAC_LENGTH])
     except (ValueError, RecursionError):
-        raise DatagramRefused("malformed", "body is no JSON") from None
+        raise DatagramRefused("malformed", "body is not valid JSON") from None
 
 
 @functools.lru_cache(maxsize=256)
