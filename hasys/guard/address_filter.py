@@ -22,6 +22,7 @@ from hasys.guard.address_filter_ruleset import Permission, permitted_set
 from hasys.guard.nft import HANDLES, STATELESS, TERSE, Nft, NftError
 from hasys.guard.nft_elements import ElementOperation, NftElements
 from hasys.model.farm_names import is_instance
+from hasys.model.text import msg
 
 FUSE_SECONDS = 0.02
 """The maximum time from reading the clock to the end of the transaction that was computed from the reading.
@@ -128,7 +129,7 @@ class AddressFilter:
         except NftError as e:
             if e.missing:
                 return {}
-            raise FilterError(f"gate: {e}") from None
+            raise FilterError(msg("address_filter.nft_failed", "nft: {output}", output=e)) from None
         now = self._clock()
         for group, addresses in groups.items():
             remaining_ms = held_marks.get(f"0x{address_filter_ruleset.group_mark(group):08x}")
@@ -265,7 +266,13 @@ class AddressFilter:
         set_name_of = functools.partial(permitted_set, self._permission(group))
         desired = frozenset(addresses)
         if not desired <= self.filtered:
-            raise FilterError(f"gate: not gated: {', '.join(sorted(desired - self.filtered))}")
+            raise FilterError(
+                msg(
+                    "address_filter.not_filtered",
+                    "not filtered: {names}",
+                    names=", ".join(sorted(desired - self.filtered)),
+                )
+            )
         mark, to_block = _group_key(group), self.held.get(group, frozenset()) - desired
         self._run_with_fuse(
             {group: until},
@@ -365,7 +372,7 @@ class AddressFilter:
             self._expiries.update((group, started + t) for group, t in remaining.items())
             return
         self._mark_expired(until)
-        raise LeaseExpired("gate: the lease could not be extended in time")
+        raise LeaseExpired(msg("address_filter.extend_too_late", "address filter lease not extended in time"))
 
     def _mark_expired(self, groups: Iterable[str]) -> None:
         for group in groups:
@@ -394,10 +401,12 @@ class AddressFilter:
 
     def _classify_error(self, error: NftError, groups: Iterable[str]) -> FilterError:
         if not error.missing:
-            return FilterError(f"gate: {error}")
+            return FilterError(msg("address_filter.nft_failed", "nft: {output}", output=error))
         if self._clock() < min(self._expiries.get(group, float("inf")) for group in groups):
-            return FilterModified("gate: an element, a set or the table is gone before its time")
-        return LeaseExpired("gate: the lease had ended in the kernel")
+            return FilterModified(
+                msg("address_filter.modified", "an address filter element, set or table was removed early")
+            )
+        return LeaseExpired(msg("address_filter.lease_expired", "the lease had expired in the kernel"))
 
     def _list_structure(self) -> str:
         return self._nft.run(f"list table netdev {self.table}", flags=STATELESS | HANDLES | TERSE)
@@ -417,7 +426,7 @@ class AddressFilter:
                     self._run(command, missing_ok=True)
             self._installed_listing = self._list_structure()
         except NftError as e:  # the ruleset was flushed again in the meantime
-            raise FilterError(f"gate: {e}") from None
+            raise FilterError(msg("address_filter.nft_failed", "nft: {output}", output=e)) from None
 
     def _run(self, commands: str, *, missing_ok: bool = False) -> None:
         """Run nft commands. With ``missing_ok``, an object that does not exist is not an error."""
@@ -425,7 +434,7 @@ class AddressFilter:
             self._nft.run(commands)
         except NftError as e:
             if not (missing_ok and e.missing):
-                raise FilterError(f"gate: {e}") from None
+                raise FilterError(msg("address_filter.nft_failed", "nft: {output}", output=e)) from None
 
     def _apply(self, operations: list[ElementOperation]) -> None:
         if not operations:
@@ -433,7 +442,9 @@ class AddressFilter:
         try:
             self._elements.run(operations)
         except NftError as e:
-            raise (FilterModified if e.missing else FilterError)(f"gate: {e}") from None
+            raise (FilterModified if e.missing else FilterError)(
+                msg("address_filter.nft_failed", "nft: {output}", output=e)
+            ) from None
 
 
 def _group_key(group: str) -> bytes:

@@ -30,6 +30,7 @@ from hasys.lease.arbiter_locks import ROUNDS_PER_LIFETIME, ArbiterLocks
 from hasys.lease.disk_lock import ClaimBlock, DiskRound, LockClaim
 from hasys.lease.holder_actions import Effect
 from hasys.model.errors import Refused
+from hasys.model.text import concat, msg
 
 AREA_BYTES = 32 * 1024
 """The size of one area, which is a multiple of every block size."""
@@ -76,8 +77,12 @@ class ArbiterDevice:
         try:
             self._fd = os.open(slot.path, os.O_RDWR | os.O_DIRECT | os.O_DSYNC | os.O_CLOEXEC)
         except OSError as e:
-            reason = "takes no direct I/O: use a block device" if e.errno == errno.EINVAL else e.strerror
-            raise Refused(f"{slot.path}: {reason}") from None
+            reason = (
+                msg("arbiter_disk.no_direct_io", "lacks direct I/O; use a block device")
+                if e.errno == errno.EINVAL
+                else e.strerror
+            )
+            raise Refused(concat(slot.path, ": ", reason)) from None
 
     def close(self) -> None:
         os.close(self._fd)
@@ -88,7 +93,7 @@ class ArbiterDevice:
         self._buffer[:] = data.ljust(AREA_BYTES, b"\0")
         offset = self._slot.area_offsets(block.node)[block.seq % 2]
         if os.pwritev(self._fd, [self._buffer], offset) != AREA_BYTES:
-            raise OSError(5, "the disk took less than a whole block")
+            raise OSError(5, msg("arbiter_disk.short_write", "the disk wrote only part of a block"))
 
     def read(self, node: str) -> ClaimBlock | None:
         """Return the node's newest intact block, or None if the node has never written one."""
@@ -96,7 +101,14 @@ class ArbiterDevice:
         torn = 0
         for offset in self._slot.area_offsets(node):
             if os.preadv(self._fd, [self._buffer], offset) != AREA_BYTES:
-                raise Refused(f"{self._slot.path}: smaller than {MIN_DISK_BYTES} bytes")
+                raise Refused(
+                    msg(
+                        "arbiter_disk.too_small",
+                        "{path}: smaller than {count} bytes",
+                        path=self._slot.path,
+                        count=MIN_DISK_BYTES,
+                    )
+                )
             try:
                 block = decode(self._slot, bytes(self._buffer))
             except TornWrite:
@@ -105,10 +117,26 @@ class ArbiterDevice:
             if block is None:
                 continue
             if block.node != node:
-                raise Refused(f"{self._slot.path}: not understood: {block.node} where {node} writes")
+                raise Refused(
+                    msg(
+                        "arbiter_disk.wrong_area",
+                        "{path}: invalid block: {found} in {node}'s area",
+                        path=self._slot.path,
+                        found=block.node,
+                        node=node,
+                    )
+                )
             blocks.append(block)
         if torn == len(self._slot.area_offsets(node)):
-            raise Refused(f"{self._slot.path}: both areas of {node} are damaged: {wipe_instructions(self._slot.path)}")
+            raise Refused(
+                msg(
+                    "arbiter_disk.damaged",
+                    "{path}: both areas of {node} are damaged; {advice}",
+                    path=self._slot.path,
+                    node=node,
+                    advice=wipe_instructions(self._slot.path),
+                )
+            )
         return max(blocks, key=lambda b: b.seq, default=None)
 
 
@@ -118,7 +146,13 @@ class TornWrite(Exception):
 
 def wipe_instructions(path: Path) -> str:
     """Return the instructions for erasing the disk, which is safe only while both nodes are stopped."""
-    return f"stop both nodes, then: dd if=/dev/zero of={path} bs={AREA_BYTES} count={AREA_COUNT} conv=fsync,notrunc"
+    return msg(
+        "arbiter_disk.wipe_advice",
+        "stop both nodes, then: dd if=/dev/zero of={path} bs={size} count={count} conv=fsync,notrunc",
+        path=path,
+        size=AREA_BYTES,
+        count=AREA_COUNT,
+    )
 
 
 def encode(cluster: str, block: ClaimBlock) -> bytes:
@@ -126,7 +160,9 @@ def encode(cluster: str, block: ClaimBlock) -> bytes:
     claims = {g: [c.ballot, c.owned, *([True] if c.standalone else [])] for g, c in block.claims.items()}
     content = json.dumps([cluster, block.node, block.seq, block.max_ballot, block.lifetime, claims]).encode()
     if _HEADER.size + len(content) > AREA_BYTES:
-        raise Refused(f"{len(claims)} groups do not fit on the arbiter's disk")
+        raise Refused(
+            msg("arbiter_disk.too_many_groups", "{count} groups do not fit on the arbiter disk", count=len(claims))
+        )
     return _HEADER.pack(_MAGIC, len(content), zlib.crc32(content)) + content
 
 
@@ -139,7 +175,14 @@ def decode(slot: ArbiterSlot, area: bytes) -> ClaimBlock | None:
     if magic != _MAGIC:
         if not any(area):
             return None
-        raise Refused(f"{slot.path}: holds something else: if it may be lost, {wipe_instructions(slot.path)}")
+        raise Refused(
+            msg(
+                "arbiter_disk.other_data",
+                "{path}: contains other data; to erase it, {advice}",
+                path=slot.path,
+                advice=wipe_instructions(slot.path),
+            )
+        )
     content = area[_HEADER.size : _HEADER.size + length]
     if zlib.crc32(content) != checksum:
         raise TornWrite
@@ -151,18 +194,27 @@ def decode(slot: ArbiterSlot, area: bytes) -> ClaimBlock | None:
         }
         block = ClaimBlock(str(node), _parse_counter(seq), _parse_counter(max_ballot), float(lifetime), parsed)
         if not 0 <= block.lifetime < math.inf or not all(text.isprintable() for text in (block.node, *parsed)):
-            raise ValueError("a time or a name that nobody has")
+            raise ValueError(msg("arbiter_disk.invalid_block_field", "invalid lifetime or name"))
     except (ValueError, TypeError, AttributeError, OverflowError, RecursionError) as e:
-        raise Refused(f"{slot.path}: not understood: {e}") from None
+        raise Refused(
+            msg("arbiter_disk.invalid_block", "{path}: invalid block: {error}", path=slot.path, error=e)
+        ) from None
     if cluster != slot.cluster:
-        raise Refused(f"{slot.path}: is of another cluster: if it may be lost, {wipe_instructions(slot.path)}")
+        raise Refused(
+            msg(
+                "arbiter_disk.other_cluster",
+                "{path}: belongs to another cluster; to erase it, {advice}",
+                path=slot.path,
+                advice=wipe_instructions(slot.path),
+            )
+        )
     return block
 
 
 def _parse_counter(value: Any) -> int:
     """Return a counter that still has room to grow. Raise ``ValueError`` or ``TypeError`` for any other value."""
     if not 0 <= value < 1 << 63:
-        raise ValueError("a number that nobody counts to")
+        raise ValueError(msg("arbiter_disk.invalid_counter", "counter out of range"))
     return int(value)
 
 
@@ -181,7 +233,7 @@ class RoundRunner:
             if self._device is not None:
                 self._device.close()
                 self._device = None
-            return e if isinstance(e, Refused) else Refused(f"{self._slot.path}: {e.strerror}")
+            return e if isinstance(e, Refused) else Refused(concat(self._slot.path, ": ", e.strerror))
 
     def _run_round(self, block: ClaimBlock | None) -> DiskRound:
         if self._device is None:
@@ -249,12 +301,12 @@ class Arbiter:
         """Report a round that does not finish. The next round starts only after that one has finished."""
         now = self._loop.now()
         if now - self._round_started > self.locks.claim_table.lifetime:
-            self.error = "arbiter: the disk does not answer"
+            self.error = msg("arbiter_disk.not_responding", "arbiter: disk is not responding")
         self._loop.call_at(now + self._interval, self._check_overdue)
 
     def _on_round_done(self, result: DiskRound | Refused) -> None:
         if isinstance(result, Refused):
-            self.error = f"arbiter: {result}"
+            self.error = msg("arbiter_disk.error", "arbiter: {error}", error=result)
         else:
             self.error = ""
             self._on_effects(self.locks.on_round(result, self._loop.now()))

@@ -31,6 +31,7 @@ from hasys.lease.holder_actions import LeaseChanged as LeaseChanged
 from hasys.lease.holder_actions import StaleEpoch as StaleEpoch
 from hasys.model.errors import Refused, TimedOut, Unavailable
 from hasys.model.network_faults import InterfaceFault
+from hasys.model.text import msg
 
 MAX_EVENTS = 1024
 """The maximum number of unread events. One more means that the agent has stopped reading, and ends the connection."""
@@ -213,13 +214,20 @@ class GuardClient:
                 reply = await future
         except TimeoutError:
             operation = protocol.op_of(request)
-            raise TimedOut(f"guard: no answer to {operation} within {self._timeout:g} s: is it stopped?") from None
+            raise TimedOut(
+                msg(
+                    "guard_client.timed_out",
+                    "guard: no response to {operation} within {seconds:g} s; check that the guard is not stopped",
+                    operation=operation,
+                    seconds=self._timeout,
+                )
+            ) from None
         except ConnectionError:
-            raise GuardUnavailable("guard: connection lost") from None
+            raise GuardUnavailable(msg("guard_client.connection_lost", "guard: connection lost")) from None
         finally:
             del self._pending[id]
         if reply is None:
-            raise GuardUnavailable(self._close_reason or "guard: connection lost")
+            raise GuardUnavailable(self._close_reason or msg("guard_client.connection_lost", "guard: connection lost"))
         return _check_reply(reply)
 
     async def _send(self, id: int, request: protocol.Request) -> None:
@@ -237,11 +245,11 @@ class GuardClient:
                 else:
                     self._dispatch(raw)
         except (asyncio.IncompleteReadError, ConnectionError):
-            self._close("guard: connection lost")
+            self._close(msg("guard_client.connection_lost", "guard: connection lost"))
         except anyio.WouldBlock:
-            self._close(f"guard: {MAX_EVENTS} events were not read")
+            self._close(msg("guard_client.events_unread", "guard: {count} events were not read", count=MAX_EVENTS))
         except (json_fields.BadMessage, asyncio.LimitOverrunError, KeyError, TypeError) as e:
-            self._close(f"guard: answer not understood: {e}")
+            self._close(msg("guard_client.invalid_reply", "guard: invalid reply: {output}", output=e))
 
     def _dispatch(self, raw: dict[str, Any]) -> None:
         match raw.get("event"):
@@ -288,7 +296,8 @@ def _check_reply(reply: dict[str, Any]) -> dict[str, Any]:
     """Return a successful reply, or raise the exception that matches its error code."""
     if reply.get("ok") is True:
         return reply
-    text = f"guard: {reply.get('error', 'refused')}"
+    error = json_fields.with_codes(str(reply.get("error", "refused")), reply)
+    text = msg("guard_client.refused", "guard: {error}", error=error)
     match reply.get("code"):
         case "stale":
             raise StaleEpoch(text)
@@ -318,7 +327,14 @@ async def connect(socket: Path, *, timeout: float = 5.0) -> AsyncIterator[GuardC
     try:
         reader, writer = await asyncio.open_unix_connection(socket, limit=protocol.MAX_REPLY_BYTES)
     except OSError as e:
-        raise GuardUnavailable(f"guard: {socket}: {e.strerror or e}: is 'hasys guard run' running?") from None
+        raise GuardUnavailable(
+            msg(
+                "guard_client.cannot_connect",
+                "guard: cannot connect to {socket}: {output}; check that 'hasys guard run' is running",
+                socket=socket,
+                output=e.strerror or e,
+            )
+        ) from None
     client = GuardClient(reader, writer, timeout)
     failure: Exception | None = None
     async with _aborting(writer), anyio.create_task_group() as tasks:
@@ -328,7 +344,7 @@ async def connect(socket: Path, *, timeout: float = 5.0) -> AsyncIterator[GuardC
         except Exception as e:  # re-raised outside the task group to avoid an ExceptionGroup
             failure = e
         finally:
-            client._close("guard: connection closed")
+            client._close(msg("guard_client.connection_closed", "guard: connection closed"))
             client.events.close()
             tasks.cancel_scope.cancel()
     if failure is not None:

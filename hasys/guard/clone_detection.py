@@ -21,6 +21,7 @@ from typing import NamedTuple, Protocol
 from hasys.guard.fence_plan_entries import Address, AddressEntry, RelayEntry
 from hasys.guard.state import GuardState
 from hasys.lease.holder import LeaseHolder
+from hasys.model.text import msg
 
 PROBE_INTERVAL_SECONDS = 0.25
 """The interval between two probes."""
@@ -130,7 +131,11 @@ def _describe(contested: Mapping[str, AddressClaim]) -> str:
     if not contested:
         return ""
     claim = contested[min(contested)]
-    return (
-        f"{min(contested)} is not started because the machine {claim.mac} answers for {claim.address}; if one of the"
-        " two machines is a clone, switch the clone off"
+    return msg(
+        "guard.clone_detected",
+        "{group} is not started because machine {mac} answers for {address}; if one of the two machines is "
+        "a clone, power off the clone",
+        group=min(contested),
+        mac=claim.mac,
+        address=claim.address,
     )

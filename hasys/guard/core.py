@@ -40,6 +40,7 @@ from hasys.lease.wire import DISK_FAILURE_PREFIX, DatagramRefused, Grant, GuardH
 from hasys.model import cluster_level, compat
 from hasys.model.errors import Refused
 from hasys.model.network_faults import InterfaceFault
+from hasys.model.text import join_texts, msg
 
 RECONCILE_INTERVAL_SECONDS = 10.0
 """The interval between full checks of the kernel state. Events are only hints; the full check is authoritative."""
@@ -194,7 +195,7 @@ class Guard:
     def health(self) -> GuardHealth:
         """Return the health report that every keep-alive carries."""
         stuck = (blocker for job in self.fences.jobs if job.attempts > 3 for blocker in job.blockers)
-        message = "; ".join(filter(None, (*self.state.problems.values(), self.deps.watchdog.refusal, *stuck)))
+        message = join_texts("; ", filter(None, (*self.state.problems.values(), self.deps.watchdog.refusal, *stuck)))
         agent_responsive = self.agent_connected and self.now() - self.agent_seen_at < self.deps.agent_grace / 2
         return GuardHealth(
             armed=not message,
@@ -202,7 +203,9 @@ class Guard:
             lag=self.deps.loop.lag.worst,
             agent_connected=self.networks is not None and agent_responsive,
             version=self.deps.version,
-            message="; ".join(filter(None, [message, self.arbiter.error if self.arbiter else "", self._node_problem])),
+            message=join_texts(
+                "; ", filter(None, [message, self.arbiter.error if self.arbiter else "", self._node_problem])
+            ),
             networks=self.networks or (),
             disk_failed=self._node_problem.startswith(DISK_FAILURE_PREFIX)
             and self.persistent.level >= cluster_level.DISK_FAILED,
@@ -259,7 +262,9 @@ class Guard:
         persistent = self.persistent if stored.permitted else self.persistent.with_permitted(permit.group)
         override = persistent.overrides.get(permit.group)
         if override is not None and override.epoch < permit.epoch:
-            cause = f"{compat.ADOPTED} as epoch {permit.epoch}"
+            cause = msg(
+                "guard_override.adopted", "{en_phrase} as epoch {epoch}", en_phrase=compat.ADOPTED, epoch=permit.epoch
+            )
             persistent = self.overrides.mark_ended(persistent, permit.group, cause, adopted=True)
         if persistent is self.persistent or self.state.save(persistent):
             addresses = [e.address for e in stored.plan.entries if isinstance(e, AnyAddress)]
@@ -315,7 +320,15 @@ class Guard:
         self.apply(self.filters.buckets.take_whole_farms(self.now(), self.takeover.owns_whole_farm))
         unresponsive_for = self.now() - self.agent_seen_at
         if unresponsive_for > self.deps.agent_grace and self.persistent.held:
-            self.apply(self.deps.holder.give_up_all(f"the agent has not been heard for {unresponsive_for:.1f} s"))
+            self.apply(
+                self.deps.holder.give_up_all(
+                    msg(
+                        "guard.agent_unresponsive",
+                        "the agent has not responded for {seconds:.1f} s",
+                        seconds=unresponsive_for,
+                    )
+                )
+            )
         self.deps.loop.call_at(self.now() + PING_INTERVAL_SECONDS, self._ping_agent)
 
     def _check_for_clones(self, detector: CloneDetector) -> None:
@@ -351,9 +364,21 @@ class Guard:
         """
         group = plan.group
         if self.fences.is_fencing(group):
-            raise Refused(f"group {group} is being fenced here: wait for its end")
+            raise Refused(
+                msg(
+                    "guard.group_being_fenced",
+                    "group {group} is being fenced on this node; wait until fencing has finished",
+                    group=group,
+                )
+            )
         if self.deps.address_filter is None and any(isinstance(e, AnyAddress) for e in plan.entries):
-            raise Refused(f"addresses cannot be gated here: {self.deps.filter_error}")
+            raise Refused(
+                msg(
+                    "address_filter.unavailable",
+                    "cannot filter addresses on this node: {error}",
+                    error=self.deps.filter_error,
+                )
+            )
         if self.deps.watchdog.refusal:
             raise Refused(self.deps.watchdog.refusal)
         stored = self.persistent.plans.get(group)
@@ -410,7 +435,13 @@ class Guard:
         ``StaleEpoch``, nothing has changed.
         """
         if self.fences.is_fencing(group):
-            raise Refused(f"group {group} is being fenced here: wait for its end")
+            raise Refused(
+                msg(
+                    "guard.group_being_fenced",
+                    "group {group} is being fenced on this node; wait until fencing has finished",
+                    group=group,
+                )
+            )
         if farm_epoch := self.filters.buckets.start_override(group, self.now()):
             return farm_epoch
         epoch = self.overrides.start(group, epoch, cause, self.now(), by_policy=by_policy)
@@ -447,7 +478,14 @@ class Guard:
         Raise ``Refused`` if the release cannot be persisted.
         """
         if self.fences.is_fencing(group):
-            return [f"group {group} is being fenced: {', '.join(self.fences.blockers(group))}"]
+            return [
+                msg(
+                    "guard.release_while_fencing",
+                    "group {group} is being fenced: {cause}",
+                    group=group,
+                    cause=join_texts(", ", self.fences.blockers(group)),
+                )
+            ]
         stored = self.persistent.plans.get(group)
         if stored is not None and stored.plan.epoch <= epoch:
             self.releasing.add(group)
@@ -455,7 +493,11 @@ class Guard:
             blockers = [describe_leftover(e) for e in present_entries(self.deps.machine, stored.entries)]
             if blockers:
                 return blockers
-        self.state.save_or_raise(self.overrides.mark_released(self.persistent, group, epoch, "it was stopped in order"))
+        self.state.save_or_raise(
+            self.overrides.mark_released(
+                self.persistent, group, epoch, msg("guard_override.stopped", "the group was stopped gracefully")
+            )
+        )
         self.releasing.discard(group)
         self.apply(self.deps.holder.on_released(group, epoch, self.now()))
         self.tick()

@@ -17,11 +17,12 @@ from typing import Any
 from hasys.guard import undelivered_reports
 from hasys.guard.event_loop import EventLoop
 from hasys.guard.fence import FenceJob
-from hasys.guard.json_fields import is_number
+from hasys.guard.json_fields import codes_member, is_number, with_codes
 from hasys.guard.state_file import PersistentState
 from hasys.guard.system_interfaces import CrashLogFile
 from hasys.guard.undelivered_reports import FenceReport, OverrideReport
 from hasys.guard.watchdog import WatchdogManager, read_sysfs_value
+from hasys.model.text import concat, join_texts, msg
 
 RETRY_SECONDS = 1.0
 """The delay before a failed write of the crash log is retried."""
@@ -89,14 +90,7 @@ class CrashLog:
             "boot": self._file.boot,
             "held": {group: persistent.plans[group].plan.epoch for group in sorted(persistent.held)},
             "watchdog": self._watchdog.name,
-            "fencing": [
-                {
-                    "groups": _group_epochs(job),
-                    "reason": job.reason,
-                    "blockers": list(job.blockers) if job.attempts > 3 else [],
-                }
-                for job in self._fence_jobs
-            ],
+            "fencing": [_job_to_json(job) for job in self._fence_jobs],
             "reports": undelivered_reports.to_json(persistent.reports, FenceReport),
             "oaths": undelivered_reports.to_json(persistent.reports, OverrideReport),
         }
@@ -109,30 +103,66 @@ class CrashLog:
         if not any(g.permitted and g.entries for g in job.groups):
             return []
         steps = ", ".join(f"{name} {seconds * 1000:.1f} ms" for name, seconds in job.steps.items())
-        hung = f"; left hanging in the kernel: {', '.join(job.hanging)}" if job.hanging else ""
+        hung = (
+            msg("guard_report.hung_processes", "; hung in the kernel: {names}", names=", ".join(job.hanging))
+            if job.hanging
+            else ""
+        )
         stopped = [self._make_report("FileSystemStopped", _group_epochs(job), text) for text in job.shutdown_messages]
-        return [self._make_report("GuardFenced", _group_epochs(job), f"{job.reason} ({steps}){hung}"), *stopped]
+        return [self._make_report("GuardFenced", _group_epochs(job), concat(job.reason, f" ({steps})", hung)), *stopped]
 
     def _reset_reports(self, previous: Mapping[str, Any], *, reset_by_watchdog: bool) -> Iterable[FenceReport]:
         """Yield a report of the reset if the previous boot ended while the guard held or fenced a group."""
         held, fencing, watchdog = previous.get("held"), previous.get("fencing"), previous.get("watchdog", "none")
-        armed = "" if watchdog == "none" else f"; its watchdog ({watchdog}) was armed"
+        armed = (
+            ""
+            if watchdog == "none"
+            else msg("guard_report.watchdog_armed", "; its watchdog ({watchdog}) was armed", watchdog=watchdog)
+        )
         if isinstance(fencing, list) and fencing and isinstance(fencing[0], dict):
             jobs = [job for job in fencing if isinstance(job, dict)]
             groups = {g: e for job in jobs for g, e in _parse_epochs(job.get("groups")).items()}
-            reasons = "; ".join(str(job.get("reason", "")) for job in jobs)
-            blockers = "; ".join(str(b) for job in jobs for b in _as_list(job.get("blockers")))
-            stuck = f"; not done: {blockers}" if blockers else ""
-            cause = f"it went down while it gave up {_format_groups(groups)}: {reasons}{stuck}{armed}"
+            reasons = join_texts("; ", (with_codes(str(job.get("reason", "")), job) for job in jobs))
+            blockers = join_texts(
+                "; ", (with_codes(str(b), job) for job in jobs for b in _as_list(job.get("blockers")))
+            )
+            stuck = msg("guard_report.unfinished", "; unfinished: {cause}", cause=blockers) if blockers else ""
+            cause = (
+                msg(
+                    "guard_report.down_while_fencing",
+                    "the node went down while fencing {groups}: {reason}",
+                    groups=_format_groups(groups),
+                    reason=reasons,
+                )
+                + stuck
+                + armed
+            )
             yield self._make_report("NodeFencedItself", groups, cause)
             return
         groups = _parse_epochs(held)
         if groups and reset_by_watchdog:
-            cause = f"its watchdog ({watchdog}) reset it while it held {_format_groups(groups)}"
+            cause = msg(
+                "guard_report.watchdog_reset",
+                "the watchdog ({watchdog}) reset the node while it held {groups}",
+                watchdog=watchdog,
+                groups=_format_groups(groups),
+            )
             yield self._make_report("NodeFencedItself", groups, cause)
         elif groups:
-            cause = "it was reset, by its watchdog or by hand, or lost power" if armed else "it lost power or was reset"
-            yield self._make_report("NodeWentDown", groups, f"{cause} while it held {_format_groups(groups)}{armed}")
+            cause = (
+                msg(
+                    "guard_report.reset_or_power_loss",
+                    "the node lost power, or was reset by its watchdog or manually, while it held {groups}",
+                    groups=_format_groups(groups),
+                )
+                if armed
+                else msg(
+                    "guard_report.power_loss",
+                    "the node lost power or was reset while it held {groups}",
+                    groups=_format_groups(groups),
+                )
+            )
+            yield self._make_report("NodeWentDown", groups, cause + armed)
 
     def _make_report(self, reason: str, groups: Mapping[str, int], cause: str) -> FenceReport:
         epoch = max(groups.values(), default=0)
@@ -152,12 +182,22 @@ class CrashLog:
             self._loop.call_at(self._loop.now() + RETRY_SECONDS, lambda: self.update(self._persistent))
 
 
+def _job_to_json(job: FenceJob) -> dict[str, Any]:
+    blockers = list(job.blockers) if job.attempts > 3 else []
+    values = {"groups": _group_epochs(job), "reason": job.reason, "blockers": blockers}
+    return {**values, **codes_member(job.reason, *blockers)}
+
+
 def _group_epochs(job: FenceJob) -> dict[str, int]:
     return {g.plan.group: g.plan.epoch for g in job.groups}
 
 
 def _format_groups(groups: Mapping[str, int]) -> str:
-    return ", ".join(f"{group} (epoch {epoch})" for group, epoch in sorted(groups.items()))
+    labels = (
+        msg("guard_report.group_epoch", "{group} (epoch {epoch})", group=group, epoch=epoch)
+        for group, epoch in sorted(groups.items())
+    )
+    return join_texts(", ", labels)
 
 
 def _parse_epochs(value: object) -> dict[str, int]:

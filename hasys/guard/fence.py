@@ -37,6 +37,7 @@ from hasys.linux import cgroup
 from hasys.linux.disks import process_holders
 from hasys.linux.netlink import InterfaceAddress, RouteNetlink
 from hasys.linux.procfs import started_at
+from hasys.model.text import concat, msg
 
 MAX_STACKED_MOUNTS = 4
 """The maximum number of FUSE file systems that earlier workers may have left stacked on one mount point."""
@@ -99,7 +100,7 @@ class FenceJob:
         try:
             remaining = work()
         except OSError as e:
-            remaining = [f"{name}: {e.strerror or e}"]
+            remaining = [concat(name, ": ", e.strerror or e)]
         blockers += remaining
         if not remaining:
             self.steps.setdefault(name, now() - self.started)
@@ -108,7 +109,11 @@ class FenceJob:
         if self.agent is None or "agent" in self.steps or not self.machine.is_agent_alive(self.agent):
             return []  # once the agent has died, any process in its cgroup is its successor
         self.machine.kill_agent(self.agent)
-        return [f"agent (process {self.agent.pid}) does not die"] if self.machine.is_agent_alive(self.agent) else []
+        return (
+            [msg("guard_fence.agent_alive", "agent (process {pid}) did not exit", pid=self.agent.pid)]
+            if self.machine.is_agent_alive(self.agent)
+            else []
+        )
 
     def _block_addresses(self) -> list[str]:
         self.block([g.plan.group for g in self.groups])
@@ -120,7 +125,10 @@ class FenceJob:
         remaining = sorted(
             {a for interface, planned in addresses.items() for a in self.machine.present_addresses(planned, interface)}
         )
-        return [f"address {a} does not leave its interface" for a in remaining]
+        return [
+            msg("guard_fence.address_remains", "address {address} is still on its interface", address=a)
+            for a in remaining
+        ]
 
     def _kill_processes(self) -> list[str]:
         fuse_paths = sorted({path for g in self.groups for path in g.fuse_paths})
@@ -135,8 +143,14 @@ class FenceJob:
         if not alive:  # a live process could write to the underlying directory
             for path in fuse_paths:
                 self.machine.unmount_fuse(path)
-        still_mounted = [f"{path} is still served" for path in fuse_paths if self.machine.has_fuse_mount(path)]
-        return [f"processes in {path} do not die" for path in alive] + still_mounted
+        still_mounted = [
+            msg("guard_fence.still_served", "{path} is still served", path=path)
+            for path in fuse_paths
+            if self.machine.has_fuse_mount(path)
+        ]
+        return [
+            msg("guard_fence.processes_alive", "processes in {path} still run", path=path) for path in alive
+        ] + still_mounted
 
     def _release_mounts(self) -> list[str]:
         """Release the disks of the groups whose processes are gone, so that no write can follow the release."""
@@ -273,14 +287,48 @@ def describe_leftover(entry: PlanEntry) -> str:
     """Return a message for users that says what is left of the entry."""
     match entry:
         case AddressEntry():
-            return f"{entry.resource}: address {entry.address} is still on {entry.interface}"
+            return msg(
+                "guard_fence.leftover_address",
+                "{resource}: address {address} is still on {interface}",
+                resource=entry.resource,
+                address=entry.address,
+                interface=entry.interface,
+            )
         case CgroupEntry():
-            return f"{entry.resource}: processes are still in {entry.path}"
+            return msg(
+                "guard_fence.leftover_processes",
+                "{resource}: processes are still running in {path}",
+                resource=entry.resource,
+                path=entry.path,
+            )
         case MountEntry():
-            return f"{entry.resource}: {entry.device} is still mounted on {entry.path}"
+            return msg(
+                "guard_fence.leftover_mount",
+                "{resource}: {device} is still mounted on {path}",
+                resource=entry.resource,
+                device=entry.device,
+                path=entry.path,
+            )
         case FuseEntry():
-            return f"{entry.resource}: {entry.path} is still served"
+            return msg(
+                "guard_fence.leftover_directory",
+                "{resource}: replicated directory {path} is still mounted",
+                resource=entry.resource,
+                path=entry.path,
+            )
         case SharedEntry():
-            return f"{entry.resource}: address {entry.address} is still on lo"
+            return msg(
+                "guard_fence.leftover_address",
+                "{resource}: address {address} is still on {interface}",
+                resource=entry.resource,
+                address=entry.address,
+                interface="lo",
+            )
         case RelayEntry():
-            return f"{entry.resource}: address {entry.address} is still on {entry.interface}"
+            return msg(
+                "guard_fence.leftover_address",
+                "{resource}: address {address} is still on {interface}",
+                resource=entry.resource,
+                address=entry.address,
+                interface=entry.interface,
+            )

@@ -153,13 +153,13 @@ PlanEntry: TypeAlias = AddressEntry | CgroupEntry | MountEntry | FuseEntry | Sha
 def parse_address(interface: object, text: object, where: str = "address") -> Address:
     """Validate an interface and an address, dropping any prefix length. Raise :class:`BadMessage` if invalid."""
     if not isinstance(interface, str) or not _INTERFACE.match(interface) or not interface.isprintable():
-        raise BadMessage(f"{where}.interface: {json_fields.safe_repr(interface)} is no interface name")
+        raise BadMessage(f"{where}.interface: {json_fields.safe_repr(interface)} is not a valid interface name")
     if not isinstance(text, str) or "%" in text:
-        raise BadMessage(f"{where}.address: {json_fields.safe_repr(text)} is no IP address")
+        raise BadMessage(f"{where}.address: {json_fields.safe_repr(text)} is not a valid IP address")
     try:
         return Address(interface, str(ipaddress.ip_interface(text).ip))
     except ValueError:
-        raise BadMessage(f"{where}.address: {json_fields.safe_repr(text)} is no IP address") from None
+        raise BadMessage(f"{where}.address: {json_fields.safe_repr(text)} is not a valid IP address") from None
 
 
 def entry_from_json(raw: Mapping[str, Any], where: str) -> PlanEntry:
@@ -175,7 +175,7 @@ def entry_from_json(raw: Mapping[str, Any], where: str) -> PlanEntry:
             device = json_fields.get_path(raw, "device", f"{where}.device")
             number, seq = raw.get("number", ""), json_fields.get_number(raw, "seq") if "seq" in raw else 0
             if not isinstance(number, str) or (number and not _DEVICE.fullmatch(number)):
-                raise BadMessage(f"{where}.number: {json_fields.safe_repr(number)} is no device number")
+                raise BadMessage(f"{where}.number: {json_fields.safe_repr(number)} is not a valid device number")
             return MountEntry(device, json_fields.get_path(raw, "path", f"{where}.path"), resource, number, seq)
         case "fuse":
             return FuseEntry(json_fields.get_path(raw, "path", f"{where}.path"), resource)

@@ -14,6 +14,7 @@ from hasys.guard.state import GuardState
 from hasys.guard.system_interfaces import GuardDependencies
 from hasys.lease.holder_actions import Permit, Revoke
 from hasys.model.errors import Refused
+from hasys.model.text import join_texts, msg
 
 
 class FilterController:
@@ -84,7 +85,7 @@ class FilterController:
         if any(isinstance(e, FilterModified) for e in failed.values()):
             lost = self._repair(self._deps.clock())
             failed = self._filter.extend(until)
-        return [*lost, *self._revocations(failed, "; ".join({str(e) for e in failed.values()}))]
+        return [*lost, *self._revocations(failed, join_texts("; ", {str(e) for e in failed.values()}))]
 
     def drop(self, groups: Iterable[str]) -> list[Revoke]:
         """Block the addresses of these groups now."""
@@ -112,7 +113,9 @@ class FilterController:
             problems["gate"] = ""
         except (FilterError, OSError) as e:
             problems["gate"] = str(e)
-        reason = problems["gate"] or "the gate was removed and its time had come"
+        reason = problems["gate"] or msg(
+            "address_filter.removed_and_expired", "the address filter was removed and the lease expired"
+        )
         return self._revocations([group for group in before if group not in address_filter.held], reason)
 
     def _revocations(self, groups: Iterable[str], reason: str) -> list[Revoke]:

@@ -24,6 +24,7 @@ from hasys.guard.nft import Nft, NftError, NftUnavailable
 from hasys.guard.nft_elements import NftElements
 from hasys.guard.state_file import PersistentState, StateFile, StateFileCorrupt
 from hasys.linux.netlink import RouteNetlink
+from hasys.model.text import msg
 
 READY, BACK = "ready", "back"
 """The line that this process prints when it is ready, and the line that it receives when a guard is back."""
@@ -85,7 +86,14 @@ class RestartWatchdog:
         """Fence all groups of the node, because the same missing guard ends all of their leases."""
         persistent, started = self._load(), self._clock()
         groups = tuple(persistent.plans[group] for group in self._unfenced_groups(persistent))
-        job = FenceJob(groups, persistent.agent, "no guard is back", started, _leave_to_kernel, self._machine)
+        job = FenceJob(
+            groups,
+            persistent.agent,
+            msg("guard_fence.guard_not_restarted", "the guard did not restart in time"),
+            started,
+            _leave_to_kernel,
+            self._machine,
+        )
         while not job.step(self._clock) and self._clock() < started + FENCE_TIMEOUT_SECONDS:
             self._sleep(job.retry_delay)
         self._fenced |= {(stored.plan.group, stored.plan.epoch) for stored in groups}

@@ -10,6 +10,8 @@ import re
 from collections.abc import Mapping
 from typing import Any, TypeGuard
 
+from hasys.model.text import encode_codes, restore_codes
+
 MAX_LINE_BYTES = 64 * 1024
 """The maximum length of a request, including the newline."""
 MAX_ENTRIES = 1024
@@ -46,7 +48,7 @@ def encode(message: Mapping[str, Any], limit: int = MAX_LINE_BYTES) -> bytes:
     """Encode a message as one line with a trailing newline. Raise :class:`BadMessage` if it exceeds ``limit``."""
     line = json.dumps(message, separators=(",", ":")).encode() + b"\n"
     if len(line) > limit:
-        raise BadMessage(f"message of {len(line)} bytes is over the limit of {limit}")
+        raise BadMessage(f"message of {len(line)} bytes exceeds the limit of {limit}")
     return line
 
 
@@ -57,7 +59,7 @@ def get_list(raw: Mapping[str, Any], field: str) -> list[Any]:
     """
     value = raw.get(field)
     if not isinstance(value, list) or len(value) > MAX_ENTRIES:
-        raise BadMessage(f"{field}: expected a list of at most {MAX_ENTRIES}")
+        raise BadMessage(f"{field}: expected a list of at most {MAX_ENTRIES} items")
     return value
 
 
@@ -74,7 +76,7 @@ def get_name(raw: Mapping[str, Any], field: str, where: str = "") -> str:
     """Return a field that is a DNS label. A name that belongs to a farm instance ends with ``@`` and its node."""
     value = raw.get(field)
     if not isinstance(value, str) or not _NAME.match(value) or value.endswith("\n"):
-        raise BadMessage(f"{where}{field}: {safe_repr(value)} is no DNS label")
+        raise BadMessage(f"{where}{field}: {safe_repr(value)} is not a valid DNS label")
     return value
 
 
@@ -82,8 +84,20 @@ def get_text(raw: Mapping[str, Any], field: str) -> str:
     """Return a field that is one printable line of bounded length."""
     value = raw.get(field)
     if not isinstance(value, str) or not value.isprintable() or len(value) > MAX_TEXT_CHARS:
-        raise BadMessage(f"{field}: {safe_repr(value)} is no line of at most {MAX_TEXT_CHARS} characters")
-    return value
+        raise BadMessage(f"{field}: {safe_repr(value)} is not a single line of at most {MAX_TEXT_CHARS} characters")
+    return with_codes(value, raw)
+
+
+def codes_member(*texts: str) -> dict[str, str]:
+    """Return the optional member ``codes`` for a JSON object with these messages. Older versions ignore it."""
+    codes = encode_codes(*texts)
+    return {"codes": codes} if codes else {}
+
+
+def with_codes(text: str, raw: Mapping[str, Any]) -> str:
+    """Return a text of a JSON object with its codes. A missing or invalid member ``codes`` is not an error."""
+    codes = raw.get("codes")
+    return restore_codes(text, codes) if isinstance(codes, str) else text
 
 
 def get_number(raw: Mapping[str, Any], field: str) -> int:
@@ -104,7 +118,7 @@ def get_path(raw: Mapping[str, Any], field: str, where: str) -> str:
     value = raw.get(field)
     plain = isinstance(value, str) and value.isprintable() and 1 < len(value) <= 1024 and value[0] == "/"
     if not isinstance(value, str) or not plain or {"", ".", ".."} & set(value[1:].split("/")):
-        raise BadMessage(f"{where}: {safe_repr(value)} is no plain absolute path")
+        raise BadMessage(f"{where}: {safe_repr(value)} is not a normalized absolute path")
     return value
 
 

@@ -54,6 +54,7 @@ from hasys.linux.procfs import boot_id, has_capability
 from hasys.linux.sd_notify import ALIVE, READY, Notifier, inherited_fds
 from hasys.model.errors import Refused
 from hasys.model.log_format import LogSource, format_json_line, one_line
+from hasys.model.text import msg
 from hasys.util.certificate_validity import is_clock_behind, wrong_clock_message
 from hasys.util.files import ensure_private_directory
 
@@ -94,7 +95,7 @@ class GuardProcess:
                     self.state_file.save(PersistentState(candidate_addresses=self.saved_addresses))
             return self.state_file.load()
         except StateFileCorrupt as e:
-            self._log(f"{e}: fencing everything of this node")
+            self._log(f"{e}: fencing all groups on this node")
             if self.address_filter is not None:
                 self.address_filter.adopt({})
                 machine = LinuxMachine(self.route)
@@ -116,7 +117,9 @@ class GuardProcess:
             self.address_filter.adopt({})
         filtered = self.address_filter is not None and self.address_filter.filtered
         if filtered or (self.node_cgroup is not None and cgroup.is_populated(self.node_cgroup / "groups")):
-            raise StateFileCorrupt(f"{self.config.run_dir}: the plan was removed while something of it is left")
+            raise StateFileCorrupt(
+                f"{self.config.run_dir}: the state file was removed while some of its fence targets still exist"
+            )
 
     def _build_dependencies(self, persistent: PersistentState) -> GuardDependencies:
         config = self.config
@@ -203,15 +206,17 @@ class GuardProcess:
         self._collect_garbage()
         notifier, watchdog = Notifier.from_environment(), self.guard.deps.watchdog
         self._notify_alive(notifier)
-        self._log(f"guard of {self.config.instance} runs" + "".join(f"; {line}" for line in hardening_failures))
+        self._log(f"guard of {self.config.instance} is running" + "".join(f"; {line}" for line in hardening_failures))
         if watchdog.error:
             self._log(
-                f"watchdog not armed: {watchdog.error}" + (": this node runs no group" if watchdog.refusal else "")
+                f"watchdog not armed: {watchdog.error}"
+                + ("; this node will not run any group" if watchdog.refusal else "")
             )
         if watchdog.timeout and not notifier.has_fd_store:
             self._log(
-                "nobody keeps the watchdog open while the guard is away, so its death delays a reset: run the guard by "
-                "'hasys node run', or write its unit anew (hasys install --apply)"
+                "no other process keeps the watchdog open while the guard is down, so a crash of the guard "
+                "delays a reset; start the guard with 'hasys node run', or regenerate its unit with 'hasys "
+                "install --apply'"
             )
         self.loop.run()
         server.close()
@@ -220,8 +225,12 @@ class GuardProcess:
             self._log(message)
         held = sorted(self.guard.deps.holder.holdings())
         self._log(
-            "guard stops"
-            + (f"; the kernel mutes what is held at the end of its lease: {', '.join(held)}" if held else "")
+            "guard is stopping"
+            + (
+                f"; the kernel blocks the addresses of these groups when their leases expire: {', '.join(held)}"
+                if held
+                else ""
+            )
         )
 
     def _stop_on_signals(self) -> None:
@@ -282,7 +291,9 @@ def run(config: NodeConfig) -> None:
     try:
         fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
-        raise Refused(f"{config.run_dir}: another guard of this node is running") from None
+        raise Refused(
+            msg("guard.already_running", "{path}: another guard of this node is running", path=config.run_dir)
+        ) from None
     GuardProcess(config).run()
 
 
@@ -316,7 +327,16 @@ def _open_filters(
         address_filter = AddressFilter(nft, elements, table, time.monotonic)
         address_filter.probe()
     except (NftUnavailable, NftError, OSError) as e:
-        return None, None, (), f"{e}: the gate needs nftables with the netdev egress hook (Linux 5.16)"
+        return (
+            None,
+            None,
+            (),
+            msg(
+                "address_filter.unsupported",
+                "{error}; the address filter requires nftables with the netdev egress hook (Linux 5.16)",
+                error=e,
+            ),
+        )
     farm_filter = NftFarmFilter(
         nft, farm_elements, table, route, FarmInterfaces(route, config.run_dir / "carriers.json")
     )

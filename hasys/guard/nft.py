@@ -12,6 +12,8 @@ import os
 import socket
 import stat
 
+from hasys.model.text import msg
+
 LIBRARY = "libnftables.so.1"
 STATELESS, HANDLES, TERSE = 1 << 2, 1 << 3, 1 << 11
 """Output flags from nftables/libnftables.h: omit timers and counters, show handles, and omit set elements."""
@@ -36,7 +38,14 @@ class Nft:
         try:
             lib = ctypes.CDLL(library)
         except OSError as e:
-            raise NftUnavailable(f"{library}: {e}: install the package libnftables1") from None
+            raise NftUnavailable(
+                msg(
+                    "address_filter.library_missing",
+                    "{library}: {output}; install the package libnftables1",
+                    library=library,
+                    output=e,
+                )
+            ) from None
         lib.nft_ctx_new.restype = ctypes.c_void_p
         lib.nft_ctx_new.argtypes = [ctypes.c_uint32]
         for name in ("nft_ctx_buffer_output", "nft_ctx_buffer_error", "nft_ctx_free"):
@@ -50,7 +59,12 @@ class Nft:
         before = _open_sockets()
         self._ctx = lib.nft_ctx_new(0)
         if not self._ctx:
-            raise NftUnavailable("libnftables could not open its socket: not permitted, or no nf_tables in the kernel")
+            raise NftUnavailable(
+                msg(
+                    "address_filter.socket_failed",
+                    "libnftables cannot open its socket: permission denied, or the kernel lacks nf_tables",
+                )
+            )
         lib.nft_ctx_buffer_output(self._ctx)
         lib.nft_ctx_buffer_error(self._ctx)
         self.run("list tables netdev")  # the socket gets its port with the first request
@@ -64,7 +78,9 @@ class Nft:
         output: bytes = self._lib.nft_ctx_get_output_buffer(self._ctx) or b""
         error: bytes = self._lib.nft_ctx_get_error_buffer(self._ctx) or b""
         if failed:
-            text = _error_message(error.decode(errors="replace")) or "refused without a reason"
+            text = _error_message(error.decode(errors="replace")) or msg(
+                "address_filter.no_error_text", "failed without a reason"
+            )
             raise NftError(text, missing="No such file or directory" in text)
         return output.decode(errors="replace")
 

@@ -22,6 +22,7 @@ from hasys.guard.worker_thread import FileWriter
 from hasys.lease.holder import LeaseHolder
 from hasys.lease.holder_actions import TokenAcquired, TokenDropped
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 
 RETRY_SECONDS = 1.0
 """The delay before a failed write is retried."""
@@ -36,13 +37,20 @@ def load(path: Path) -> dict[str, int]:
     try:
         tokens = dict(json.loads(path.read_bytes()).items())
         if not all(is_number(epoch) for epoch in tokens.values()):
-            raise ValueError("an epoch that nobody counts to")
+            raise ValueError(msg("guard_tokens.invalid_epoch", "invalid epoch"))
         return tokens
     except FileNotFoundError:
         return {}
     except (OSError, ValueError, AttributeError, RecursionError) as e:
         raise Refused(
-            f"{path}: {e}: it says what this node may start alone; remove it when the peer is up, it knows the rest"
+            msg(
+                "guard_tokens.unreadable",
+                "cannot read {path}, which records the groups that this node may start without its peer: "
+                "{error}; remove the file while the peer is running, because the state can be recovered from "
+                "the peer",
+                path=path,
+                error=e,
+            )
         ) from None
 
 
@@ -100,7 +108,11 @@ class TokenStore:
 
     def _write(self, on_written: Callable[[], None]) -> None:
         def on_result(error: OSError | None) -> None:
-            self._state.problems["tokens"] = "" if error is None else f"tokens cannot be stored: {error.strerror}"
+            self._state.problems["tokens"] = (
+                ""
+                if error is None
+                else msg("guard_tokens.save_failed", "cannot save tokens: {output}", output=error.strerror)
+            )
             if error is None:
                 on_written()
             else:

@@ -5,6 +5,7 @@ before it is parsed. Anything that is not exactly one of these requests is refus
 effect.
 
 ``_REQUEST_TYPES`` gives each request class its ``op`` on the wire. The field names of a class are the JSON keys.
+A request with a ``cause``, an error reply and a report may also have the member ``codes`` (:mod:`hasys.model.text`).
 """
 
 from __future__ import annotations
@@ -229,6 +230,8 @@ def request_to_json(request: Request) -> dict[str, Any]:
             del values["networks"]
         case Hello(networks=networks) | Networks(networks) if networks is not None:
             values["networks"] = [{**asdict(fault), "fault": fault.fault.name} for fault in networks]
+        case StartOverride(cause=cause) | EndOverride(cause=cause):
+            values |= json_fields.codes_member(cause)
         case Standby(groups):
             by = ((group, by.epoch, math.ceil(by.outlives * 1000)) for group, by in groups.items())
             values["groups"] = [{"group": g, "epoch": e, "outlives_ms": ms} for g, e, ms in by]
@@ -250,7 +253,7 @@ def plan_from_json(raw: Mapping[str, Any]) -> Plan:
     """Parse a plan. Raise :class:`BadMessage`, naming the invalid field."""
     entries = tuple(entry_from_json(e, f"entries[{i}]") for i, e in enumerate(json_fields.get_objects(raw, "entries")))
     if len(set(entries)) != len(entries):
-        raise BadMessage("entries: the same entry twice")
+        raise BadMessage("entries: duplicate entry")
     # older versions omit it
     unmount_timeout = (
         json_fields.get_number(raw, "patience_ms") / 1000 if "patience_ms" in raw else DEFAULT_UNMOUNT_SECONDS
@@ -278,7 +281,7 @@ def _get_cgroup(raw: Mapping[str, Any], field: str) -> str:
 def _get_flag(raw: Mapping[str, Any], field: str) -> bool:
     value = raw.get(field)
     if not isinstance(value, bool):
-        raise BadMessage(f"{field}: {json_fields.safe_repr(value)} is neither true nor false")
+        raise BadMessage(f"{field}: {json_fields.safe_repr(value)} is not a boolean")
     return value
 
 
@@ -299,14 +302,14 @@ def _get_standbys(raw: Mapping[str, Any], field: str) -> dict[str, StandbyGroup]
 def _get_stores(raw: Mapping[str, Any], field: str) -> tuple[StoreEndpoint, ...]:
     stores = tuple(_parse_store(s, f"{field}[{i}].") for i, s in enumerate(json_fields.get_objects(raw, field)))
     if not 0 < len(stores) <= MAX_STORES or len({s.name for s in stores}) != len(stores):
-        raise BadMessage(f"{field}: expected 1 to {MAX_STORES} of different names")
+        raise BadMessage(f"{field}: expected 1 to {MAX_STORES} stores with distinct names")
     return stores
 
 
 def _parse_store(raw: Mapping[str, Any], where: str) -> StoreEndpoint:
     port, addresses = raw.get("port"), raw.get("addresses")
     if not is_number(port) or not 0 < port <= 65535:
-        raise BadMessage(f"{where}port: {json_fields.safe_repr(port)} is no port")
+        raise BadMessage(f"{where}port: {json_fields.safe_repr(port)} is not a valid port")
     if not isinstance(addresses, list) or not 0 < len(addresses) <= 8:
         raise BadMessage(f"{where}addresses: expected 1 to 8 IP addresses")
     checked = tuple(parse_address("any", a, f"{where}addresses").address for a in addresses)
@@ -321,7 +324,7 @@ def _parse_fault(raw: Mapping[str, Any], where: str) -> InterfaceFault:
     fault, unreachable = raw.get("fault"), json_fields.get_list(raw, "unheard")
     if not isinstance(fault, str) or fault not in FaultLevel.__members__:
         raise BadMessage(
-            f"{where}.fault: {json_fields.safe_repr(fault)} is none of {', '.join(FaultLevel.__members__)}"
+            f"{where}.fault: {json_fields.safe_repr(fault)} is not one of {', '.join(FaultLevel.__members__)}"
         )
     names = tuple(json_fields.get_name({"name": name}, "name", f"{where}.unheard.") for name in unreachable)
     interface = json_fields.get_text(raw, "interface")

@@ -16,6 +16,7 @@ from hasys.guard.state_file import PersistentState, StoredOverride
 from hasys.lease.holder import LeaseHolder
 from hasys.lease.holder_actions import Effect
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 
 
 class OverrideManager:
@@ -34,7 +35,9 @@ class OverrideManager:
         """End the overrides of the previous guard that the kernel no longer carries."""
         for group, override in self._state.persistent.overrides.items():
             if group not in self._holder.overrides() and group not in self._holder.holdings():
-                persistent = self.mark_ended(self._state.persistent, group, "the guard was away for too long")
+                persistent = self.mark_ended(
+                    self._state.persistent, group, msg("guard_override.guard_down", "the guard was down for too long")
+                )
                 self._state.save_or_raise(persistent.with_released(group, override.epoch))
 
     def start(self, group: str, epoch: int, cause: str, now: float, *, by_policy: bool) -> int:
@@ -61,7 +64,9 @@ class OverrideManager:
         persistent = self._state.persistent
         override = persistent.overrides.get(group)
         if override is None:
-            raise Refused(f"group {group} is not held here by an operator's oath")
+            raise Refused(
+                msg("guard_override.not_active", "group {group} has no quorum override on this node", group=group)
+            )
         self._state.save_or_raise(persistent.with_override(group, replace(override, leaving=True)))
         if not agent_connected:
             return self._holder.give_up(group, cause)

@@ -19,6 +19,7 @@ from hasys.linux.procfs import started_at
 from hasys.model import cgroup_path_validation
 from hasys.model.buckets import to_hex
 from hasys.model.errors import Refused
+from hasys.model.text import join_texts, msg
 
 
 class AgentChannel:
@@ -66,9 +67,9 @@ class RequestHandler:
             self._guard.agent_seen_at = self._guard.now()
         elif isinstance(request, protocol.StartOverride | protocol.EndOverride):
             if connection.uid != 0:
-                raise RequestError("only root may swear")
+                raise RequestError(msg("guard_override.root_only", "only root can start or end a quorum override"))
         elif not isinstance(request, protocol.Hello | protocol.Status):
-            raise RequestError("say hello first")
+            raise RequestError(msg("guard.hello_required", "the first request must be hello"))
         try:
             return self._dispatch(connection, request)
         except StaleEpoch as e:
@@ -93,7 +94,7 @@ class RequestHandler:
             case protocol.Release(group, epoch):
                 blockers = guard.release(group, epoch)
                 if blockers:
-                    raise RequestError("; ".join(blockers), "blocked")
+                    raise RequestError(join_texts("; ", blockers), "blocked")
             case protocol.Networks(faults):
                 guard.set_network_faults(faults)
             case protocol.Status():
@@ -119,11 +120,24 @@ class RequestHandler:
     def _hello(self, connection: Connection, hello: protocol.Hello) -> Mapping[str, Any]:
         guard = self._guard
         if hello.pid != connection.pid:
-            raise RequestError(f"process {connection.pid} cannot speak for process {hello.pid}")
+            raise RequestError(
+                msg(
+                    "guard.pid_mismatch",
+                    "process {pid} cannot act on behalf of process {claimed_pid}",
+                    pid=connection.pid,
+                    claimed_pid=hello.pid,
+                )
+            )
         if hello.cgroup:
             self._check_below(hello.cgroup, "agent")
             if cgroup.contains_self(hello.cgroup):
-                raise RequestError(f"{hello.cgroup}: the guard itself runs there and would kill itself")
+                raise RequestError(
+                    msg(
+                        "guard.in_agent_cgroup",
+                        "{path}: the guard runs in this cgroup and would kill itself",
+                        path=hello.cgroup,
+                    )
+                )
         if self._channel.agent is not None and self._channel.agent is not connection:
             self._channel.agent.close()
         self._channel.agent = connection
@@ -176,10 +190,16 @@ class RequestHandler:
 
     def _check_below(self, path: str, part: str) -> None:
         if self._node_cgroup is None:
-            raise RequestError("no cgroup v2 hierarchy is mounted here: processes could not be fenced")
+            raise RequestError(
+                msg("guard.no_cgroup_v2", "cannot fence processes: no cgroup v2 hierarchy is mounted on this node")
+            )
         expected = f"{self._node_cgroup}/{part}"
         if not (path == expected or (expected.endswith("/") and path.startswith(expected))):
-            raise RequestError(f"{path} is not {'below ' if expected.endswith('/') else ''}{expected}")
+            raise RequestError(
+                msg("guard.cgroup_outside", "cgroup {path} is not below {expected}", path=path, expected=expected)
+                if expected.endswith("/")
+                else msg("guard.wrong_cgroup", "cgroup {path} is not {expected}", path=path, expected=expected)
+            )
 
     def status(self) -> Mapping[str, Any]:
         guard = self._guard

@@ -16,6 +16,7 @@ from hasys.linux.disks.device import Disk
 from hasys.linux.disks.forced_unmount import FENCE, ReleaseResult
 from hasys.linux.disks.forked_worker import ForkedWorker, ProgressCallback
 from hasys.model import mount_table
+from hasys.model.text import concat, msg
 
 PROBE_WAIT_SECONDS = 0.02
 """How long the guard blocks for the result of a probe. A healthy disk answers many times over in this time."""
@@ -70,16 +71,41 @@ class DiskReleaser:
         if worker.poll() and worker.result == ReleaseResult.FREE.value:
             return ReleaseProgress(True)
         if worker.ended and worker.result == ReleaseResult.SHUT_DOWN.value:
-            summary = f"{self._node} cannot unmount {entry.device} and was made to stop writing"
-            return ReleaseProgress(True, f"{summary}: {worker.progress}: restart {self._node} when it suits")
+            summary = msg(
+                "guard_fence.file_system_shut_down",
+                "{node} cannot unmount {device}, so the file system was shut down to stop writes",
+                node=self._node,
+                device=entry.device,
+            )
+            return ReleaseProgress(
+                True,
+                msg(
+                    "guard_fence.restart_advice",
+                    "{message}: {cause}; restart {node} when convenient",
+                    message=summary,
+                    cause=worker.progress,
+                    node=self._node,
+                ),
+            )
         if not worker.ended:
             self._releases[key] = worker
-        return ReleaseProgress(False, f"{self._node} still uses {entry.device}: {self._describe_progress(worker)}")
+        return ReleaseProgress(
+            False,
+            msg(
+                "guard_fence.disk_in_use",
+                "{node} still uses {device}: {cause}",
+                node=self._node,
+                device=entry.device,
+                cause=self._describe_progress(worker),
+            ),
+        )
 
     def _describe_progress(self, worker: ForkedWorker) -> str:
         if self._clock() - worker.last_output_at > UNMOUNT_STALL_SECONDS:
-            return "its unmount waits for the disk" + (f" ({worker.progress})" if worker.progress else "")
-        return worker.progress or "it is being unmounted"
+            return msg("guard_fence.unmount_stalled", "the unmount waits for the disk") + (
+                concat(" (", worker.progress, ")") if worker.progress else ""
+            )
+        return worker.progress or msg("guard_fence.unmounting", "unmount in progress")
 
 
 def _disk_of(entry: MountEntry) -> Disk:

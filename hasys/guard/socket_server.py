@@ -183,4 +183,4 @@ class SocketServer:
 
 
 def _error_reply(id: int, text: str, code: str) -> dict[str, Any]:
-    return {"id": id, "ok": False, "error": text, "code": code}
+    return {"id": id, "ok": False, "error": text, "code": code, **json_fields.codes_member(text)}

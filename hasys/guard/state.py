@@ -6,6 +6,7 @@ from collections.abc import Callable
 
 from hasys.guard.state_file import PersistentState, StateFile
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 
 
 class GuardState:
@@ -24,7 +25,7 @@ class GuardState:
         try:
             self._file.save(persistent)
         except OSError as e:
-            self.problems["plan"] = f"the plan cannot be stored: {e.strerror}"
+            self.problems["plan"] = msg("guard.plan_save_failed", "cannot save the plan: {output}", output=e.strerror)
             return False
         self.problems["plan"] = ""
         self.persistent = persistent

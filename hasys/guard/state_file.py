@@ -29,6 +29,7 @@ from hasys.guard.undelivered_reports import FenceReport, OverrideReport, Report
 from hasys.lease.holder_actions import StaleEpoch
 from hasys.lease.holder_state import QuorumOverride, with_min_epoch
 from hasys.model.cluster_level import BASE_LEVEL
+from hasys.model.text import msg
 from hasys.util.files import ensure_private_directory, replace_file
 
 MAX_FILE_BYTES = 16 * 1024 * 1024
@@ -157,14 +158,31 @@ class PersistentState:
         """
         min_epoch = self.min_epochs.get(plan.group, -1)
         if plan.epoch <= min_epoch:
-            raise StaleEpoch(f"group {plan.group}: epoch {plan.epoch} was given up here (up to {min_epoch})")
+            raise StaleEpoch(
+                msg(
+                    "guard.plan_epoch_released",
+                    "group {group}: epoch {epoch} was already released on this node (up to epoch {released})",
+                    group=plan.group,
+                    epoch=plan.epoch,
+                    released=min_epoch,
+                )
+            )
         old = self.plans.get(plan.group)
         if old is None:
             return replace(self, plans={**self.plans, plan.group: StoredPlan(plan, untouched=True)})
         if (plan.epoch, plan.version) < (old.plan.epoch, old.plan.version):
-            current = f"epoch {old.plan.epoch}, version {old.plan.version}"
+            current = msg(
+                "guard.plan_version", "epoch {epoch}, version {version}", epoch=old.plan.epoch, version=old.plan.version
+            )
             raise StaleEpoch(
-                f"group {plan.group}: plan of epoch {plan.epoch}, version {plan.version} is older than {current}"
+                msg(
+                    "guard.plan_outdated",
+                    "group {group}: the plan for epoch {epoch}, version {version} is older than the plan for {message}",
+                    group=plan.group,
+                    epoch=plan.epoch,
+                    version=plan.version,
+                    message=current,
+                )
             )
         leftovers = _leftovers(old.entries, plan, removed)
         permitted = old.permitted and (old.plan.epoch == plan.epoch or plan.group in self.overrides)
@@ -265,7 +283,11 @@ def _to_json(state: PersistentState) -> dict[str, Any]:
             group: [o.epoch, o.not_before, o.self_renewing, o.leaving, o.by_policy, o.since, o.reason]
             for group, o in state.overrides.items()
         },
-        "reports": [list(r.values()) for r in undelivered_reports.to_json(state.reports, OverrideReport)],
+        "reports": [  # These rows have no place for codes. A restarted guard gets them from the crash log.
+            [getattr(report, name) for name in undelivered_reports.OVERRIDE_REPORT_FIELDS]
+            for report in state.reports
+            if isinstance(report, OverrideReport)
+        ],
         "notes": undelivered_reports.to_json(state.reports, FenceReport),
         "tokens": dict(state.tokens),
         "met": state.up_to_date,

@@ -17,6 +17,7 @@ from hasys.guard.state import GuardState
 from hasys.lease.arbiter_locks import ArbiterLocks
 from hasys.lease.holder import LeaseHolder
 from hasys.model.network_faults import FaultLevel, InterfaceFault
+from hasys.model.text import msg
 from hasys.model.timing import format_seconds
 
 CHECK_INTERVAL_SECONDS = 0.5
@@ -58,11 +59,25 @@ class TwoNodeTakeover:
             self._state.save(replace(persistent, up_to_date=up_to_date))
         if locks is not None:
             locks.standbys = {group: standby.outlives for group, standby in candidates.items() if can_serve}
-            groups, reason = locks.won_groups(now), "the other node stands still on the arbiter's disk"
+            groups, reason = (
+                locks.won_groups(now),
+                msg("guard_takeover.peer_stalled", "the other node stopped writing to the arbiter disk"),
+            )
         else:
             groups = [group for group in candidates if can_serve and self._can_take_over(group, now)]
-            reason = f"nothing was heard of the other node for {format_seconds(round(holder.isolation_timeout, 1))}"
-        return [(group, self.standbys[group].epoch, f"policy {holder.policy}: {reason}") for group in groups]
+            reason = msg(
+                "guard_takeover.peer_unreachable",
+                "the other node has been unreachable for {duration}",
+                duration=format_seconds(round(holder.isolation_timeout, 1)),
+            )
+        return [
+            (
+                group,
+                self.standbys[group].epoch,
+                msg("guard_takeover.by_policy", "policy {policy}: {reason}", policy=holder.policy, reason=reason),
+            )
+            for group in groups
+        ]
 
     def owns_whole_farm(self, farm: str, now: float) -> bool:
         """Return whether the policy gives this node every client of a farm that both nodes serve."""

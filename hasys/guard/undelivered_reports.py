@@ -8,10 +8,10 @@ guard of the next boot. The field names of the report classes are JSON keys.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import asdict, dataclass, fields, replace
+from dataclasses import dataclass, fields, replace
 from typing import Any, TypeAlias, TypeVar
 
-from hasys.guard.json_fields import is_number
+from hasys.guard.json_fields import codes_member, is_number, with_codes
 from hasys.model.log_format import one_line
 
 
@@ -84,7 +84,12 @@ def drop_acknowledged(reports: tuple[Report, ...], kind: type[Report], serial: i
 
 def to_json(reports: Iterable[Report], kind: type[Report]) -> list[dict[str, Any]]:
     """Return the reports of this kind as JSON, for the agent and for the files on disk."""
-    return [asdict(r) for r in reports if isinstance(r, kind)]
+    return [_report_to_json(r) for r in reports if isinstance(r, kind)]
+
+
+def _report_to_json(report: Report) -> dict[str, Any]:
+    values = {field.name: getattr(report, field.name) for field in fields(report)}
+    return values | codes_member(*(value for value in values.values() if isinstance(value, str)))
 
 
 def from_json(value: object, kind: type[ReportT]) -> tuple[ReportT, ...]:
@@ -94,12 +99,15 @@ def from_json(value: object, kind: type[ReportT]) -> tuple[ReportT, ...]:
 
 
 def _parse_report(raw: object, kind: type[ReportT]) -> ReportT | None:
-    values: dict[str, Any] = (
-        {f.name: raw[f.name] for f in fields(kind) if f.name in raw} if isinstance(raw, dict) else {}
-    )
+    if not isinstance(raw, dict):
+        return None
+    values: dict[str, Any] = {f.name: raw[f.name] for f in fields(kind) if f.name in raw}
     if not all(_VALIDATORS[str(f.type)](values[f.name]) for f in fields(kind) if f.name in values):
         return None
-    values = {name: normalize_text(value) if isinstance(value, str) else value for name, value in values.items()}
+    values = {
+        name: normalize_text(with_codes(value, raw)) if isinstance(value, str) else value
+        for name, value in values.items()
+    }
     try:
         return kind(**values)
     except TypeError:  # a required field is missing

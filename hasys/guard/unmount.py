@@ -18,6 +18,7 @@ from hasys.linux.disks.disk_operations import LinuxDiskOperations
 from hasys.linux.disks.forced_unmount import KILL, UNMOUNT_ONLY, ReleaseResult, release
 from hasys.linux.disks.process_holders import HolderCriteria, HolderProcess
 from hasys.model.mount_table import PROCESSES_LINE
+from hasys.model.text import join_texts, msg
 
 KILL_WAIT_SECONDS = 1.0
 """The time within which killed processes should have closed the device."""
@@ -63,8 +64,17 @@ def _clear_raw_holders(disk: Disk, *, kill: bool) -> str:
     while holders := [process for process in process_holders.find_holders(criteria) if process.pid not in protected]:
         multi_disk_holders = [process for process in holders if _holds_other_disks(process, disk.current_number)]
         if time.monotonic() >= deadline or len(multi_disk_holders) == len(holders):
-            advice = f": tell {multi_disk_holders[0].name} to leave {disk.path} alone" if multi_disk_holders else ""
-            return ", ".join(map(str, holders)) + advice
+            advice = (
+                msg(
+                    "guard_unmount.exclude_device",
+                    "; configure {name} to ignore {path}",
+                    name=multi_disk_holders[0].name,
+                    path=disk.path,
+                )
+                if multi_disk_holders
+                else ""
+            )
+            return join_texts(", ", map(str, holders)) + advice
         for process in holders:
             if process not in multi_disk_holders:
                 process_holders.kill(process, criteria)

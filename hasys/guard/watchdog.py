@@ -28,6 +28,7 @@ from pathlib import Path
 from hasys.config import WatchdogConfig
 from hasys.guard.event_loop import EventLoop
 from hasys.linux.procfs import read_value
+from hasys.model.text import concat, msg
 
 IDLE_PET_SECONDS = 0.5
 """The interval between pets while nothing is held."""
@@ -63,7 +64,10 @@ class WatchdogDevice:
             """Whether a graceful shutdown can disarm the watchdog."""
             ipmi = name.rstrip(b"\0") == b"IPMI"
             if self.stoppable and not options & _MAGICCLOSE and not ipmi:
-                reason = "its driver switches it off when the guard dies (no magic close): load it with nowayout=1"
+                reason = msg(
+                    "guard_watchdog.no_magic_close",
+                    "its driver disarms it when the guard dies (no magic close); load it with nowayout=1",
+                )
                 raise OSError(errno.EOPNOTSUPP, reason)
             if ipmi and inherited_fd is None:
                 self.pet()  # IPMI starts at the first pet, and has magic close without advertising it
@@ -85,7 +89,9 @@ class WatchdogDevice:
             return float(self._ioctl(_SETTIMEOUT, desired))
         except OSError as e:
             if not current:
-                reason = "its driver tells no timeout: nobody could know when it has reset this machine"
+                reason = msg(
+                    "guard_watchdog.no_timeout", "its driver reports no timeout, so the time of a reset is unknown"
+                )
                 raise OSError(e.errno, reason) from None
             return float(current)
 
@@ -195,7 +201,7 @@ class WatchdogManager:
         """Why no group may be held on this node, or "" if groups may be held."""
         if self._settings.mode != "required" or not self.error:
             return ""
-        return f"watchdog required: {self.error}"
+        return msg("guard_watchdog.required", "watchdog required: {error}", error=self.error)
 
     def start(self, callbacks: WatchdogCallbacks) -> None:
         """Arm the watchdog or adopt it from the previous guard, and start the timer."""
@@ -218,13 +224,13 @@ class WatchdogManager:
             return ""
         if self._callbacks.is_holding() or self._callbacks.is_fencing():
             return (
-                "the watchdog stays armed, for something is held: it resets this machine within "
-                f"{device.timeout:g} s unless another guard goes on"
+                "the watchdog stays armed because a group is held; it resets this machine within "
+                f"{device.timeout:g} s unless another guard starts"
             )
         with suppress(OSError):
             device.disarm()
         if not device.stoppable:
-            return f"the watchdog cannot be disarmed: it resets this machine within {device.timeout:g} s"
+            return f"the watchdog cannot be disarmed; it resets this machine within {device.timeout:g} s"
         return ""
 
     def _tick(self) -> None:
@@ -242,15 +248,25 @@ class WatchdogManager:
                 self._settings, inherited_fd, held=self._callbacks.is_holding() or self._callbacks.is_fencing()
             )
         except OSError as e:
-            hint = ": another program has it, 'hasys doctor' names it" if e.errno == errno.EBUSY else ""
-            self._mark_unavailable(f"{name}: {e.strerror or e}{hint}")
+            hint = (
+                msg("guard_watchdog.busy", "; in use by another program, see 'hasys doctor'")
+                if e.errno == errno.EBUSY
+                else ""
+            )
+            self._mark_unavailable(concat(name, ": ", e.strerror or e, hint))
             return
         min_timeout = 4 * self._max_lag
         if device.timeout < min_timeout:
             with suppress(OSError):
                 device.disarm()
             self._mark_unavailable(
-                f"{name}: its timeout stays {device.timeout:g} s: one of {min_timeout:g} s or more is needed"
+                msg(
+                    "guard_watchdog.timeout_too_short",
+                    "{device}: timeout is fixed at {seconds:g} s; at least {min_seconds:g} s is required",
+                    device=name,
+                    seconds=device.timeout,
+                    min_seconds=min_timeout,
+                )
             )
             return
         self._device, self.error = device, ""

@@ -15,6 +15,7 @@ from hasys.lease.group_hold_rules import Right
 from hasys.lease.holder_actions import Revoke, SetBuckets
 from hasys.model.errors import Refused
 from hasys.model.farm_names import farm_of, instance_name, is_instance
+from hasys.model.text import msg
 
 
 class BucketController:
@@ -40,7 +41,9 @@ class BucketController:
         if self._filter is None:
             if not desired:
                 return
-            raise Refused("addresses cannot be shared here: this machine has no filter for farms")
+            raise Refused(
+                msg("farm_filter.unavailable", "cannot share addresses: the farm filter is not available on this node")
+            )
         try:
             self._filter.install(desired)
             new = desired.keys() - self._installed.keys()
@@ -73,7 +76,9 @@ class BucketController:
         holder = self._deps.holder
         holder.epochs.check(group, epoch)
         if not self.manages(group):
-            raise Refused(f"group {group} has no plan with a shared address here")
+            raise Refused(
+                msg("farm_filter.no_plan", "group {group} has no plan with a shared address on this node", group=group)
+            )
         if ready != self._instances.is_ready(group):
             holder.schedule.expedite(self._deps.clock())
         closing = self._instances.set_ready(group, ready=ready)

@@ -27,6 +27,7 @@ from hasys.linux.netlink import (
     attributes,
 )
 from hasys.model.farm_names import multicast_mac
+from hasys.model.text import msg
 from hasys.util.files import replace_file
 
 REQUIRED_SETTINGS = {18: 2, 19: 1, 30: 1}
@@ -125,7 +126,7 @@ class FarmInterfaces:
         spec = attribute(IFLA_AF_SPEC, attribute(socket.AF_INET, attribute(IFLA_INET_CONF, values)))
         (code,) = self._route.change([Request(RTM_SETLINK, 0, IFINFO.pack(socket.AF_UNSPEC, 0, index, 0, 0) + spec)])
         if code:
-            raise OSError(code, "settings of an interface that carries a farm")
+            raise OSError(code, msg("farm_filter.interface_settings", "cannot configure the interface of a farm"))
 
     def _change_membership(self, command: int, interface: str, address: str) -> None:
         """Add or remove a multicast membership.

@@ -17,6 +17,7 @@ from hasys.guard.nft import HANDLES, STATELESS, TERSE, Nft, NftError
 from hasys.guard.nft_elements import ElementOperation, NftElements
 from hasys.linux.netlink import ETHERNET, RouteNetlink
 from hasys.model.buckets import BUCKET_COUNT
+from hasys.model.text import msg
 
 T = TypeVar("T")
 
@@ -49,7 +50,9 @@ class NftFarmFilter:
 
     def set_buckets(self, group: str, owned: int, exclusive: int) -> None:
         if group not in (self._shared or ()):
-            raise FilterError(f"farm: no address of {group} is shared here")
+            raise FilterError(
+                msg("farm_filter.no_shared_address", "farm: {group} has no shared address here", group=group)
+            )
         if sets := self._sets.get(group):  # otherwise a load balancer distributes the clients
             _translate_errors(lambda: self._update_sets(sets, self._open[group], (owned, exclusive)))
             self._open[group] = owned, exclusive
@@ -181,4 +184,4 @@ def _translate_errors(work: Callable[[], T]) -> T:
     try:
         return work()
     except (NftError, OSError) as e:
-        raise FilterError(f"farm: {e}") from None
+        raise FilterError(msg("farm_filter.failed", "farm: {error}", error=e)) from None
