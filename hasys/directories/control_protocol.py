@@ -297,5 +297,5 @@ class MessageDecoder:
         """
         *lines, self._rest = (self._rest + data).split(b"\n")
         if len(self._rest) > MAX_LINE_BYTES:
-            raise dataclass_json.DecodeError(f"a line of more than {MAX_LINE_BYTES} bytes")
+            raise dataclass_json.DecodeError(f"line exceeds {MAX_LINE_BYTES} bytes")
         return [dataclass_json.decode(self._kind, line) for line in lines]

@@ -15,6 +15,7 @@ from anyio.abc import SocketStream
 
 from hasys.directories.control_protocol import MessageDecoder, ToAgent, ToWorker, control_socket, encode_line
 from hasys.model.errors import Unavailable
+from hasys.model.text import msg
 from hasys.util.dataclass_json import DecodeError
 
 
@@ -43,7 +44,7 @@ class WorkerConnection:
             async with self._lock:
                 await self._stream.send(encode_line(message))
         except (anyio.BrokenResourceError, anyio.ClosedResourceError) as e:
-            raise WorkerGone("the worker of the directories has ended") from e
+            raise WorkerGone(msg("directory_worker.exited", "the directory worker has exited")) from e
 
     async def messages(self) -> AsyncIterator[ToAgent]:
         """Yield the worker's messages. Raises :class:`WorkerGone` when the connection ends."""
@@ -52,7 +53,9 @@ class WorkerConnection:
             try:
                 decoded = decoder.feed(await self._stream.receive())
             except (anyio.EndOfStream, anyio.BrokenResourceError, anyio.ClosedResourceError, DecodeError) as e:
-                raise WorkerGone(f"the worker of the directories has ended: {e}".rstrip(": ")) from e
+                raise WorkerGone(
+                    (msg("directory_worker.exited", "the directory worker has exited") + f": {e}").rstrip(": ")
+                ) from e
             for message in decoded:
                 yield message
 
@@ -63,6 +66,8 @@ async def connect(run_dir: Path, group: str) -> AsyncIterator[WorkerConnection]:
     try:
         stream = await anyio.connect_unix(control_socket(run_dir, group))
     except OSError as e:
-        raise WorkerGone(f"no worker listens for the directories of {group}") from e
+        raise WorkerGone(
+            msg("directory_worker.not_listening", "no directory worker is listening for group {group}", group=group)
+        ) from e
     async with stream:
         yield WorkerConnection(stream)

@@ -9,6 +9,7 @@ from contextlib import suppress
 from hasys.directories.fs import syscalls as fs_syscalls
 from hasys.directories.fs.tree import DIRECTORY, Node, Tree
 from hasys.directories.protocol.storage_interfaces import ApplyError
+from hasys.model.text import msg
 
 
 def create(directory: int, name: bytes, mode: int, device: int, target: bytes) -> None:
@@ -66,7 +67,9 @@ def rename(
 def check_name(name: bytes) -> bytes:
     """Return the name if it is valid for a directory entry. Raises :class:`ApplyError` otherwise."""
     if not name or b"/" in name or b"\0" in name or name in (b".", b".."):
-        raise ApplyError(f"{format_name(name)} is no name")
+        raise ApplyError(
+            msg("directory_replica.invalid_name", "{name} is not a valid file name", name=format_name(name))
+        )
     return name
 
 

@@ -309,7 +309,7 @@ class NamespaceHandlers:
         """Handle RENAME2, which supports RENAME_NOREPLACE and RENAME_EXCHANGE."""
         target_node_id, flags, _ = RENAME2_IN.unpack_from(body)
         if flags not in (0, fs_syscalls.NOREPLACE, fs_syscalls.EXCHANGE):
-            raise OSError(errno.EINVAL, "not offered")
+            raise OSError(errno.EINVAL, "unsupported rename flags")
         self._rename(unique, node_id, target_node_id, flags, body[RENAME2_IN.size :])
 
     def _rename(self, unique: int, node_id: int, target_node_id: int, flags: int, names: memoryview) -> None:

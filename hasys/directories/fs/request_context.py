@@ -77,7 +77,7 @@ class RequestContext:
         """Return the node with this FUSE node ID. Raises ``OSError`` with ESTALE if there is none."""
         node = self.tree.root if node_id == ROOT_NODE else self.inode_numbers.nodes.get(node_id)
         if node is None:
-            raise OSError(errno.ESTALE, "never named")
+            raise OSError(errno.ESTALE, "unknown node ID")
         return node
 
     def number(self, node: Node) -> int:

@@ -11,6 +11,8 @@ from collections.abc import Iterator
 from contextlib import suppress
 from struct import Struct
 
+from hasys.model.text import msg
+
 _OPENAT2 = 437
 """The system call number, which is the same on every architecture."""
 _RESOLVE_FLAGS = 0x01 | 0x02 | 0x04 | 0x08
@@ -185,7 +187,13 @@ def set_xattr(target: int | bytes, name: bytes, value: bytes) -> None:
     try:
         os.setxattr(target, name, value)
     except OSError as error:
-        message = f"{error.strerror}: the attribute {os.fsdecode(name)} of {len(value)} bytes"
+        message = msg(
+            "directory_replica.xattr_failed",
+            "{output}: cannot set extended attribute {name} ({count} bytes)",
+            output=error.strerror,
+            name=os.fsdecode(name),
+            count=len(value),
+        )
         raise OSError(error.errno, message) from error
 
 

@@ -26,6 +26,7 @@ from hasys.directories.protocol.changes import (
 from hasys.directories.protocol.object_diff import digest
 from hasys.directories.protocol.storage_interfaces import ApplyError, DigestDepth, DirEntry, Location, ObjectState
 from hasys.directories.storage.object_store import DiskStore
+from hasys.model.text import msg
 
 _DIRECTORY_MODE = stat.S_IFDIR | 0o755
 
@@ -158,7 +159,13 @@ class VirtualRoot:
 
     def _missing_directory_error(self, name: bytes) -> ApplyError:
         self._on_layout_mismatch()
-        return ApplyError(f"no directory {ascii(name)[1:]} here: stop the group, then start it")
+        return ApplyError(
+            msg(
+                "directory_replica.directory_missing",
+                "directory {name} does not exist on this replica; stop the group, then start it",
+                name=ascii(name)[1:],
+            )
+        )
 
     def discard(self, names: Iterable[bytes]) -> Collection[bytes]:
         wanted = list(names)
@@ -205,7 +212,9 @@ class VirtualRoot:
         for disk in self._disks:
             if id in disk.tree.ids:
                 return disk
-        raise ApplyError(f"no object {id.hex()} here")
+        raise ApplyError(
+            msg("directory_replica.object_missing", "object {id} does not exist on this replica", id=id.hex())
+        )
 
     def _disk_with_entry(self, directory: ObjectId, name: bytes) -> DiskStore:
         """Return the store that has a directory entry.

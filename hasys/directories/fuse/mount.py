@@ -10,6 +10,7 @@ from pathlib import Path
 
 from hasys.directories.fuse.protocol import MAX_IO_BYTES
 from hasys.model import mount_table as model_mount_table
+from hasys.model.text import msg
 
 _NOSUID, _NODEV, _NOEXEC = 2, 4, 8
 _FORCE, _DETACH, _NOFOLLOW = 1, 2, 8
@@ -43,7 +44,15 @@ def open_device() -> int:
     try:
         device = os.open(DEVICE, os.O_RDWR | os.O_CLOEXEC | os.O_NONBLOCK)
     except OSError as error:
-        raise OSError(error.errno, f"{DEVICE}: {error.strerror}: the kernel needs its module fuse") from None
+        raise OSError(
+            error.errno,
+            msg(
+                "directory_worker.fuse_unavailable",
+                "{device}: {output}: the fuse kernel module is required",
+                device=DEVICE,
+                output=error.strerror,
+            ),
+        ) from None
     return device
 
 

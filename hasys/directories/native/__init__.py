@@ -17,6 +17,10 @@ else:
         extension = None
 
 DISABLED_REASON = (
-    "HASYS_FASTPATH=off" if os.environ.get("HASYS_FASTPATH") == "off" else "" if extension else "it was not built"
+    "HASYS_FASTPATH=off"
+    if os.environ.get("HASYS_FASTPATH") == "off"
+    else ""
+    if extension
+    else "the extension was not built"
 )
 """The reason why the fast path is not used, or an empty string if it is used."""

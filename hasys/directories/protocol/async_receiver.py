@@ -17,6 +17,7 @@ from hasys.directories.protocol.environment_interfaces import Callback, LocalRep
 from hasys.directories.protocol.messages import CommitBatch, Located, ToReceiver
 from hasys.directories.protocol.resync_receiver import LocatedObjects, ResyncReceiver
 from hasys.directories.protocol.storage_interfaces import ApplyError, ObjectMissingError
+from hasys.model.text import msg
 
 MAX_APPLY_ATTEMPTS = 10
 """The number of attempts after which a batch that refers to missing files is abandoned."""
@@ -174,7 +175,12 @@ class AsyncReceiver:
         if self._failures < MAX_APPLY_ATTEMPTS:
             self._create_applier()
         else:
-            self._spool.clear(partial(self._on_failed, f"its next state cannot be made: {self.apply_error}"))
+            self._spool.clear(
+                partial(
+                    self._on_failed,
+                    msg("directory_replica.batch_failed", "cannot apply the batch: {error}", error=self.apply_error),
+                )
+            )
 
     def _on_applied(self, error: str) -> None:
         """Empty the staging directory and restart the log, now that the applied batch is durable."""

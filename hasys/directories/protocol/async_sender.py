@@ -33,6 +33,7 @@ from hasys.directories.protocol.page_digest_diff import BlockFilter
 from hasys.directories.protocol.peer import Peer, ReplicationLimits
 from hasys.directories.protocol.resync_queue import ALL_EXTENTS
 from hasys.directories.protocol.wire import pack
+from hasys.model.text import msg
 
 FINAL_PASS_BYTES = 8 << 20
 """The data that the final pass may read while the application waits. The limit grows by this much with every pass."""
@@ -44,7 +45,9 @@ MESSAGES_PER_STEP = 16
 """The number of spooled messages that one step sends."""
 UNKNOWN_CHECKPOINT = Checkpoint(b"", b"")
 """The checkpoint of a replica that is consistent, but whose state matches no log segment."""
-NO_SPOOL_SPACE_REASON = "the disk here has no room to pack what has changed"
+NO_SPOOL_SPACE_REASON = msg(
+    "directory_replica.no_space_to_send", "not enough disk space on the primary to spool the changes"
+)
 
 
 class BatchPhase(IntEnum):

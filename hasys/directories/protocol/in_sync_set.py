@@ -9,6 +9,7 @@ from functools import partial
 from hasys.directories.protocol.environment_interfaces import Callback, InSyncStore, LocalReplica, StoreResponse
 from hasys.model.errors import Refused
 from hasys.model.in_sync_set import Add, Begin, Change, CopySet, Drop, Report, Settle, apply_offline
+from hasys.model.text import msg
 
 
 class InSyncSet:
@@ -79,7 +80,11 @@ class InSyncSet:
         metadata = self._replica.metadata_store.metadata
         if metadata.joining:
             raise Refused(
-                f"the copy on {self._replica.node} is a mixture of old and new files: it was being brought up to date"
+                msg(
+                    "directory_replica.inconsistent",
+                    "the replica on {node} is inconsistent because its resync was interrupted",
+                    node=self._replica.node,
+                )
             )
         return metadata.newest_set(record)
 
@@ -168,7 +173,9 @@ class InSyncSet:
     def _adopt(self, record: CopySet) -> None:
         """Adopt a newer record from the store, or stop if it names another primary."""
         if record.begun != self.start_generation:
-            return self._on_ended(f"{record.writer} writes now")
+            return self._on_ended(
+                msg("directory_replica.primary_replaced", "{node} is now the primary", node=record.writer)
+            )
         self._base_start, self._base_generation = None, 0
         self.record, self.is_uncertain = record, False
         self._pending_adds = {

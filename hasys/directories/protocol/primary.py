@@ -23,6 +23,7 @@ from hasys.directories.protocol.pending_writes import PendingWrites
 from hasys.directories.protocol.replica_set import ReplicaEvent, ReplicaSet
 from hasys.directories.protocol.storage_interfaces import BLOCK_BYTES, Touched
 from hasys.model.in_sync_set import Add, Begin, CopySet
+from hasys.model.text import msg
 
 
 class Primary:
@@ -141,7 +142,10 @@ class Primary:
         replicas = self._replicas
         for node in replicas.async_senders.keys() ^ spools.keys():
             if node in replicas.peers:  # it reconnects in its new mode
-                replicas.disconnect(replicas.peers[node], "its site, or that of the writer, is another one now")
+                replicas.disconnect(
+                    replicas.peers[node],
+                    msg("directory_replica.site_changed", "the site of the replica or of the primary has changed"),
+                )
             if node in replicas.async_senders:
                 sender = replicas.async_senders.pop(node)
                 self.stream.watchers = tuple(watcher for watcher in self.stream.watchers if watcher is not sender)
@@ -227,7 +231,13 @@ class Primary:
         self._replicas.tick(now)
         self.pending.tick(now)
         if self._is_stuck(now):
-            return self.on_failed(f"the disk has not answered for {self.limits.disk_timeout:g} s")
+            return self.on_failed(
+                msg(
+                    "directory_replica.disk_timeout",
+                    "the disk has not responded for {seconds:g} s",
+                    seconds=self.limits.disk_timeout,
+                )
+            )
         if self.checkpoints.is_due(now, self.stream.number, self.limits):
             self._replicas.checkpoint()
         self.in_sync_set.report_local_changes()

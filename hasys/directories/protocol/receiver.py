@@ -12,6 +12,7 @@ from hasys.directories.protocol.messages import ReplicaFailed, ToReceiver
 from hasys.directories.protocol.receiver_session import ReceiverSession
 from hasys.directories.protocol.resync_receiver import LocatedObjects, ResyncReceiver
 from hasys.directories.protocol.storage_interfaces import ApplyError
+from hasys.model.text import msg
 
 
 class Receiver:
@@ -55,7 +56,9 @@ class Receiver:
             link.close(self.stop_reason)
         else:
             if self._pending_session is not None:
-                self._pending_session.close("another writer has come")
+                self._pending_session.close(
+                    msg("directory_replica.other_primary_connected", "another primary has connected")
+                )
             self._pending_session = ReceiverSession(self, link)
 
     def on_message(self, link: Link, number: int, message: ToReceiver) -> None:
@@ -126,5 +129,5 @@ class Receiver:
     def activate(self, session: ReceiverSession) -> None:
         """Make this session the active one, and close the previous one."""
         if self._session is not None and self._session is not session:
-            self._session.close("another writer has come")
+            self._session.close(msg("directory_replica.other_primary_connected", "another primary has connected"))
         self._session, self._pending_session = session, None

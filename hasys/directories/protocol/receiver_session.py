@@ -62,13 +62,14 @@ from hasys.directories.protocol.resync_receiver import LocatedObjects, ResyncRec
 from hasys.directories.protocol.storage_interfaces import BLOCK_BYTES, ApplyError, IdMismatchError, NoSpaceError
 from hasys.directories.protocol.wire import pack
 from hasys.model.in_sync_set import CopySet, ReplicaMetadata
+from hasys.model.text import msg
 
 _CHANGE_TYPES = frozenset(get_args(Change))
 _BATCH_TYPES = frozenset(
     (Located, PutObject, Written, AttributesChanged, Allocated, FullListing, AbsentNames, CommitBatch)
 )
 """The message types that make up a batch."""
-NO_SPOOL_SPACE_REASON = "there is no room for the next round"
+NO_SPOOL_SPACE_REASON = msg("directory_replica.no_space_to_receive", "not enough disk space for the next batch")
 
 
 class SessionOwner(Protocol):
@@ -325,7 +326,7 @@ class ReceiverSession:
         """
         metadata = self._replica.metadata_store.metadata
         if hello.identity != metadata.identity:
-            return self.close("this is a copy of other directories")
+            return self.close(msg("directory_replica.identity_mismatch", "this replica belongs to other directories"))
         if hello.in_sync_set.generation < metadata.floor:
             self.send(StaleGeneration(metadata.floor))
             return None

@@ -26,9 +26,10 @@ from hasys.directories.protocol.verification import Verifier
 from hasys.model import compat
 from hasys.model.in_sync_set import Add, Drop, Settle
 from hasys.model.message_codes import DIFFERENT, SAME
+from hasys.model.text import msg
 
-SLOW_DISK_REASON = "its disk kept the application waiting; it joins again after a rest"
-MISMATCH_REASON = "it differs"
+SLOW_DISK_REASON = msg("directory_replica.slow_disk", "the replica's disk is too slow; resync starts after a backoff")
+MISMATCH_REASON = "verification found differences"
 
 
 class ReplicaEvent(NamedTuple):
@@ -174,7 +175,7 @@ class ReplicaSet:
             if peer.seen_since_tick:
                 peer.last_seen, peer.seen_since_tick = now, False
             elif now - peer.last_seen >= peer.loss_timeout(self.limits):
-                self.disconnect(peer, "no sign of life")
+                self.disconnect(peer, msg("directory_replica.timed_out", "the replica stopped responding"))
                 continue
             peer.stalls.sample(self._pending.oldest_waiting_for(peer) if peer.followed else None, elapsed)
             stalls_often = peer.stalls.seconds >= 2 * self.limits.slow_timeout
@@ -205,7 +206,14 @@ class ReplicaSet:
     def _drop(self, peer: Peer, reason: str) -> None:
         """Report that a replica is out of sync, and disconnect it."""
         self._drop_reasons[peer.node] = reason
-        text = f"{compat.REPLICA_ON} {peer.node} {compat.REPLICA_DIFFERENT}: {reason}"
+        text = msg(
+            "directory_replica.out_of_sync",
+            "{en_replica} {node} {en_phrase}: {reason}",
+            en_replica=compat.REPLICA_ON,
+            node=peer.node,
+            en_phrase=compat.REPLICA_DIFFERENT,
+            reason=reason,
+        )
         self._on_event(ReplicaEvent(text, peer.node, DIFFERENT))
         self.disconnect(peer, reason)
 
@@ -219,7 +227,9 @@ class ReplicaSet:
             case messages.HelloReply():
                 self._on_hello_reply(peer, message)
             case messages.StaleGeneration(min_generation):
-                self.disconnect(peer, "it served a newer writer")
+                self.disconnect(
+                    peer, msg("directory_replica.followed_newer_primary", "the replica has followed a newer primary")
+                )
                 if self._in_sync_set.record.generation < min_generation:
                     self._in_sync_set.request(Settle(above=min_generation))
             case messages.SetStored(generation):
@@ -403,12 +413,32 @@ class ReplicaSet:
         verifier.close()
         if not verifier.mismatches:
             return self._on_event(
-                ReplicaEvent(f"{compat.REPLICA_ON} {peer.node} {compat.REPLICA_SAME}", peer.node, SAME)
+                ReplicaEvent(
+                    msg(
+                        "directory_replica.verified",
+                        "{en_replica} {node} {en_phrase}",
+                        en_replica=compat.REPLICA_ON,
+                        node=peer.node,
+                        en_phrase=compat.REPLICA_SAME,
+                    ),
+                    peer.node,
+                    SAME,
+                )
             )
         self._remember_mismatches(peer, verifier)
         self.checkpoints.dirty = True
         count = len(verifier.mismatches)
-        drop = partial(self._drop, peer, f"{MISMATCH_REASON} in {count} place{'s' if count > 1 else ''}")
+        drop = partial(
+            self._drop,
+            peer,
+            msg(
+                "directory_replica.mismatches",
+                "{en_phrase} in {count} place{en_s}",
+                en_phrase=MISMATCH_REASON,
+                count=count,
+                en_s="s" if count > 1 else "",
+            ),
+        )
         return self._replica.log.add(tuple(verifier.mismatches), drop)
 
     def checkpoint(self, resynced: Peer | None = None) -> bytes:
@@ -495,7 +525,9 @@ class ReplicaSet:
                 if peer.join is not None:
                     peer.join.close()
                 peer.state, peer.join = PeerState.IN_SYNC, None
-                self._on_event(ReplicaEvent(f"the copy on {peer.node} has everything"))
+                self._on_event(
+                    ReplicaEvent(msg("directory_replica.in_sync", "the replica on {node} is in sync", node=peer.node))
+                )
         self.update_required()
 
     def update_required(self) -> None:
@@ -521,7 +553,15 @@ class ReplicaSet:
             return None
         lost = tuple(sorted(node for node in in_sync_set.needed() if self._should_drop(node)))
         if lost:
-            self._on_event(ReplicaEvent(f"goes on without the copy on {', '.join(lost)}"))
+            self._on_event(
+                ReplicaEvent(
+                    msg(
+                        "directory_replica.continuing_without",
+                        "continuing without the replica on {names}",
+                        names=", ".join(lost),
+                    )
+                )
+            )
             return in_sync_set.request(Drop(lost))
         ready = next((peer for peer in self.peers.values() if peer.state == PeerState.READY), None)
         if ready is not None:

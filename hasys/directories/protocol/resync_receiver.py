@@ -53,6 +53,7 @@ from hasys.directories.protocol.storage_interfaces import (
     ObjectState,
     ObjectStore,
 )
+from hasys.model.text import msg
 
 BACKUP_PREFIX = b"kept "
 """The name prefix of staged objects that are preserved. A resync that follows an interruption must not restore them."""
@@ -217,7 +218,7 @@ class ResyncReceiver:
         """Raise :class:`ApplyError` unless the name belongs to this object, or is unused if ``id`` is empty."""
         entry = self._objects.entry(parent, name)
         if (entry.id if entry else b"") != id:
-            raise ApplyError("the name belongs to something else")
+            raise ApplyError(msg("directory_replica.name_taken", "the name refers to another object"))
 
     def _back_up(self, id: ObjectId) -> None:
         """Back up a protected file before its data changes.

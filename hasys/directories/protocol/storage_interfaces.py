@@ -14,6 +14,7 @@ from typing import Protocol, TypeAlias
 
 from hasys.directories.protocol.changes import Attributes, Change, ObjectId
 from hasys.model.errors import HasysError
+from hasys.model.text import msg
 
 EXTENT_BYTES = 4 << 20
 """The granularity at which the write-intent log records file data."""
@@ -35,7 +36,7 @@ class ObjectMissingError(ApplyError):
     """An object does not exist on this replica. Only the primary can fix that."""
 
     def __init__(self) -> None:
-        super().__init__("it is not here")
+        super().__init__(msg("directory_replica.not_found", "the object does not exist on this replica"))
 
 
 class IdMismatchError(ApplyError):

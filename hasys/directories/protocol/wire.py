@@ -100,14 +100,14 @@ def unpack(kind: int, body: memoryview) -> Message:
     """Decode the body of a frame. Raises :class:`Malformed`."""
     if kind == 1:
         if len(body) < _WRITTEN.size:
-            raise Malformed("a write is shorter than its head")
+            raise Malformed("write frame is shorter than its header")
         id, offset, mtime = _WRITTEN.unpack_from(body)
         return Written(id, offset, body[_WRITTEN.size :], mtime)
     if not len(body) and kind in _EMPTY_MESSAGES:
         return _EMPTY_MESSAGES[kind]
     decode = _UNPACKERS.get(kind)
     if decode is None:
-        raise Malformed(f"no message has kind {kind}")
+        raise Malformed(f"unknown message kind {kind}")
     reader = _Reader(body)
     message: Message = decode(reader)
     if reader.position != reader.size:
@@ -154,7 +154,7 @@ class FrameDecoder:
             view, start = self._view, self._start + _HEADER.size
             length, kind, number = _HEADER.unpack_from(view, self._start)
             if length > LARGEST:
-                raise Malformed(f"a frame of {length} bytes: {LARGEST} are allowed")
+                raise Malformed(f"frame of {length} bytes exceeds the limit of {LARGEST}")
             if self._end - start < length:
                 self._needed = _HEADER.size + length
                 return
@@ -236,7 +236,7 @@ def _codec(hint: Any) -> tuple[_Encoder, _Decoder]:
     if origin is Mapping:
         encode, decode = _sequence_codec(*_tuple_codec([_codec(arg) for arg in args]))
         return lambda out, value: encode(out, tuple(value.items())), lambda reader: dict(decode(reader))
-    raise TypeError(f"no form for {hint}")
+    raise TypeError(f"no codec for {hint}")
 
 
 def _encode_bytes(out: bytearray, value: bytes) -> None:
@@ -248,14 +248,14 @@ def _decode_text(reader: _Reader) -> str:
     try:
         return str(reader.bytes(), "utf-8")
     except UnicodeDecodeError:
-        raise Malformed("a text is not UTF-8") from None
+        raise Malformed("string is not valid UTF-8") from None
 
 
 def _decode_enum(kind: type[IntEnum], value: int) -> IntEnum:
     try:
         return kind(value)
     except ValueError:
-        raise Malformed(f"{value} is no {kind.__name__}") from None
+        raise Malformed(f"{value} is not a valid {kind.__name__}") from None
 
 
 def _optional_codec(encode: _Encoder, decode: _Decoder) -> tuple[_Encoder, _Decoder]:
@@ -276,7 +276,7 @@ def _sequence_codec(encode: _Encoder, decode: _Decoder) -> tuple[_Encoder, _Deco
     def decode_all(reader: _Reader) -> Any:
         count = reader.length()
         if count > reader.size - reader.position:  # every element takes at least one byte
-            raise Malformed("a frame announces more than it can hold")
+            raise Malformed("element count exceeds the size of the frame")
         return tuple([decode(reader) for _ in range(count)])
 
     return encode_all, decode_all

@@ -15,12 +15,15 @@ from hasys.linux.disks import process_holders
 from hasys.linux.disks.process_holders import HolderProcess
 from hasys.model import mount_table as model_mount_table
 from hasys.model.mount_table import Mount
+from hasys.model.text import concat, join_texts, msg
 
 MAX_NAMED_PROCESSES = 3
 """The maximum number of processes that a message names."""
 _SOURCE_PREFIX = "hasys"
 """The source of every mount of hasys begins with this, except that of the read-only view."""
-_STOP_ADVICE = "end it, and let the group start what uses the directory"
+_STOP_ADVICE = msg(
+    "directory_bypass.stop_advice", "stop it, and let the group start every program that uses the directory"
+)
 
 
 def describe_writers(directories: Mapping[str, Collection[str]]) -> str:
@@ -29,7 +32,7 @@ def describe_writers(directories: Mapping[str, Collection[str]]) -> str:
     ``directories`` maps each path to its excluded subdirectories.
     """
     if description := describe_openers(directories):
-        return f"{description}: {_STOP_ADVICE}"
+        return concat(description, ": ", _STOP_ADVICE)
     return describe_bind_mounts(directories)
 
 
@@ -42,10 +45,20 @@ def describe_openers(directories: Mapping[str, Collection[str]]) -> str:
     for path, exclude in directories.items():
         processes = [user for pid in _other_pids() if (user := _find_opener(pid, path, by_id)) is not None]
         if processes:
-            return f"{path} is in use by {format_processes(processes)}"
+            return msg(
+                "directory_bypass.in_use",
+                "{path} is in use by {processes}",
+                path=path,
+                processes=format_processes(processes),
+            )
         location = _Location.find(path, exclude, local_mounts)
         if location is not None and (processes := _bypassing_containers(location, local_mounts)):
-            return f"{path} is mounted in the container of {format_processes(processes)}"
+            return msg(
+                "directory_bypass.in_container",
+                "{path} is mounted in the container of {processes}",
+                path=path,
+                processes=format_processes(processes),
+            )
     return ""
 
 
@@ -58,9 +71,13 @@ def describe_bind_mounts(directories: Mapping[str, Collection[str]], table: Sequ
             visible = model_mount_table.mount_at(local_mounts, m.point) is m and not _is_within(m.point, path)
             if location is not None and visible and location.is_bypassed_by(m):
                 source = f"{path}{m.root.rstrip('/').removeprefix(location.root)}"
-                return (
-                    f"{source} is also mounted at {m.point}, where writes would not be replicated: unmount it and "
-                    "remove it from /etc/fstab, and let the group mount it after the directory has started"
+                return msg(
+                    "directory_bypass.bind_mount",
+                    "{source} is also mounted at {point}, where writes would not be replicated; unmount "
+                    "it, remove it from /etc/fstab, and let the group mount it after the directory has "
+                    "started",
+                    source=source,
+                    point=m.point,
                 )
     return ""
 
@@ -156,5 +173,9 @@ def mount_table(file: Path) -> tuple[Mount, ...]:
 
 def format_processes(processes: Sequence[HolderProcess]) -> str:
     """List processes for a message."""
-    more = f" and {len(processes) - MAX_NAMED_PROCESSES} more" if len(processes) > MAX_NAMED_PROCESSES else ""
-    return ", ".join(map(str, processes[:MAX_NAMED_PROCESSES])) + more
+    more = (
+        msg("directory_bypass.more_processes", " and {count} more", count=len(processes) - MAX_NAMED_PROCESSES)
+        if len(processes) > MAX_NAMED_PROCESSES
+        else ""
+    )
+    return join_texts(", ", map(str, processes[:MAX_NAMED_PROCESSES])) + more

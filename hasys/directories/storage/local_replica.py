@@ -29,6 +29,7 @@ from hasys.directories.storage.spool_file import SpoolFile
 from hasys.directories.storage.write_intent_log import IntentLogFile
 from hasys.model.errors import Refused
 from hasys.model.in_sync_set import ReplicaMetadata
+from hasys.model.text import msg
 from hasys.util import dataclass_json
 from hasys.util.files import ensure_private_directory, replace_file
 
@@ -113,7 +114,7 @@ class OpenReplica:
         self.settings = settings
         directories = sorted(settings.directories, key=lambda entry: entry.name)
         if not directories:
-            raise Refused("the group has no directory")
+            raise Refused(msg("directory_replica.no_directories", "the group has no replicated directory"))
         for directory in directories:
             standby_read_only_mount.unmount(directory.path, fail_if_busy=True, keep_view=True)
             standby_read_only_mount.check_replicable(directory.path)
@@ -182,9 +183,15 @@ class OpenReplica:
         elif self.metadata_file.metadata.identity != settings.identity:
             other_identity = self.metadata_file.metadata.identity
             raise Refused(
-                f"{self._metadata_path} has a copy of {other_identity}: if that is gone, "
-                f"move {self._metadata_path}/{METADATA_DIR} out of it;"
-                " files that were set aside are in there"
+                msg(
+                    "directory_replica.foreign",
+                    "{path} contains a replica of {identity}; if that group no longer exists, move "
+                    "{path}/{metadata_dir} out of the directory, and note that it contains any quarantined "
+                    "files",
+                    path=self._metadata_path,
+                    identity=other_identity,
+                    metadata_dir=METADATA_DIR,
+                )
             )
         self.log = IntentLogFile(self._metadata_fd, metadata_writer)
         undo.callback(self.log.close)
@@ -311,7 +318,12 @@ class OpenReplica:
             metadata = Path(path, METADATA_DIR, "notes").read_bytes()
         except FileNotFoundError:
             raise Refused(
-                f"{path} has lost its copy: mount its disk; if that is a new one, remove {self._marker_file}"
+                msg(
+                    "directory_replica.metadata_lost",
+                    "the replica in {path} is missing; mount its disk, or remove {marker_file} if the disk is new",
+                    path=path,
+                    marker_file=self._marker_file,
+                )
             ) from None
         metadata_dir = Path(f"/proc/self/fd/{target_fd}", METADATA_DIR)
         ensure_private_directory(metadata_dir)

@@ -19,6 +19,7 @@ from hasys.directories.protocol.environment_interfaces import Callback
 from hasys.directories.storage.metadata_writer import MetadataWriter
 from hasys.model.errors import Refused
 from hasys.model.in_sync_set import ReplicaMetadata
+from hasys.model.text import msg
 from hasys.util import dataclass_json
 
 METADATA_DIR = ".hasys"
@@ -43,7 +44,7 @@ class MetadataFile:
             fcntl.flock(self._fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             os.close(self._fd)
-            raise Refused("another process still has this copy") from None
+            raise Refused(msg("directory_replica.locked", "another process still has this replica open")) from None
         if os.fstat(self._fd).st_size < 2 * _SLOT_BYTES:
             write_all(self._fd, bytes(2 * _SLOT_BYTES), 0)
             os.fsync(self._fd)
@@ -64,7 +65,13 @@ class MetadataFile:
         body = dataclass_json.encode(metadata)
         data = _HEADER.pack(crc32(body, self._serial & 0xFFFFFFFF), len(body), self._serial) + body
         if len(data) > _SLOT_BYTES:
-            raise Refused(f"notes of {len(data)} bytes")
+            raise Refused(
+                msg(
+                    "directory_replica.metadata_too_large",
+                    "the replica metadata is too large ({count} bytes)",
+                    count=len(data),
+                )
+            )
         job = partial(_write_slot, self._fd, data, self._serial % 2 * _SLOT_BYTES)
         self._writer.submit(lambda: job, lambda _: on_done())
 

@@ -8,6 +8,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 from hasys.directories.fuse.event_loop import EventLoop
+from hasys.model.text import msg
 
 T = TypeVar("T")
 
@@ -53,4 +54,8 @@ def _run_job(job: Callable[[], Any]) -> tuple[Any, str]:
     try:
         return job(), ""
     except OSError as e:
-        return None, f"{e.strerror or e}: the notes of the copy cannot be written"
+        return None, msg(
+            "directory_replica.metadata_write_failed",
+            "cannot write the replica metadata: {output}",
+            output=e.strerror or e,
+        )

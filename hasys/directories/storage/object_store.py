@@ -40,6 +40,7 @@ from hasys.directories.protocol.storage_interfaces import (
 from hasys.directories.storage.bulk_io import BulkIO, read_xattrs
 from hasys.directories.storage.resync_backups import StagingDirectory
 from hasys.directories.storage.writeback import Executor, Writeback
+from hasys.model.text import msg
 
 DISK_ERROR_PREFIX = "the disk answers"
 """The start of the message for an operation that failed because of the replica's disk."""
@@ -80,7 +81,13 @@ class DiskStore:
             node, _ = self.tree.lookup(self._node(parent), check_name(name))
             if self.tree.identify(node) != id:
                 self.tree.drop_if_unused(node)
-                raise IdMismatchError(f"{format_name(name)} is another object here")
+                raise IdMismatchError(
+                    msg(
+                        "directory_replica.id_mismatch",
+                        "{name} refers to another object on this replica",
+                        name=format_name(name),
+                    )
+                )
             node.refs += 1
 
     def forget(self, id: ObjectId) -> None:
@@ -311,7 +318,13 @@ class DiskStore:
         node, stat = self.tree.lookup(parent, name)
         if self.tree.identify(node) != id:
             self.tree.drop_if_unused(node)
-            raise IdMismatchError(f"{format_name(name)} is another object here")
+            raise IdMismatchError(
+                msg(
+                    "directory_replica.id_mismatch",
+                    "{name} refers to another object on this replica",
+                    name=format_name(name),
+                )
+            )
         return node, stat
 
     # ---- durability
@@ -359,13 +372,17 @@ class DiskStore:
     def _node(self, id: ObjectId) -> Node:
         node = self.tree.ids.get(id)
         if node is None:
-            raise ApplyError(f"no object {id.hex()} here")
+            raise ApplyError(
+                msg("directory_replica.object_missing", "object {id} does not exist on this replica", id=id.hex())
+            )
         return node
 
     def _file(self, id: ObjectId) -> Node:
         node = self._node(id)
         if node.kind != FILE:
-            raise ApplyError(f"{id.hex()} is no file here")
+            raise ApplyError(
+                msg("directory_replica.not_a_file", "object {id} is not a file on this replica", id=id.hex())
+            )
         return node
 
     @contextmanager

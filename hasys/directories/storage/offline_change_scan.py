@@ -13,6 +13,7 @@ from stat import S_ISDIR
 
 from hasys.directories.fs.tree import RESERVED_NAMES
 from hasys.directories.storage.ctime_watermark import SECOND_NS, Boot, Watermark
+from hasys.model.text import msg
 
 HEARTBEAT_LAG_NS = SECOND_NS // 2
 """How long after the last watermark a worker that was killed may have written."""
@@ -82,7 +83,15 @@ class Finding:
         return self.certain, self.is_file
 
     def __str__(self) -> str:
-        return f"{self.path} {'changed' if self.certain else 'may have changed'} while hasys did not protect it"
+        return (
+            msg("directory_replica.changed_offline", "{path} changed while hasys did not protect it", path=self.path)
+            if self.certain
+            else msg(
+                "directory_replica.maybe_changed_offline",
+                "{path} may have changed while hasys did not protect it",
+                path=self.path,
+            )
+        )
 
 
 def inspect(path: str, root: int, exclude: Collection[str], cutoff: Cutoff) -> Finding | None:

@@ -9,10 +9,13 @@ from pathlib import Path
 
 from hasys.directories.control_protocol import Settings
 from hasys.directories.storage.metadata_file import METADATA_DIR
+from hasys.model.text import msg
 from hasys.util.quarantine import Origin, Quarantine
 
 _BACKUP_PREFIX = "kept-"
-_REASON = "a resync replaced files that hasys could not prove to exist on another node"
+_REASON = msg(
+    "directory_replica.quarantine_reason", "a resync replaced files that hasys could not prove to exist on another node"
+)
 _index_lock = threading.Lock()
 
 

@@ -19,6 +19,7 @@ from hasys.directories.storage import incarnation
 from hasys.model import mount_table
 from hasys.model.errors import Refused
 from hasys.model.mount_table import Mount
+from hasys.model.text import msg
 
 _READONLY, _NOSUID, _NODEV, _NOEXEC, _REMOUNT, _BIND = 1, 2, 4, 8, 32, 4096
 _DETACH, _NOFOLLOW = 2, 8
@@ -121,7 +122,14 @@ def unmount(path: str, fail_if_busy: bool = False, keep_view: bool = False) -> N
             try:
                 fuse.unmount(path)
             except OSError as e:
-                raise Refused(f"{path} is still used by programs from before: {e.strerror}") from None
+                raise Refused(
+                    msg(
+                        "directory_replica.old_mount_busy",
+                        "the previous mount of {path} is still in use: {output}",
+                        path=path,
+                        output=e.strerror,
+                    )
+                ) from None
         elif top.type.startswith("fuse"):
             fuse.force_unmount(path)
         else:
@@ -144,14 +152,41 @@ def check_replicable(path: str) -> None:
     try:
         status = os.lstat(path)
     except OSError as e:
-        raise Refused(f"{path}: {e.strerror}: make the directory, or mount its disk, on this node too") from None
+        raise Refused(
+            msg(
+                "directory_replica.path_missing",
+                "{path}: {output}; create the directory, or mount its disk, on this node too",
+                path=path,
+                output=e.strerror,
+            )
+        ) from None
     if not stat.S_ISDIR(status.st_mode):
-        raise Refused(f"{path} is no directory (a link is none): name the directory itself")
+        raise Refused(
+            msg(
+                "directory_replica.not_a_directory",
+                "{path} is not a directory; specify the directory itself, not a symbolic link",
+                path=path,
+            )
+        )
     if (top := mount_table.mount_at(fuse.mount_table(), path)) is not None and top.type in ("tmpfs", "ramfs"):
-        raise Refused(f"{path} lies in memory ({top.type}), and is empty after a reboot: mount a disk there")
+        raise Refused(
+            msg(
+                "directory_replica.in_memory",
+                "{path} is on an in-memory file system ({type}) and would be empty after a reboot; mount a disk there",
+                path=path,
+                type=top.type,
+            )
+        )
     inside = [m.point for m in fuse.mount_table() if m.point.startswith(path.rstrip("/") + "/")]
     if inside:
-        raise Refused(f"{inside[0]} is mounted inside {path}: give it an object of its own, and exclude nothing for it")
+        raise Refused(
+            msg(
+                "directory_replica.nested_mount",
+                "{point} is mounted inside {path}; replicate it as a separate resource, and do not exclude it",
+                point=inside[0],
+                path=path,
+            )
+        )
 
 
 def _own_mount(path: str, include_writable: bool = False) -> Mount | None:

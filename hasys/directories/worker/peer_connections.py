@@ -25,6 +25,7 @@ from hasys.directories.storage.disk_stall_detector import DiskStallDetector
 from hasys.directories.worker.rate_limiter import RateLimiter
 from hasys.directories.worker.tls_socket import DECRYPT_BUFFER_BYTES, TLS_RECORD_BYTES, FastPathHooks, TlsSocket
 from hasys.model.errors import HasysError
+from hasys.model.text import msg
 
 TIMEOUT_SECONDS = 3.0
 """The timeout for connecting, for the handshake, and for TCP acknowledgments."""
@@ -39,7 +40,7 @@ class ConnectError(HasysError):
 
 def dial(addresses: Sequence[str], port: int, group: str, node: str, settings: Settings) -> TlsSocket:
     """Connect to the group's worker on another node. Blocks, and raises :class:`ConnectError`."""
-    reason = "it has no address"
+    reason = msg("directory_worker.no_address", "the node has no address")
     for address in addresses:
         sock = socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_STREAM)
         try:
@@ -49,16 +50,22 @@ def dial(addresses: Sequence[str], port: int, group: str, node: str, settings: S
             return _start_tls(sock, settings, node, server=False)
         except (OSError, HasysError) as e:
             sock.close()
-            reason = f"{address} port {port}: {_describe_error(e)}"
+            reason = msg(
+                "directory_worker.connect_failed",
+                "{address} port {port}: {cause}",
+                address=address,
+                port=port,
+                cause=_describe_error(e),
+            )
     raise ConnectError(reason)
 
 
 def _describe_error(error: Exception) -> str:
     """Return a short description of a connection error for users."""
     if isinstance(error, TimeoutError):
-        return "no answer"
+        return msg("directory_worker.connect_timeout", "connection timed out")
     if isinstance(error, ssl.SSLEOFError | ConnectionResetError):
-        return "its worker is not ready"
+        return msg("directory_worker.peer_not_ready", "the directory worker on that node is not ready")
     return getattr(error, "strerror", None) or str(error)
 
 
@@ -86,7 +93,11 @@ def _start_tls(sock: socket.socket, settings: Settings, *nodes: str, server: boo
     name = tls.handshake(TIMEOUT_SECONDS)
     if name not in nodes:
         raise ConnectError(
-            f"{name} may not write to this replica" if server else f"{name} is there, and not {nodes[0]}"
+            msg("directory_worker.peer_not_allowed", "{node} is not allowed to write to this replica", node=name)
+            if server
+            else msg(
+                "directory_worker.wrong_peer", "{node} responded instead of {expected}", node=name, expected=nodes[0]
+            )
         )
     return tls
 
@@ -236,7 +247,7 @@ class TlsLink:
         reason, delivered = "", True
         try:
             if not (self.pipe or self._sock).take():
-                reason = "the other end closed the connection"
+                reason = msg("directory_worker.connection_closed", "the peer closed the connection")
         except BlockingIOError:
             pass
         except OSError as e:

@@ -27,6 +27,7 @@ from hasys.directories.worker.resync_progress import ResyncProgress, TreeSize, m
 from hasys.directories.worker.tls_socket import FastPathHooks, TlsSocket
 from hasys.model.in_sync_set import RESYNCING, CopySet
 from hasys.model.message_codes import SAME
+from hasys.model.text import concat, msg
 from hasys.model.timing import format_seconds
 
 OUTDATED_SECONDS = 600.0
@@ -90,7 +91,7 @@ class PrimaryRole:
         self._configure_remote()
         for node in previous.peers.keys() - settings.peers.keys():
             if node in self._links:
-                self._links[node].close("it is no node of the group any more")
+                self._links[node].close(msg("directory_worker.node_removed", "the node no longer belongs to the group"))
                 self._primary.on_disconnected(node, self._links[node])
             self._primary.mark_dead(node)
         if self.role == Role.WRITING:
@@ -130,7 +131,7 @@ class PrimaryRole:
                     )
                 )
         except OSError as e:
-            self._on_ended(f"the directories cannot be mounted: {e}")
+            self._on_ended(msg("directory_worker.mount_failed", "cannot mount the directories: {cause}", cause=e))
             return
         self.role = Role.WRITING
         for node in absent:
@@ -184,7 +185,7 @@ class PrimaryRole:
 
     def _on_unmounted(self) -> None:
         if self.role != Role.ENDING:
-            self._on_ended("somebody unmounted the directory")
+            self._on_ended(msg("directory_worker.unmounted", "the directory was unmounted outside hasys"))
 
     def _on_ended(self, reason: str) -> None:
         """Exit without replying to any more requests.
@@ -250,12 +251,21 @@ class PrimaryRole:
             elif node not in self._outdated:
                 self._outdated.add(node)
                 lag = (
-                    f"is {format_seconds(round(now - status.until))} behind"
+                    msg(
+                        "directory_replica.behind",
+                        "the replica on {node} is {duration} behind",
+                        node=node,
+                        duration=format_seconds(round(now - status.until)),
+                    )
                     if status.until
-                    else "has no whole state yet"
+                    else msg(
+                        "directory_replica.never_consistent",
+                        "the replica on {node} has no consistent state yet",
+                        node=node,
+                    )
                 )
-                detail = f": {status.why}" if status.why else ""
-                self._agent.send(Event("CopyOutdated", f"the copy on {node} {lag}{detail}", node))
+                detail = concat(": ", status.why) if status.why else ""
+                self._agent.send(Event("CopyOutdated", lag + detail, node))
 
     def _maintain_links(self) -> None:
         """Reconnect every closed connection, whichever side closed it, and adjust the rate limits."""
@@ -342,7 +352,8 @@ class PrimaryRole:
         """Return the status of a replica with respect to the in-sync set, including the progress of its resync."""
         is_member, reason = (
             node in in_sync_set.members,
-            self._primary.drop_reason(node) or self._connection_errors.get(node, "not connected yet"),
+            self._primary.drop_reason(node)
+            or self._connection_errors.get(node, msg("directory_replica.not_connected", "not connected yet")),
         )
         since = self._membership_since.get(node)
         if since is None or since[0] != is_member:
@@ -403,6 +414,10 @@ def _unmount(paths: list[str]) -> str:
             mount.unmount(path)
         except OSError as e:
             if e.errno == errno.EBUSY:
-                return f"{path} is in use: end the programs that have files open there"
+                return msg(
+                    "directory_worker.unmount_busy",
+                    "{path} is in use; stop the programs that have files open there",
+                    path=path,
+                )
             return f"{path}: {e.strerror}"
     return ""

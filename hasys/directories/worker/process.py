@@ -30,6 +30,7 @@ from hasys.directories.worker.peer_connections import ConnectError, KeepaliveSen
 from hasys.directories.worker.primary_role import PrimaryRole
 from hasys.directories.worker.tls_socket import FastPathHooks, TlsSocket
 from hasys.model.errors import Refused
+from hasys.model.text import concat, msg
 
 OPEN_RETRY_SECONDS = 1.0
 """The delay before a replica that could not be opened is tried again."""
@@ -73,7 +74,7 @@ class Worker:
         self._exit_status = 0
         self._exiting = False
         if native.DISABLED_REASON:
-            log(f"the fast path is not used: {native.DISABLED_REASON}")
+            log(f"the fast path is disabled: {native.DISABLED_REASON}")
         self._tick()
 
     def run(self) -> int:
@@ -89,7 +90,10 @@ class Worker:
             self._frozen = False
             self._agent.send(
                 control_protocol.Event(
-                    "GoesOn", "" if isinstance(message, control_protocol.Thaw) else "the group changed meanwhile"
+                    "GoesOn",
+                    ""
+                    if isinstance(message, control_protocol.Thaw)
+                    else msg("directory_freeze.group_changed", "the group changed in the meantime"),
                 )
             )
         match message:
@@ -113,14 +117,26 @@ class Worker:
         The primary waits in the meantime. Keepalives continue, because another thread sends them.
         """
         if self._receiver is None or self._primary is not None or self._receiver.stop_reason:
-            self._agent.send(control_protocol.Event("GoesOn", "the copy does not follow another one"))
+            self._agent.send(
+                control_protocol.Event(
+                    "GoesOn", msg("directory_freeze.not_secondary", "the replica is not following a primary")
+                )
+            )
             return
         if self._receiver.async_receiver is not None and self._receiver.async_receiver.is_applying:
-            self._agent.send(control_protocol.Event("GoesOn", "its next state is being made"))
+            self._agent.send(
+                control_protocol.Event(
+                    "GoesOn", msg("directory_freeze.applying_batch", "the replica is applying a batch")
+                )
+            )
             return
         self._agent.send(control_protocol.Event("Holds", ""))
         if self._agent.wait_times_out(seconds):
-            self._agent.send(control_protocol.Event("GoesOn", f"it took more than {seconds:g} s"))
+            self._agent.send(
+                control_protocol.Event(
+                    "GoesOn", msg("directory_freeze.timed_out", "cloning took more than {seconds:g} s", seconds=seconds)
+                )
+            )
         else:
             self._frozen = True
 
@@ -166,7 +182,14 @@ class Worker:
         directories = opened.settings.directories
         if primary is None:
             apply_error = self._receiver.async_receiver.apply_error if self._receiver.async_receiver else ""
-            error = self._error or (apply_error and f"the last round from the other site waits: {apply_error}")
+            error = self._error or (
+                apply_error
+                and msg(
+                    "directory_replica.batch_waiting",
+                    "the last batch from the other site is not applied yet: {error}",
+                    error=apply_error,
+                )
+            )
             if metadata is not None and metadata.modified and not metadata.joining:
                 error = error or _describe_modified(opened.settings, self._finding)
             return State(Role.RECEIVING, opened.replica.incarnation, metadata, error, directories=directories)
@@ -232,9 +255,16 @@ class Worker:
 
     def _retry_open(self, error: Refused | OSError) -> None:
         assert self._settings is not None
-        paths = " and ".join(directory.path for directory in self._settings.directories)
+        paths = ", ".join(directory.path for directory in self._settings.directories)
         self._error = (
-            str(error) if isinstance(error, Refused) else f"the disk of {paths}: {_describe_disk_error(error)}"
+            str(error)
+            if isinstance(error, Refused)
+            else msg(
+                "directory_replica.disk_error",
+                "disk error in {names}: {error}",
+                names=paths,
+                error=_describe_disk_error(error),
+            )
         )
         self._loop.call_later(OPEN_RETRY_SECONDS, self._open_replica)
 
@@ -251,7 +281,9 @@ class Worker:
 
     def _show_inspection(self) -> None:
         if self._receiver is None and not self._error:
-            self._error = "hasys is checking whether files changed while it was not running"
+            self._error = msg(
+                "directory_replica.scanning", "hasys is checking whether files changed while it was not running"
+            )
             self._report_state()
 
     def _on_inspected(self, opened: OpenReplica, finding: Finding | None) -> None:
@@ -289,7 +321,7 @@ class Worker:
 
     def _on_registered(self, error: str) -> None:
         if error:
-            log(f"files that were set aside are not in the quarantine index yet: {error}")
+            log(f"quarantined files are not in the quarantine index yet: {error}")
             self._loop.call_later(REGISTER_RETRY_SECONDS, self._register_backups)
 
     def _on_backup(self, backups: Sequence[str]) -> None:
@@ -316,8 +348,13 @@ class Worker:
             for directory in broken:
                 with suppress(OSError):  # the next worker reports the problem
                     standby_read_only_mount.restore_view(directory.path, directory.hidden)
-            paths = " and ".join(directory.path for directory in broken)
-            reason = f"{paths} was unmounted or made writable, and others may have changed it: all files are compared"
+            paths = ", ".join(directory.path for directory in broken)
+            reason = msg(
+                "directory_replica.view_lost",
+                "{names} was unmounted or made writable, so other programs may have changed it; all files "
+                "will be compared",
+                names=paths,
+            )
             if self._receiver is not None:
                 self._receiver.on_failed(reason)
             else:
@@ -337,7 +374,9 @@ class Worker:
     def _on_replica_lost(self, reason: str) -> None:
         """Exit because the incarnation has ended. The next worker starts a new one."""
         if self._primary is None:
-            self._exit(1, f"the copy on this node has failed: {reason}")
+            self._exit(
+                1, msg("directory_replica.failed", "the replica on this node has failed: {reason}", reason=reason)
+            )
 
     # ------------------------------------------------------------ connections from a primary
     def _on_handoff(self) -> None:
@@ -353,7 +392,7 @@ class Worker:
     def _on_handshake_done(self, result: TlsSocket | str) -> None:
         receiver = self._receiver
         if isinstance(result, str):
-            log(f"a connection was refused: {result}")
+            log(f"refused a connection: {result}")
         elif receiver is None or receiver.stop_reason:
             result.close()
         else:
@@ -377,14 +416,17 @@ class Worker:
         if opened is None or receiver is None or self._primary is not None:
             return  # the status says why
         if not opened.metadata_file.initialized and request.copies.members.get(opened.replica.node):
-            self._error = "there is no copy here, though the cluster knows of one: mount its disk"
+            self._error = msg(
+                "directory_replica.missing",
+                "the cluster has a replica recorded for this node, but none was found; mount its disk",
+            )
             return
         if request.is_refused(opened.replica.node, opened.metadata_file.metadata):
             return  # the status says why
         if receiver.async_receiver is not None and receiver.async_receiver.is_applying:
             self._deferred_start = request
             return
-        receiver.stop(f"{opened.replica.node} writes from now on")
+        receiver.stop(msg("directory_replica.primary_replaced", "{node} is now the primary", node=opened.replica.node))
         receiver.back_up_staged()
         assert self._settings is not None
         self._primary = PrimaryRole(self._settings, opened, self._loop, self._agent, self._exit, self._report_state)
@@ -395,7 +437,7 @@ class Worker:
             self._primary.shut_down(handover_node)
         else:
             if self._receiver is not None:
-                self._receiver.stop("the worker ends")
+                self._receiver.stop(msg("directory_worker.stopping", "the directory worker is stopping"))
             self._exit(0, "")
 
     def _exit(self, status: int, reason: str) -> None:
@@ -421,16 +463,25 @@ def _handshake(sock: socket.socket, settings: Settings) -> TlsSocket | str:
 
 def _describe_modified(settings: Settings, finding: Finding | None) -> str:
     """Explain why a modified replica does not serve."""
-    return (
-        f"{finding or 'files changed while hasys did not protect them'}; it is resynced when the group runs on another "
-        f"node, or use these files with 'hasys failover {settings.group} --force --accept-loss --to {settings.node}'"
+    return msg(
+        "directory_replica.modified",
+        "{cause}; the replica is resynced when the group runs on another node, or run 'hasys failover "
+        "{group} --force --accept-loss --to {node}' to use these files",
+        cause=finding
+        or msg("directory_replica.files_changed_offline", "files changed while hasys did not protect them"),
+        group=settings.group,
+        node=settings.node,
     )
 
 
 def _describe_disk_error(error: OSError) -> str:
     """Describe a disk error, with the remedy if the disk has failed."""
-    remedy = ": unmount it, check it with fsck, and mount it again" if error.errno in DISK_FAILURE_ERRNOS else ""
-    return f"{error.strerror}{remedy}"
+    remedy = (
+        msg("directory_replica.fsck_advice", "; unmount the disk, check it with fsck, and mount it again")
+        if error.errno in DISK_FAILURE_ERRNOS
+        else ""
+    )
+    return concat(error.strerror, remedy)
 
 
 def log(text: str) -> None:

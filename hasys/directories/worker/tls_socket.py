@@ -22,6 +22,7 @@ from hasys.directories.protocol.changes import ObjectId
 from hasys.directories.protocol.environment_interfaces import Buffer
 from hasys.directories.protocol.pending_writes import PendingWrites
 from hasys.directories.worker.rate_limiter import RateLimiter
+from hasys.model.text import msg
 from hasys.util.tls import node_name, tls_context
 
 TLS_RECORD_BYTES = 16384
@@ -80,7 +81,9 @@ class TlsSocket:
             except ssl.SSLWantReadError:
                 self._send_blocking(deadline)
                 if not self.take():
-                    raise ConnectionError("the other end closed the connection") from None
+                    raise ConnectionError(
+                        msg("directory_worker.connection_closed", "the peer closed the connection")
+                    ) from None
             except ssl.SSLError:
                 with suppress(OSError):
                     self._send_blocking(deadline)  # send the alert that tells the peer why
