@@ -20,10 +20,12 @@ from dataclasses import dataclass
 from google.protobuf.message import DecodeError
 
 from hasys.api.schema.kinds import ref_of, unwrap
+from hasys.api.schema.prose_fields import get_prose, set_prose
 from hasys.config import Member, NodeConfig
 from hasys.config.member_conversion import member_from
 from hasys.model.errors import Refused
 from hasys.model.placement_records import RECOVERY_JUMP
+from hasys.model.text import msg
 from hasys.store.log.file_format import SnapshotFile
 from hasys.store.log.file_operations import LogDirectory
 from hasys.store.log.membership import Membership, pack_snapshot
@@ -65,15 +67,15 @@ def decode_backup(raw: bytes) -> Backup:
     """Parse a backup file. Raises ``Refused`` if the data is not a backup, or is truncated or damaged."""
     start = len(MAGIC) + _LENGTH.size
     if not raw.startswith(MAGIC) or len(raw) < start + DIGEST_BYTES:
-        raise Refused("this is no backup of hasys")
+        raise Refused(msg("backup_file.not_a_backup", "the file is not a hasys backup"))
     body = raw[:-DIGEST_BYTES]
     if hashlib.sha256(body).digest() != raw[-DIGEST_BYTES:]:
-        raise Refused("the backup is damaged or cut: its checksum does not fit")
+        raise Refused(msg("backup_file.checksum_mismatch", "the backup is damaged or truncated: checksum mismatch"))
     (length,) = _LENGTH.unpack_from(raw, len(MAGIC))
     try:
         header = BackupHeader.FromString(body[start : start + length])
     except DecodeError:
-        raise Refused("the backup's header cannot be read") from None
+        raise Refused(msg("backup_file.header_unreadable", "cannot read the header of the backup")) from None
     return Backup(header, body[start + length :])
 
 
@@ -87,10 +89,23 @@ def restore(config: NodeConfig, backup: Backup) -> tuple[str, ...]:
     directory = LogDirectory(config.data_dir)
     try:
         if not directory.try_lock():
-            raise Refused(f"{config.data_dir} is in use: stop hasys here first")
+            raise Refused(
+                msg(
+                    "backup_restore.data_dir_in_use",
+                    "{path} is in use; stop hasys on this node first",
+                    path=config.data_dir,
+                )
+            )
         for name in (JOURNAL_FILE, SNAPSHOT_FILE, MARKERS_FILE):
             if directory.read(name) is not None:
-                raise Refused(f"{config.data_dir} is not empty ({name}): move it away first, nothing is overwritten")
+                raise Refused(
+                    msg(
+                        "backup_restore.data_dir_not_empty",
+                        "{path} is not empty ({name}); a restore overwrites nothing, so move the directory away first",
+                        path=config.data_dir,
+                        name=name,
+                    )
+                )
         _write_journal(config, backup, state, directory)
         return tuple(m.name for m in store_members(state, config) if m.name != config.name)
     finally:
@@ -100,19 +115,36 @@ def restore(config: NodeConfig, backup: Backup) -> tuple[str, ...]:
 def prepare_state(backup: Backup, config: NodeConfig) -> store_pb2.Snapshot:
     """Return the backup's state with its counters advanced. Raises ``Refused`` if no store could start from it."""
     if not config.me.is_voter:
-        raise Refused(f"{config.name} is an observer and has no store: restore on a voter or the witness")
+        raise Refused(
+            msg(
+                "backup_restore.observer",
+                "{node} is an observer and has no store; restore on a voter or the witness",
+                node=config.name,
+            )
+        )
     if backup.header.cluster_id != config.cluster_id:
-        raise Refused(f"the backup is of another cluster ({backup.header.cluster}, {backup.header.cluster_id})")
+        raise Refused(
+            msg(
+                "backup_restore.other_cluster",
+                "the backup belongs to another cluster ({cluster}, {cluster_id})",
+                cluster=backup.header.cluster,
+                cluster_id=backup.header.cluster_id,
+            )
+        )
     try:
         state = store_pb2.Snapshot.FromString(backup.data)
         if not backup.header.held:  # nothing was written after a held state
-            advance_generation(state, "restored from a backup", outdated=True)
+            advance_generation(state, msg("backup_restore.cause", "restored from a backup"), outdated=True)
         ClusterStateMachine().restore(state.index, state.SerializeToString())
         Membership(store_members(state, config)).encode()
     except (DecodeError, ValueError) as e:
-        raise Refused(f"the backup's state cannot be read: {e}") from None
+        raise Refused(
+            msg("backup_file.state_unreadable", "cannot read the state in the backup: {error}", error=e)
+        ) from None
     if max(backup.header.term, state.index, state.epoch_floor) > MAX_COUNTER:
-        raise Refused("the backup's state cannot be read: it counts further than any cluster can have come")
+        raise Refused(
+            msg("backup_file.counter_out_of_range", "cannot read the state in the backup: a counter is out of range")
+        )
     return state
 
 
@@ -143,13 +175,11 @@ def advance_generation(state: store_pb2.Snapshot, cause: str, *, outdated: bool,
             unwrap(obj).metadata.resource_version = state.index
         if obj.HasField("group"):  # reassigned later, at an epoch above all that were in use
             assignment = obj.group.status.assignment
-            epoch, stopped, previous_cause = assignment.epoch + RECOVERY_JUMP, assignment.stopped, assignment.cause
+            epoch, stopped = assignment.epoch + RECOVERY_JUMP, assignment.stopped
+            previous_cause = get_prose(assignment, "cause")
             assignment.Clear()
-            assignment.epoch, assignment.stopped, assignment.cause = (
-                epoch,
-                stopped,
-                previous_cause if stopped else cause,
-            )
+            assignment.epoch, assignment.stopped = epoch, stopped
+            set_prose(assignment, cause=previous_cause if stopped else cause)
             for name, replicas in obj.group.status.copies.items():  # another replica may have taken over since
                 if not keep_replicas:
                     if (obj.group.metadata.name, name) in volumes:
@@ -175,7 +205,12 @@ def check_all_stopped(members: Iterable[Member], local: str) -> None:
     running = _find_running(members, local)
     if running:
         raise Refused(
-            f"{running} still runs: stop hasys on every member first, the restored store begins a new history"
+            msg(
+                "backup_restore.member_running",
+                "{names} is still running; stop hasys on every member first, because a restore starts a new "
+                "cluster generation",
+                names=running,
+            )
         )
 
 

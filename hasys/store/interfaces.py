@@ -11,6 +11,7 @@ from typing import Protocol
 
 from hasys.config import Member, NodeConfig
 from hasys.lease.leader_view_of_guards import LeadershipProof as LeadershipProof
+from hasys.model.text import msg
 
 
 class StateMachine(Protocol):
@@ -229,4 +230,8 @@ def site_recovery_hint(engine: ConsensusEngine, config: NodeConfig) -> str:
     members, voters = engine.members() or config.members, engine.status().voters
     remote_sites = [member.site for member in members if member.name in voters and member.site != config.me.site]
     largest = max(map(remote_sites.count, remote_sites), default=0)
-    return "; if the other site is lost: hasys site recover" if 2 * largest > len(voters) else ""
+    return (
+        msg("consensus.site_recover_advice", "; if the other site is lost, run 'hasys site recover'")
+        if 2 * largest > len(voters)
+        else ""
+    )

@@ -27,6 +27,7 @@ from hasys.linux import memory_lock
 from hasys.linux.sd_notify import Notifier
 from hasys.model.errors import HasysError
 from hasys.model.log_format import log_to_stderr
+from hasys.model.text import join_texts, msg
 from hasys.model.timing import Timing, format_seconds
 from hasys.store import cluster_object_sync
 from hasys.store.etcd.engine import EtcdEngine
@@ -183,7 +184,13 @@ class Store:
         """
         await self._is_successor.wait()
         await self.engine.wait_durable()
-        raise TakeOverAsSite(f"all goes on at this site: {self.config.name} begins the next history")
+        raise TakeOverAsSite(
+            msg(
+                "store_process.taking_over",
+                "{node} takes over and starts a new cluster generation",
+                node=self.config.name,
+            )
+        )
 
     def _watchdog_timeout(self, node: str) -> float:
         return self._watchdogs.get(node, 0.0)
@@ -254,7 +261,7 @@ def run(config: NodeConfig) -> None:
     try:
         memory_lock.lock(on_fault=True)
     except OSError as e:
-        log.info("memory not locked (%s): under memory pressure this store may be slow to answer", e.strerror)
+        log.info("memory not locked (%s): this store may respond slowly under memory pressure", e.strerror)
     gc.set_threshold(GC_THRESHOLD, 10, 10)
     failed: list[BaseException] = []
     try:
@@ -275,7 +282,7 @@ def _report_failure(config: NodeConfig, failed: Sequence[BaseException]) -> None
             TakeoverCheck(config.takeover_check_file).clear()
         if isinstance(error, TakeOverAsSite):
             generations.schedule_takeover(LogDirectory(config.data_dir), config, planned=True)
-    text = "; ".join(map(str, failed))
+    text = join_texts("; ", map(str, failed))
     _write_failure_note(
         config, f"{DISK_FAILURE_PREFIX}{text}" if any(isinstance(error, DiskFailed) for error in failed) else text
     )

@@ -15,6 +15,7 @@ from google.protobuf.message import DecodeError
 from hasys.api.schema.protobuf_conversion import now
 from hasys.config import NodeConfig
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 from hasys.store.backup_restore import Backup, store_members
 from hasys.store.log.file_operations import LogDirectory
 from hasys.store.sites.generations import replay_log
@@ -42,7 +43,14 @@ def read_local_state(config: NodeConfig) -> Backup:
     directory = LogDirectory(config.data_dir)
     try:
         if not directory.try_lock():
-            raise Refused(f"{config.data_dir} is in use: the store of {config.name} runs")
+            raise Refused(
+                msg(
+                    "store_migration.store_running",
+                    "{path} is in use: the store of {node} is running",
+                    path=config.data_dir,
+                    node=config.name,
+                )
+            )
         machine, journal, members = replay_log(directory, config)
     finally:
         directory.close()
@@ -57,14 +65,26 @@ def select_newest(backups: Sequence[Backup]) -> Backup:
         return backups[0]
     held_by = {backup.header.held for backup in backups}
     if "" in held_by or len({backup.header.cluster_id for backup in backups}) > 1:
-        raise Refused("several files must be those of 'hasys store hold', of one cluster: one of each member")
+        raise Refused(
+            msg(
+                "store_migration.mixed_files",
+                "multiple files must all come from 'hasys store hold' on the same cluster, one from each member",
+            )
+        )
     latest = max(backups, key=lambda backup: (backup.header.term, backup.header.resource_version))
     if time.time() - latest.header.time.ToSeconds() > MAX_AGE_SECONDS:
-        raise Refused("these states are old, and their stores may have gone on since: hold them again")
+        raise Refused(
+            msg(
+                "store_migration.files_too_old",
+                "these files are too old, and their stores may have resumed since; run 'hasys store hold' again",
+            )
+        )
     try:
         state = store_pb2.Snapshot.FromString(latest.data)
     except DecodeError as e:
-        raise Refused(f"the backup's state cannot be read: {e}") from None
+        raise Refused(
+            msg("backup_file.state_unreadable", "cannot read the state in the backup: {error}", error=e)
+        ) from None
     stores = store_members(state)
     voters = {member.name for member in stores if member.is_voter}
     if all(name.startswith(ETCD_PREFIX) for name in held_by):  # the member that was held last has read everything
@@ -72,5 +92,11 @@ def select_newest(backups: Sequence[Backup]) -> Backup:
     else:  # every committed entry is on a majority of the voters
         missing = voters - held_by if 2 * len(held_by & voters) <= len(voters) else set()
     if missing:
-        raise Refused(f"the newest changes may be missing: give the files of {', '.join(sorted(missing))} too")
+        raise Refused(
+            msg(
+                "store_migration.files_missing",
+                "the latest changes may be missing; also specify the files of {names}",
+                names=", ".join(sorted(missing)),
+            )
+        )
     return latest

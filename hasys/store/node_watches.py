@@ -15,6 +15,7 @@ from typing import TypeVar
 from hasys.api.schema.kinds import Ref, executor_of, group_of, metadata, ref_of
 from hasys.config import SMALL_CLUSTER_MEMBERS
 from hasys.model.errors import Unavailable
+from hasys.model.text import msg
 from hasys.store.state_machine import ClusterStateMachine, ObjectChange
 from hasys.store.watch import BATCH_BYTES, MAX_BATCH_CHANGES
 from hasys.v1 import objects_pb2 as pb
@@ -114,7 +115,7 @@ class NodeWatches:
 
     def _on_change(self, index: int, changes: Sequence[ObjectChange]) -> None:
         if not changes:
-            self.end_all("the state was replaced by a snapshot")
+            self.end_all(msg("store_watch.snapshot_installed", "the state was replaced by a snapshot"))
         if self._index is None:
             return
         for change in changes:

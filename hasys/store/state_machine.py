@@ -15,6 +15,7 @@ from typing import NamedTuple
 from google.protobuf.message import DecodeError
 
 from hasys.api.schema.kinds import Ref, copy_object, group_of, ref_of, unwrap
+from hasys.model.text import encode_codes, msg
 from hasys.store.indexed_objects import ObjectIndex
 from hasys.store.transaction import FINISHED_STATES, CommandRefused, Transaction
 from hasys.v1 import objects_pb2 as pb
@@ -157,7 +158,9 @@ class ClusterStateMachine:
         try:
             parsed = store_pb2.Command.FromString(command)
         except DecodeError:
-            return _refusal_outcome("Invalid", "the command cannot be read").SerializeToString()
+            return _refusal_outcome(
+                "Invalid", msg("transaction.undecodable", "cannot decode the command")
+            ).SerializeToString()
         cached = self._outcomes.get(parsed.id) if parsed.id else None
         if cached is not None:
             return cached
@@ -235,7 +238,14 @@ class ClusterStateMachine:
         try:
             snapshot = store_pb2.Snapshot.FromString(data)
         except DecodeError as e:
-            raise ValueError(f"snapshot after entry {index} cannot be read: {e}") from None
+            raise ValueError(
+                msg(
+                    "transaction.snapshot_undecodable",
+                    "cannot decode the snapshot at entry {index}: {output}",
+                    index=index,
+                    output=e,
+                )
+            ) from None
         store = ObjectIndex()
         finished = []
         for obj in snapshot.objects:
@@ -288,4 +298,4 @@ def _encode_parts(
 
 
 def _refusal_outcome(code: str, message: str) -> store_pb2.Outcome:
-    return store_pb2.Outcome(done=False, code=code, message=message)
+    return store_pb2.Outcome(done=False, code=code, message=message, codes=encode_codes(message))

@@ -16,6 +16,7 @@ from hasys.api.schema.resource_claims import are_both_farms
 from hasys.model import cluster_level
 from hasys.model.addresses import strip_prefix
 from hasys.model.farm_names import farm_of
+from hasys.model.text import msg
 from hasys.model.timing import InvalidTiming
 from hasys.store.indexed_objects import ObjectIndex
 from hasys.store.limits import MAX_EVENT_BYTES, MAX_GROUP_MEMBERS, MAX_MUTATIONS, MAX_OBJECT_BYTES, MAX_STATE_BYTES
@@ -57,11 +58,19 @@ class Transaction:
     def run(self) -> None:
         """Stage every mutation. Raises :class:`CommandRefused`."""
         if len(self._command.mutations) > MAX_MUTATIONS:
-            raise CommandRefused("TooLarge", f"more than {MAX_MUTATIONS} changes at once")
+            raise CommandRefused(
+                "TooLarge",
+                msg("transaction.too_many_changes", "more than {count} changes in one request", count=MAX_MUTATIONS),
+            )
         for obj in self._store.by_kind("Cluster").values():
             if successor := obj.cluster.status.heir:
                 raise CommandRefused(
-                    "Conflict", f"everything goes on at another site, with {successor}: ask again in a moment"
+                    "Conflict",
+                    msg(
+                        "transaction.site_switchover",
+                        "site switchover to {node} is in progress; retry shortly",
+                        node=successor,
+                    ),
                 )
         for ordinal, mutation in enumerate(self._command.mutations):
             action = mutation.WhichOneof("action")
@@ -74,12 +83,17 @@ class Transaction:
             elif action == "record":
                 self._record_event(mutation.record)
             else:
-                raise CommandRefused("Invalid", "unknown kind of change")
+                raise CommandRefused("Invalid", msg("transaction.unknown_change", "unknown kind of change"))
         for group in self._grown_groups if self._store.level >= cluster_level.GROUP_SIZE_LIMIT else ():
             if len(self._members(group)) > MAX_GROUP_MEMBERS:
                 raise CommandRefused(
                     "TooLarge",
-                    f"Group/{group}: more than {MAX_GROUP_MEMBERS} resources and monitors: make another group",
+                    msg(
+                        "transaction.group_too_large",
+                        "Group/{group}: more than {count} resources and monitors; create another group",
+                        group=group,
+                        count=MAX_GROUP_MEMBERS,
+                    ),
                 )
         for group in self._reordered_groups:
             self._check_start_order(group)
@@ -109,17 +123,28 @@ class Transaction:
         try:
             return ref_of(obj)
         except ValueError:
-            raise CommandRefused("Invalid", "an object of no known kind") from None
+            raise CommandRefused(
+                "Invalid", msg("transaction.unknown_kind", "the object is of an unknown kind")
+            ) from None
 
     def _check_expectations(self, mutation: store_pb2.Mutation, ref: Ref, old: pb.Object | None) -> None:
         """Raise :class:`CommandRefused` unless the mutation's ``expect_absent`` and ``expect_version`` hold."""
         if mutation.expect_absent and old is not None:
-            raise CommandRefused("Exists", f"{ref}: exists already")
+            raise CommandRefused("Exists", msg("transaction.exists", "{ref}: already exists", ref=ref))
         if mutation.expect_version:
             if old is None:
-                raise CommandRefused("Conflict", f"{ref}: was deleted meanwhile")
+                raise CommandRefused(
+                    "Conflict", msg("transaction.deleted_concurrently", "{ref}: was deleted in the meantime", ref=ref)
+                )
             if unwrap(old).metadata.resource_version != mutation.expect_version:
-                raise CommandRefused("Conflict", f"{ref}: changed meanwhile: read it again")
+                raise CommandRefused(
+                    "Conflict",
+                    msg(
+                        "transaction.changed_concurrently",
+                        "{ref}: was modified in the meantime; read it again",
+                        ref=ref,
+                    ),
+                )
 
     # ------------------------------------------------------------ spec
     def _put_spec(self, mutation: store_pb2.Mutation, ordinal: int) -> None:
@@ -128,11 +153,25 @@ class Transaction:
         old = self._get(ref)
         self._check_expectations(mutation, ref, old)
         if not ref.name or bool(ref.group) != KINDS[ref.kind].grouped:
-            raise CommandRefused("Invalid", f"{ref}: name or group is missing or too much")
+            raise CommandRefused(
+                "Invalid",
+                msg(
+                    "transaction.invalid_key",
+                    "{ref}: the name is missing, or the group is missing or not allowed for this kind",
+                    ref=ref,
+                ),
+            )
         if desired.ByteSize() > MAX_OBJECT_BYTES:
-            raise CommandRefused("TooLarge", f"{ref}: larger than {MAX_OBJECT_BYTES} bytes")
+            raise CommandRefused(
+                "TooLarge",
+                msg(
+                    "transaction.object_too_large", "{ref}: larger than {count} bytes", ref=ref, count=MAX_OBJECT_BYTES
+                ),
+            )
         if ref.kind == "Event":
-            raise CommandRefused("Invalid", f"{ref}: events are recorded, not put")
+            raise CommandRefused(
+                "Invalid", msg("transaction.event_put", "{ref}: events can only be recorded, not applied", ref=ref)
+            )
         if old is None:
             self._create(ref, desired, ordinal)
         else:
@@ -140,7 +179,15 @@ class Transaction:
 
     def _create(self, ref: Ref, desired: pb.Object, ordinal: int) -> None:
         if self._store.total_bytes + desired.ByteSize() > MAX_STATE_BYTES:
-            raise CommandRefused("TooLarge", f"{ref}: the store is full ({MAX_STATE_BYTES >> 20} MiB)")
+            raise CommandRefused(
+                "TooLarge",
+                msg(
+                    "transaction.store_full",
+                    "{ref}: the store is full ({size} MiB)",
+                    ref=ref,
+                    size=MAX_STATE_BYTES >> 20,
+                ),
+            )
         new = copy_object(desired)
         meta = unwrap(new).metadata
         meta.uid = f"{self._index:x}-{ordinal:x}"
@@ -170,16 +217,39 @@ class Transaction:
     def _update(self, ref: Ref, old: pb.Object, desired: pb.Object) -> None:
         current, requested = unwrap(old), unwrap(desired)
         if current.metadata.HasField("deleting"):
-            raise CommandRefused("Conflict", f"{ref}: is being deleted: wait until it is gone")
+            raise CommandRefused(
+                "Conflict",
+                msg(
+                    "transaction.being_deleted",
+                    "{ref}: is being deleted; wait until the deletion has finished",
+                    ref=ref,
+                ),
+            )
         if isinstance(current, pb.Event | pb.Operation) or isinstance(requested, pb.Event | pb.Operation):
-            raise CommandRefused("Invalid", f"{ref}: what was asked for never changes: create another")
+            raise CommandRefused(
+                "Invalid",
+                msg("transaction.spec_immutable", "{ref}: the spec is immutable; create another object", ref=ref),
+            )
         spec_changed = current.spec != requested.spec
         labels_changed = not has_same_labels(current, requested)
         if not spec_changed and not labels_changed:
             return
         if field := forbidden_change(old, desired, self._store.level):
-            subject = "it" if ref.kind == "VirtualIP" else "the group"
-            raise CommandRefused("Invalid", f"{ref}: {field} cannot change: delete {subject} and create another")
+            subject = (
+                msg("transaction.the_virtual_ip", "the virtual IP")
+                if ref.kind == "VirtualIP"
+                else msg("transaction.the_group", "the group")
+            )
+            raise CommandRefused(
+                "Invalid",
+                msg(
+                    "transaction.field_immutable",
+                    "{ref}: {field} is immutable; delete {subject} and create another",
+                    ref=ref,
+                    field=field,
+                    subject=subject,
+                ),
+            )
         new = copy_object(old)
         target = unwrap(new)
         if labels_changed:
@@ -218,13 +288,32 @@ class Transaction:
     def _check_new_member(self, ref: Ref, res: Resource | None) -> None:
         group = self._group(ref.group)
         if group is None:
-            raise CommandRefused("Invalid", f"{ref}: group {ref.group!r} does not exist")
+            raise CommandRefused(
+                "Invalid",
+                msg("transaction.group_missing", "{ref}: group {group!r} does not exist", ref=ref, group=ref.group),
+            )
         if group.metadata.HasField("deleting"):
-            raise CommandRefused("Conflict", f"{ref}: group {ref.group!r} is being deleted")
+            raise CommandRefused(
+                "Conflict",
+                msg(
+                    "transaction.group_being_deleted",
+                    "{ref}: group {group!r} is being deleted",
+                    ref=ref,
+                    group=ref.group,
+                ),
+            )
         for kind in KINDS.values():
             if kind.grouped and kind.name != ref.kind and self._get(Ref(kind.name, ref.group, ref.name)) is not None:
                 raise CommandRefused(
-                    "Invalid", f"{ref}: {kind.name}/{ref.name} has the same name in group {ref.group!r}"
+                    "Invalid",
+                    msg(
+                        "transaction.name_taken",
+                        "{ref}: {kind}/{name} has the same name in group {group!r}",
+                        ref=ref,
+                        kind=kind.name,
+                        name=ref.name,
+                        group=ref.group,
+                    ),
                 )
         if isinstance(res, pb.VirtualIP):
             self._check_address(ref, res, group)
@@ -234,7 +323,15 @@ class Transaction:
         try:
             claims = self._store.by_address(res.spec.address)
         except ValueError:
-            raise CommandRefused("Invalid", f"{ref}: spec.address {res.spec.address[:60]!r} is no address") from None
+            raise CommandRefused(
+                "Invalid",
+                msg(
+                    "transaction.invalid_address",
+                    "{ref}: spec.address {address!r} is not a valid IP address",
+                    ref=ref,
+                    address=res.spec.address[:60],
+                ),
+            ) from None
         address = res.spec.address.partition("/")[0]
         staged = [
             other for other, obj in self.staged.items()
@@ -245,7 +342,17 @@ class Transaction:
             if self._get(other) is None or (other.group != ref.group and farm_of(other.group) == farm_of(ref.group)):
                 continue  # the instances of a farm share its addresses
             if other.group == ref.group or not are_both_farms(group, self._group(other.group)):
-                raise CommandRefused("Invalid", f"{ref}: address {address} belongs to {other} of group {other.group!r}")
+                raise CommandRefused(
+                    "Invalid",
+                    msg(
+                        "transaction.address_taken",
+                        "{ref}: address {address} is already used by {other} of group {group!r}",
+                        ref=ref,
+                        address=address,
+                        other=other,
+                        group=other.group,
+                    ),
+                )
 
     def _bump_resources_version(self, group: str) -> None:
         """Record that the group's plan changes with this entry."""
@@ -267,10 +374,25 @@ class Transaction:
             for other in after:
                 if other not in dependencies:
                     raise CommandRefused(
-                        "Invalid", f"{name} of group {group!r} comes after {other!r}, which is not there"
+                        "Invalid",
+                        msg(
+                            "transaction.unknown_dependency",
+                            "{name} of group {group!r} starts after {other!r}, which does not exist",
+                            name=name,
+                            group=group,
+                            other=other,
+                        ),
                     )
         if cycle := find_cycle(dependencies):
-            raise CommandRefused("Invalid", f"group {group!r}: spec.after goes round in a circle: {' -> '.join(cycle)}")
+            raise CommandRefused(
+                "Invalid",
+                msg(
+                    "transaction.dependency_cycle",
+                    "group {group!r}: spec.after has a cycle: {names}",
+                    group=group,
+                    names=" -> ".join(cycle),
+                ),
+            )
 
     # ------------------------------------------------------------ status
     def _put_status(self, mutation: store_pb2.Mutation) -> None:
@@ -278,13 +400,18 @@ class Transaction:
         ref = self._ref_of(desired)
         old = self._get(ref)
         if old is None:
-            raise CommandRefused("NotFound", f"{ref}: does not exist")
+            raise CommandRefused("NotFound", msg("transaction.not_found", "{ref}: does not exist", ref=ref))
         self._check_expectations(mutation, ref, old)
         if desired.ByteSize() > MAX_OBJECT_BYTES:
-            raise CommandRefused("TooLarge", f"{ref}: larger than {MAX_OBJECT_BYTES} bytes")
+            raise CommandRefused(
+                "TooLarge",
+                msg(
+                    "transaction.object_too_large", "{ref}: larger than {count} bytes", ref=ref, count=MAX_OBJECT_BYTES
+                ),
+            )
         current, requested = unwrap(old), unwrap(desired)
         if isinstance(current, pb.Event) or isinstance(requested, pb.Event):
-            raise CommandRefused("Invalid", f"{ref}: events never change")
+            raise CommandRefused("Invalid", msg("transaction.event_immutable", "{ref}: events are immutable", ref=ref))
         self._check_status(ref, old, desired)
         new = copy_object(old)
         target = unwrap(new)
@@ -312,20 +439,52 @@ class Transaction:
         if res is not None and requested is not None:
             if requested.status.epoch < res.status.epoch:
                 raise CommandRefused(
-                    "Conflict", f"{ref}: status of epoch {requested.status.epoch} is older than {res.status.epoch}"
+                    "Conflict",
+                    msg(
+                        "transaction.stale_status",
+                        "{ref}: the status of epoch {epoch} is older than epoch {current}",
+                        ref=ref,
+                        epoch=requested.status.epoch,
+                        current=res.status.epoch,
+                    ),
                 )
         elif ref.kind == "Group":
             before, after = old.group.status.assignment, desired.group.status.assignment
             if after.epoch < before.epoch:
-                raise CommandRefused("Invalid", f"{ref}: epoch {after.epoch} is older than {before.epoch}")
+                raise CommandRefused(
+                    "Invalid",
+                    msg(
+                        "transaction.stale_epoch",
+                        "{ref}: epoch {epoch} is older than epoch {current}",
+                        ref=ref,
+                        epoch=after.epoch,
+                        current=before.epoch,
+                    ),
+                )
             if after.node and after.node != before.node and after.epoch == before.epoch:
-                raise CommandRefused("Invalid", f"{ref}: another node needs another epoch than {before.epoch}")
+                raise CommandRefused(
+                    "Invalid",
+                    msg(
+                        "transaction.epoch_reused",
+                        "{ref}: an assignment to another node requires an epoch above {epoch}",
+                        ref=ref,
+                        epoch=before.epoch,
+                    ),
+                )
         elif ref.kind == "Cluster" and desired.cluster.status.heir:
             self._check_all_unassigned()
         elif ref.kind == "Operation":
             ended = old.operation.status.state in FINISHED_STATES
             if ended and old.operation.status != desired.operation.status:
-                raise CommandRefused("Conflict", f"{ref}: has ended: {old.operation.status.state}")
+                raise CommandRefused(
+                    "Conflict",
+                    msg(
+                        "transaction.operation_finished",
+                        "{ref}: has already finished: {state}",
+                        ref=ref,
+                        state=old.operation.status.state,
+                    ),
+                )
 
     def _check_all_unassigned(self) -> None:
         """Refuse to name a successor while any node may hold a group, because the successor waits for no lease."""
@@ -333,7 +492,13 @@ class Transaction:
             assignment = obj.group.status.assignment
             if not is_unassigned(obj.group) or assignment.earlier:
                 raise CommandRefused(
-                    "Conflict", f"{assignment.node or assignment.previous_node} has {obj.group.metadata.name} still"
+                    "Conflict",
+                    msg(
+                        "transaction.group_still_held",
+                        "{node} still holds group {group}",
+                        node=assignment.node or assignment.previous_node,
+                        group=obj.group.metadata.name,
+                    ),
                 )
 
     def _is_released(self, res: Resource) -> bool:
@@ -352,7 +517,7 @@ class Transaction:
         ref = Ref.of_key(mutation.delete)
         old = self._get(ref)
         if old is None:
-            raise CommandRefused("NotFound", f"{ref}: does not exist")
+            raise CommandRefused("NotFound", msg("transaction.not_found", "{ref}: does not exist", ref=ref))
         self._check_expectations(mutation, ref, old)
         if ref.kind == "Group":
             self._delete_group(ref, old, purge=mutation.purge)
@@ -406,7 +571,10 @@ class Transaction:
 
     def _record_event(self, event: pb.Event) -> None:
         if event.ByteSize() > MAX_EVENT_BYTES:
-            raise CommandRefused("TooLarge", f"an event that is larger than {MAX_EVENT_BYTES} bytes")
+            raise CommandRefused(
+                "TooLarge",
+                msg("transaction.event_too_large", "the event is larger than {count} bytes", count=MAX_EVENT_BYTES),
+            )
         self.event_serial += 1
         name, new = f"e{self.event_serial}", pb.Object(event=event)
         meta = new.event.metadata

@@ -16,6 +16,7 @@ from typing import TypeAlias
 from hasys.api.schema.errors import Relist
 from hasys.api.schema.kinds import Ref, group_of, has_labels, ref_of
 from hasys.model.errors import Unavailable
+from hasys.model.text import msg
 from hasys.store.state_machine import ClusterStateMachine, ObjectChange
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1.api_pb2 import Change, WatchResponse
@@ -118,7 +119,7 @@ class WatchHub:
     def close(self) -> None:
         """End all watches and unsubscribe from the state machine."""
         self._unsubscribe()
-        self.end_all("the server stops")
+        self.end_all(msg("store_watch.server_stopping", "the server is stopping"))
 
     def end_all(self, reason: str) -> None:
         """End all open watches. New watches may start immediately."""
@@ -136,7 +137,7 @@ class WatchHub:
             self._history.clear()
             self._bytes = 0
             self._oldest_version = index
-            self.end_all("the state was replaced by a snapshot")
+            self.end_all(msg("store_watch.snapshot_installed", "the state was replaced by a snapshot"))
             return
         for change in changes:
             size = change.object.ByteSize()
@@ -173,7 +174,15 @@ class WatchHub:
             return self._list_and_follow(selector)
         revision = self._machine.revision
         if start < self._oldest_version or start > revision:
-            raise Relist(f"version {start} is out of reach ({self._oldest_version} to {revision}): list again")
+            raise Relist(
+                msg(
+                    "store_watch.version_out_of_range",
+                    "version {version} is outside the available range ({oldest} to {newest}); list again",
+                    version=start,
+                    oldest=self._oldest_version,
+                    newest=revision,
+                )
+            )
         return self._follow(self._position_after(start), selector, start, self._generation)
 
     def _position_after(self, version: int) -> int:
@@ -224,7 +233,13 @@ class WatchHub:
             if self._generation != generation:
                 raise Unavailable(self._end_reason)
             if position < self.first_position:
-                raise Relist(f"this watcher is behind the {len(self._history)} changes that are kept: list again")
+                raise Relist(
+                    msg(
+                        "store_watch.too_slow",
+                        "this watcher has fallen behind the {count} retained changes; list again",
+                        count=len(self._history),
+                    )
+                )
             if position < self._next_position:
                 position, version, response = self._collect(position, version, selector)
                 if response.changes:

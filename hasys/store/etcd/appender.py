@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from hasys.model.errors import HasysError, Unavailable, Unknown
+from hasys.model.text import msg
 from hasys.store.etcd.client import QuotaExceeded
 from hasys.store.etcd.election import Election
 from hasys.store.etcd.keys import MAX_VALUE_BYTES, build_absence_check, build_entry_txns, pack_commands
@@ -68,7 +69,10 @@ class Appender:
     def stop(self) -> None:
         """Fail all entries in flight with an unknown outcome."""
         for pending in tuple(self._in_flight.values()):
-            self._fail(pending, Unknown("this member stops: the change may have been made"))
+            self._fail(
+                pending,
+                Unknown(msg("etcd_engine.stopping", "this member is stopping; the change may have been applied")),
+            )
 
     async def write(self, pending: PendingEntry) -> None:
         """Write an entry, and return once each of its callbacks has received the outcome."""
@@ -76,7 +80,15 @@ class Appender:
             async with asyncio.timeout(TXN_TIMEOUT_SECONDS):
                 await self._write_with_retries(pending)
         except TimeoutError:
-            self._fail(pending, Unknown("etcd does not say what became of the change: it may still be made"))
+            self._fail(
+                pending,
+                Unknown(
+                    msg(
+                        "etcd_engine.outcome_unknown",
+                        "etcd did not report the outcome; the change may still be applied",
+                    )
+                ),
+            )
 
     async def _write_with_retries(self, pending: PendingEntry) -> None:
         parts, final = build_entry_txns(
@@ -112,7 +124,10 @@ class Appender:
             timeout = self._leadership.timing.leader_fallback
             response = await self._log.txn(build_absence_check(write), timeout=timeout)
         except HasysError:
-            self._fail(pending, Unknown(f"{error}: the change may have been made"))
+            self._fail(
+                pending,
+                Unknown(msg("etcd_engine.maybe_applied", "{error}; the change may have been applied", error=error)),
+            )
             return
         if response.succeeded:
             self._fail(pending, error)

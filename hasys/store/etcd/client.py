@@ -12,6 +12,7 @@ from pathlib import Path
 import grpc
 
 from hasys.model.errors import Refused, Unavailable, Unknown
+from hasys.model.text import msg
 from hasys.model.timing import format_seconds
 from hasys.store.etcd.v3 import rpc_pb2 as pb
 
@@ -118,7 +119,15 @@ class EtcdClient:
         """Return a message for each server that has had a request outstanding for more than ``timeout`` seconds."""
         cutoff = asyncio.get_running_loop().time() - timeout
         late = (endpoint for endpoint, sent_times in self.in_flight.items() if min(sent_times, default=cutoff) < cutoff)
-        return {endpoint: f"etcd at {endpoint} did not answer within {format_seconds(timeout)}" for endpoint in late}
+        return {
+            endpoint: msg(
+                "etcd_client.timed_out",
+                "etcd at {endpoint} did not respond within {duration}",
+                endpoint=endpoint,
+                duration=format_seconds(timeout),
+            )
+            for endpoint in late
+        }
 
     async def txn(self, request: pb.TxnRequest, *, timeout: float, endpoint: str = "") -> pb.TxnResponse:
         """Run a transaction on the given endpoint, or on the current one.
@@ -153,7 +162,7 @@ class EtcdClient:
         if error:
             self.errors[endpoint] = error
         if bool(previous) != bool(error):
-            log.warning("%s", error or f"etcd at {endpoint} answers again")
+            log.warning("%s", error or f"etcd at {endpoint} is responding again")
 
     async def watch(self, create: pb.WatchCreateRequest, endpoint: str) -> AsyncGenerator[pb.WatchResponse, None]:
         """Yield the watch responses from ``start_revision`` on.
@@ -168,13 +177,25 @@ class EtcdClient:
             await call.write(pb.WatchRequest(create_request=create))
             async for response in call:
                 if response.compact_revision:
-                    raise RevisionCompacted(f"{endpoint} keeps nothing before revision {response.compact_revision}")
+                    raise RevisionCompacted(
+                        msg(
+                            "etcd_client.compacted",
+                            "{endpoint} has compacted all revisions before {revision}",
+                            endpoint=endpoint,
+                            revision=response.compact_revision,
+                        )
+                    )
                 if response.canceled:
                     raise Unavailable(
-                        f"etcd at {endpoint} ended the watch: {response.cancel_reason or 'without a reason'}"
+                        msg(
+                            "etcd_client.watch_canceled",
+                            "etcd at {endpoint} canceled the watch: {reason}",
+                            endpoint=endpoint,
+                            reason=response.cancel_reason or msg("etcd_client.no_reason", "no reason given"),
+                        )
                     )
                 yield response
-            raise Unavailable(f"etcd at {endpoint} ended the watch")
+            raise Unavailable(msg("etcd_client.watch_ended", "etcd at {endpoint} ended the watch", endpoint=endpoint))
         except grpc.aio.AioRpcError as e:
             raise _translate_error(e, endpoint, 0.0) from None
         finally:
@@ -231,11 +252,20 @@ def _translate_error(error: grpc.aio.AioRpcError, endpoint: str, timeout: float)
     if "required revision has been compacted" in text:
         return RevisionCompacted(f"{endpoint}: {text}")
     if text.startswith(_NO_SPACE_ERROR):
-        return QuotaExceeded(f"etcd at {endpoint} is full: {text}")
+        return QuotaExceeded(
+            msg("etcd_client.full", "etcd at {endpoint} is full: {output}", endpoint=endpoint, output=text)
+        )
     if text.startswith(_NOT_APPLIED_ERRORS):
-        return Unavailable(f"etcd at {endpoint}: {text}")
+        return Unavailable(msg("etcd_client.error", "etcd at {endpoint}: {output}", endpoint=endpoint, output=text))
     if error.code() in (grpc.StatusCode.INVALID_ARGUMENT, grpc.StatusCode.PERMISSION_DENIED):
-        return Refused(f"etcd at {endpoint}: {text}")
+        return Refused(msg("etcd_client.error", "etcd at {endpoint}: {output}", endpoint=endpoint, output=text))
     if error.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
-        return Unknown(f"etcd at {endpoint} did not answer within {format_seconds(timeout)}")
-    return Unknown(f"etcd at {endpoint}: {text}")
+        return Unknown(
+            msg(
+                "etcd_client.timed_out",
+                "etcd at {endpoint} did not respond within {duration}",
+                endpoint=endpoint,
+                duration=format_seconds(timeout),
+            )
+        )
+    return Unknown(msg("etcd_client.error", "etcd at {endpoint}: {output}", endpoint=endpoint, output=text))

@@ -22,6 +22,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from enum import Enum
 
+from hasys.model.text import msg
 from hasys.model.timing import Timing
 
 
@@ -47,7 +48,9 @@ class LeaderRecord:
             data = json.loads(value)
             return cls(int(data["term"]), str(data["name"]), str(data["token"]), str(data.get("to", "")))
         except (KeyError, TypeError, AttributeError) as e:
-            raise ValueError(f"the key of the leader has {value[:80]!r}") from e
+            raise ValueError(
+                msg("etcd_log.invalid_leader_key", "invalid leader key: {output!r}", output=value[:80])
+            ) from e
 
 
 class TxnKind(Enum):

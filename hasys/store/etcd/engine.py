@@ -11,6 +11,7 @@ from contextlib import suppress
 from hasys.config import Member, NodeConfig
 from hasys.model.errors import HasysError, Refused, Unavailable, Unknown
 from hasys.model.placement_records import RECOVERY_JUMP
+from hasys.model.text import join_texts, msg
 from hasys.model.timing import Timing, format_seconds
 from hasys.store.etcd import snapshots
 from hasys.store.etcd.appender import Appender
@@ -57,7 +58,7 @@ class EtcdEngine:
     def __init__(
         self, config: NodeConfig, timing: Timing, machine: StateMachine, *, callbacks: EngineCallbacks = NO_CALLBACKS
     ) -> None:
-        assert config.etcd is not None, "node.yaml names an etcd"
+        assert config.etcd is not None, "node.yaml must configure etcd"
         settings, self.name, self._config, self._machine = config.etcd, config.name, config, machine
         self._etcd = EtcdClient(settings.servers, TlsFiles(settings.ca, settings.certificate, settings.key))
         self._keys = KeyLayout(settings.space)
@@ -126,7 +127,7 @@ class EtcdEngine:
     async def confirm_leadership(self, *, timeout: float) -> None:
         leader = self._election.leader
         if not self._election.is_leader:
-            raise Unavailable("this member does not lead")
+            raise Unavailable(msg("consensus.not_leader", "this member is not the leader"))
         keys = self._keys
         read = pb.TxnRequest(
             compare=[value_equals(keys.leader, leader.encode())], success=[get(keys.last, keys_only=True)]
@@ -135,13 +136,17 @@ class EtcdEngine:
             async with asyncio.timeout(timeout):
                 response = await self._log.txn(read, timeout=timeout)
                 if not response.succeeded:
-                    raise Unavailable("this member does not lead any more")
+                    raise Unavailable(msg("consensus.no_longer_leader", "this member is no longer the leader"))
                 last_revision = max((kv.mod_revision for kv in response.responses[0].response_range.kvs), default=0)
                 while self.replay.revision < last_revision:
                     await self._wait_for_progress()
         except (TimeoutError, Unknown):
             raise Unavailable(
-                f"etcd did not confirm within {format_seconds(timeout)} that this member still leads"
+                msg(
+                    "etcd_engine.leadership_unconfirmed",
+                    "etcd did not confirm within {duration} that this member is still the leader",
+                    duration=format_seconds(timeout),
+                )
             ) from None
 
     def leadership_proof(self) -> LeadershipProof | None:
@@ -230,10 +235,10 @@ class EtcdEngine:
         return True
 
     def confirm_no_takeover(self) -> tuple[str, ...]:
-        raise Refused("a cluster that keeps its state in etcd is of one site")
+        raise Refused(msg("etcd_engine.single_site", "a cluster that stores its state in etcd has only one site"))
 
     def yield_to_site(self) -> str:
-        raise Refused("a cluster that keeps its state in etcd is of one site")
+        raise Refused(msg("etcd_engine.single_site", "a cluster that stores its state in etcd has only one site"))
 
     def check_removal(self, name: str) -> None:
         self.membership.require_leader(self._election.is_leader)
@@ -248,7 +253,13 @@ class EtcdEngine:
     async def remove_member(self, name: str, *, timeout: float) -> None:
         self.check_removal(name)
         if name == self.name:
-            raise Unavailable(f"{name} leads: it hands over first")
+            raise Unavailable(
+                msg(
+                    "consensus.leader_must_transfer",
+                    "{node} is the leader and must transfer leadership first",
+                    node=name,
+                )
+            )
         await self._change_members(self.membership.without(name, self.live_voters()), timeout)
 
     async def _change_members(self, desired: Membership, timeout: float) -> None:
@@ -257,20 +268,29 @@ class EtcdEngine:
         compare = [value_equals(keys.leader, self._election.leader.encode()), revision_equals(keys.members, revision)]
         change = pb.TxnRequest(compare=compare, success=[put(keys.members, desired.encode())])
         if not (await self._log.txn(change, timeout=timeout)).succeeded:
-            raise Unavailable("another change of the members came first, or another leader: ask again")
+            raise Unavailable(
+                msg(
+                    "etcd_engine.membership_conflict", "the membership or the leader changed in the meantime; try again"
+                )
+            )
         try:
             async with asyncio.timeout(timeout):
                 while self.membership.revision == revision:
                     await self._wait_for_progress()
         except TimeoutError:
             raise Unknown(
-                f"not seen within {format_seconds(timeout)}: the members have changed, ask for them"
+                msg(
+                    "etcd_engine.membership_not_seen",
+                    "the membership has changed, but this member did not see the change within {duration}; "
+                    "check the member list",
+                    duration=format_seconds(timeout),
+                )
             ) from None
 
     def _on_members_key(self, kv: pb.KeyValue) -> None:
         if self.membership.update(kv.mod_revision, kv.value):
             if not self.membership.includes_self:
-                log.warning("%s is no member any more", self.name)
+                log.warning("%s is no longer a member", self.name)
             self._peers.set_members(self.membership.current.members if self.membership.includes_self else ())
             self._on_members()
 
@@ -377,30 +397,36 @@ class EtcdEngine:
             response = await self._log.txn(build_recreate_txn(self._keys, vacant), timeout=TXN_TIMEOUT_SECONDS)
             self._keys_deleted = not response.succeeded and not response.responses[0].response_range.kvs
             if response.succeeded:
-                log.warning("somebody had deleted the key of the leader in etcd: it is there again")
+                log.warning("the leader key was deleted from etcd and has been recreated")
 
     async def _save_snapshot(self) -> None:
         try:
             await snapshots.save(self._log, self._machine, self._election.leader)
         except HasysError as e:
-            log.warning("no snapshot: %s", e)
+            log.warning("cannot save a snapshot: %s", e)
             await asyncio.sleep(TXN_TIMEOUT_SECONDS)
 
     # ------------------------------------------------------------ status and notifications
     def _status_message(self) -> str:
         """Return a one-line description of the most important problem, or "" if the engine is healthy."""
         if not self.membership.includes_self:
-            return "is no member any more"
+            return msg("consensus.no_longer_member", "no longer a member")
         if self._keys_deleted:
-            return "somebody has deleted this cluster's keys in etcd: begin anew from a backup, with 'hasys restore'"
+            return msg(
+                "etcd_engine.keys_deleted",
+                "this cluster's keys were deleted from etcd; restore a backup with 'hasys restore'",
+            )
         if self._election.is_full:
-            return (
-                "etcd is full: what runs goes on, and nothing can change; compact and defragment etcd, then disarm its"
-                " alarm"
+            return msg(
+                "etcd_engine.full",
+                "etcd is full, so running groups continue but nothing can change; compact and defragment "
+                "etcd, then disarm its alarm",
             )
         failing = self._etcd.overdue_endpoints(self._election.timing.leader_fallback) | self._etcd.errors
-        errors = "; ".join(server_errors(self._etcd.endpoints, failing, self.membership.current.members))
-        return errors or (self._maintenance.message if self._log.loaded else "reads its state from etcd")
+        errors = join_texts("; ", server_errors(self._etcd.endpoints, failing, self.membership.current.members))
+        return errors or (
+            self._maintenance.message if self._log.loaded else msg("etcd_engine.loading", "loading the state from etcd")
+        )
 
     async def _wait_for_progress(self) -> None:
         await self._progress.wait()

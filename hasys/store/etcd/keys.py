@@ -8,6 +8,7 @@ import zlib
 from collections.abc import Iterable, Iterator
 from dataclasses import asdict, dataclass
 
+from hasys.model.text import msg
 from hasys.store.etcd.election import ElectionTxn, LeaderRecord, TxnKind
 from hasys.store.etcd.v3 import rpc_pb2 as pb
 
@@ -62,12 +63,22 @@ class SnapshotManifest:
         try:
             return cls(**json.loads(value))
         except (TypeError, ValueError) as e:
-            raise LogCorrupt(f"the key of the snapshot has {value[:80]!r}") from e
+            raise LogCorrupt(
+                msg("etcd_log.invalid_snapshot_key", "invalid snapshot key: {output!r}", output=value[:80])
+            ) from e
 
     def verify(self, data: bytes) -> bytes:
         """Return ``data`` if it matches the recorded size and checksum. Raises :class:`LogCorrupt` otherwise."""
         if (len(data), zlib.crc32(data)) != (self.size, self.crc):
-            raise LogCorrupt(f"snapshot {self.id} has {len(data)} bytes that differ from the {self.size} written")
+            raise LogCorrupt(
+                msg(
+                    "etcd_log.snapshot_damaged",
+                    "snapshot {id} is damaged: {count} bytes read, {size} written",
+                    id=self.id,
+                    count=len(data),
+                    size=self.size,
+                )
+            )
         return data
 
 
@@ -116,7 +127,14 @@ def unpack_commands(value: bytes) -> list[bytes]:
         offset += _LENGTH.size + length
         commands.append(value[offset - length : offset])
     if offset != len(value) or not commands:
-        raise LogCorrupt(f"an entry of {len(value)} bytes is no row of commands: {value[:40]!r}")
+        raise LogCorrupt(
+            msg(
+                "etcd_log.invalid_entry",
+                "invalid log entry of {count} bytes: {output!r}",
+                count=len(value),
+                output=value[:40],
+            )
+        )
     return commands
 
 

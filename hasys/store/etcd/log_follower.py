@@ -8,6 +8,7 @@ from contextlib import aclosing
 from dataclasses import dataclass
 
 from hasys.model.errors import HasysError
+from hasys.model.text import msg
 from hasys.store.etcd.client import EtcdClient, RevisionCompacted
 from hasys.store.etcd.election import NO_LEADER, Election, LeaderRecord
 from hasys.store.etcd.keys import NO_SNAPSHOT, KeyLayout, LogCorrupt, SnapshotManifest, get, prefix_end
@@ -59,7 +60,12 @@ class EtcdLog:
         response = await self._etcd.txn(request, timeout=timeout, endpoint=endpoint)
         if response.header.revision < known_revision:
             raise LogCorrupt(
-                f"etcd was set back: it is at revision {response.header.revision}, and was at {known_revision}"
+                msg(
+                    "etcd_log.revision_rolled_back",
+                    "etcd was rolled back from revision {known} to {revision}",
+                    known=known_revision,
+                    revision=response.header.revision,
+                )
             )
         return response
 

@@ -15,6 +15,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from hasys.model.errors import ConfigRefused, HasysError
+from hasys.model.text import msg
 from hasys.store.etcd.client import EtcdClient, RevisionCompacted
 from hasys.store.etcd.v3 import rpc_pb2 as pb
 from hasys.util.certificate_validity import read_validity
@@ -58,7 +59,11 @@ class MaintenanceMonitor:
         if expires_at - time.time() > CERT_WARNING_DAYS * 86_400:
             return ""
         day = datetime.fromtimestamp(expires_at, UTC).strftime("%Y-%m-%d")
-        return f"the certificate for etcd ends on {day}: put a new one and its key in place, nothing restarts"
+        return msg(
+            "etcd_engine.certificate_expiring",
+            "the etcd client certificate expires on {day}; replace it and its key, which needs no restart",
+            day=day,
+        )
 
     async def _check_compaction(self) -> str:
         """Return a warning if etcd still serves a revision that should have been compacted, or "" otherwise."""
@@ -72,4 +77,7 @@ class MaintenanceMonitor:
             )
         except RevisionCompacted:
             return ""
-        return "etcd keeps all of its history and grows: start its servers with --auto-compaction-retention=1h"
+        return msg(
+            "etcd_engine.not_compacted",
+            "etcd never compacts its history and keeps growing; start its servers with --auto-compaction-retention=1h",
+        )

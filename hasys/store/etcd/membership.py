@@ -13,6 +13,7 @@ from google.protobuf.message import DecodeError
 
 from hasys.config import Member
 from hasys.model.errors import Refused, Unavailable
+from hasys.model.text import msg
 from hasys.store.etcd.keys import LogCorrupt
 from hasys.store.log.membership import Membership
 
@@ -42,7 +43,9 @@ class EtcdMembership:
         try:
             self.revision, self.current = revision, Membership.decode(value)
         except DecodeError as e:
-            raise LogCorrupt(f"the key of the members has {value[:80]!r}") from e
+            raise LogCorrupt(
+                msg("etcd_log.invalid_members_key", "invalid members key: {output!r}", output=value[:80])
+            ) from e
         return True
 
     def with_member(self, member: Member) -> Membership | None:
@@ -61,13 +64,19 @@ class EtcdMembership:
     def without(self, name: str, live: Collection[str]) -> Membership:
         """Return the membership without the named member. Raises ``Refused``."""
         if self.current.get(name) is None:
-            raise Refused(f"{name} is no member of the store")
+            raise Refused(msg("consensus.unknown_member", "{node} is not a member of the store", node=name))
         remaining = self.current.without(name)
         if not set(remaining.names) & set(live):
-            raise Refused(f"cannot remove {name}: no other member with a store answers")
+            raise Refused(
+                msg(
+                    "etcd_engine.last_store",
+                    "cannot remove {node}: no other member with a store is reachable",
+                    node=name,
+                )
+            )
         return remaining
 
     def require_leader(self, is_leader: bool) -> None:
         """Raise ``Unavailable`` unless this member leads. Only the leader changes the membership."""
         if not is_leader:
-            raise Unavailable(f"{self._name} does not lead")
+            raise Unavailable(msg("consensus.node_not_leader", "{node} is not the leader", node=self._name))

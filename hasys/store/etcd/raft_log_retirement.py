@@ -7,6 +7,7 @@ import time
 from pathlib import Path
 
 from hasys.model.errors import HasysError, Refused
+from hasys.model.text import msg
 from hasys.store.etcd.client import EtcdClient
 from hasys.store.etcd.keys import KeyLayout, get
 from hasys.store.etcd.v3 import rpc_pb2 as pb
@@ -33,8 +34,12 @@ async def retire_local_log(data_dir: Path, etcd: EtcdClient, keys: KeyLayout) ->
             await asyncio.sleep(RETRY_SECONDS)
     if not any(response.response_range.kvs for response in result.responses):
         raise Refused(
-            f"node.yaml names an etcd that has nothing of this cluster, whose log is in {data_dir}: take 'etcd' out, or"
-            " move the state there as 'hasys docs reference/etcd' says"
+            msg(
+                "etcd_engine.state_not_migrated",
+                "the etcd in node.yaml has no state for this cluster, whose log is in {path}; remove 'etcd', "
+                "or migrate the state (see 'hasys docs reference/etcd')",
+                path=data_dir,
+            )
         )
     directory = LogDirectory(data_dir)
     try:

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
+from hasys.model.text import msg
 from hasys.store.etcd.keys import KeyLayout, LogCorrupt, SnapshotManifest, unpack_commands
 from hasys.store.etcd.v3 import rpc_pb2 as pb
 from hasys.store.interfaces import ApplyResult, StateMachine
@@ -53,7 +54,12 @@ class LogReplayer:
         applied_count = self.entry_count
         if loaded.revision < self.revision or loaded.entry_count < applied_count:
             raise LogCorrupt(
-                f"etcd was set back: it has {loaded.entry_count} changes, this member applied {applied_count}"
+                msg(
+                    "etcd_log.entries_rolled_back",
+                    "etcd was rolled back to {count} changes; this member applied {applied}",
+                    count=loaded.entry_count,
+                    applied=applied_count,
+                )
             )
         if snapshot.count > applied_count or (snapshot.id and not self.revision):
             self._machine.restore(snapshot.index, loaded.state)
@@ -66,7 +72,13 @@ class LogReplayer:
         )
         if snapshot.count + after_snapshot != loaded.entry_count:
             raise LogCorrupt(
-                f"etcd holds {after_snapshot} changes after the first {snapshot.count}; there were {loaded.entry_count}"
+                msg(
+                    "etcd_log.entries_missing",
+                    "etcd has {found} changes after the first {count}, of {total} in total",
+                    found=after_snapshot,
+                    count=snapshot.count,
+                    total=loaded.entry_count,
+                )
             )
         position = snapshot.count
         for kv in entries:
@@ -97,7 +109,14 @@ class LogReplayer:
                 or self._pending_entry.mod_revision != kv.mod_revision
                 or kv.version != self.entry_count + 1
             ):
-                raise LogCorrupt(f"etcd told of change {kv.version} after {self.entry_count}")
+                raise LogCorrupt(
+                    msg(
+                        "etcd_log.entry_out_of_order",
+                        "etcd sent change {number} after {previous}",
+                        number=kv.version,
+                        previous=self.entry_count,
+                    )
+                )
             self._retain(self._pending_entry)
             result = self._apply(self._pending_entry, kv.version)
             self._pending_entry = None

@@ -6,6 +6,7 @@ import secrets
 import zlib
 
 from hasys.model.errors import Unavailable
+from hasys.model.text import msg
 from hasys.store.etcd.election import LeaderRecord
 from hasys.store.etcd.keys import SnapshotManifest, delete, prefix_end, put, split_into_chunks, value_equals
 from hasys.store.etcd.log_follower import TXN_TIMEOUT_SECONDS, EtcdLog
@@ -36,7 +37,7 @@ async def save(log: EtcdLog, machine: StateMachine, leader: LeaderRecord) -> Non
     async def write(*ops: pb.RequestOp) -> None:
         request = pb.TxnRequest(compare=[value_equals(keys.leader, leader.encode())], success=ops)
         if not (await log.txn(request, timeout=TXN_TIMEOUT_SECONDS)).succeeded:
-            raise Unavailable("this member does not lead any more")
+            raise Unavailable(msg("consensus.no_longer_leader", "this member is no longer the leader"))
 
     snapshot_id, revision, index, count = (
         secrets.token_hex(8),

@@ -10,6 +10,7 @@ from contextlib import suppress
 from hasys.config import EtcdConfig, NodeConfig
 from hasys.model.errors import HasysError, Refused
 from hasys.model.placement_records import RECOVERY_JUMP
+from hasys.model.text import msg
 from hasys.store.backup_restore import Backup, check_all_stopped, prepare_state, store_members
 from hasys.store.etcd.client import EtcdClient, TlsFiles
 from hasys.store.etcd.election import LeaderRecord
@@ -81,7 +82,7 @@ def restore(config: NodeConfig, backup: Backup) -> None:
 
     Raises ``Refused`` and the errors of :func:`initialize_log`.
     """
-    assert config.etcd is not None, "node.yaml names an etcd"
+    assert config.etcd is not None, "node.yaml must configure etcd"
     state = prepare_state(backup, config)
     members = store_members(state, config)
     check_all_stopped(members, config.name)
@@ -97,8 +98,12 @@ async def _restore(settings: EtcdConfig, state: store_pb2.Snapshot, term: int, m
             etcd, keys, state, term, members
         ):
             raise Refused(
-                f"etcd has a state of this cluster, and nothing is overwritten: save it if you need it, then remove it"
-                f" with 'etcdctl del --prefix {settings.space}'"
+                msg(
+                    "etcd_engine.state_exists",
+                    "etcd already has a state for this cluster, and a restore overwrites nothing; save it if "
+                    "you need it, then remove it with 'etcdctl del --prefix {prefix}'",
+                    prefix=settings.space,
+                )
             )
     finally:
         await etcd.close()

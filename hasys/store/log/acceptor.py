@@ -10,6 +10,7 @@ from collections.abc import Callable, Coroutine, Set
 from weakref import WeakSet
 
 from hasys.model.errors import HasysError
+from hasys.model.text import msg
 from hasys.store.log.connections import PeerRejected, Receiver, TlsContexts
 
 log = logging.getLogger(__name__)
@@ -72,7 +73,15 @@ class ConnectionAcceptor:
             sock.listen(BACKLOG)
         except OSError as e:
             sock.close()
-            raise ListenError(f"{address} port {port}: {e.strerror}: cannot listen there") from e
+            raise ListenError(
+                msg(
+                    "store_transport.listen_failed",
+                    "cannot listen on {address} port {port}: {output}",
+                    address=address,
+                    port=port,
+                    output=e.strerror,
+                )
+            ) from e
         self._sockets.append(sock)
         self._start_accepting(sock)
 
@@ -102,7 +111,7 @@ class ConnectionAcceptor:
             except (BlockingIOError, ConnectionAbortedError):
                 return
             except OSError as e:  # out of descriptors or memory: an immediate retry would fail too
-                log.error("no connection of another member can be accepted: %s", e.strerror)
+                log.error("cannot accept connections from other members: %s", e.strerror)
                 asyncio.get_running_loop().remove_reader(sock)
                 asyncio.get_running_loop().call_later(ACCEPT_RETRY_SECONDS, self._start_accepting, sock)
                 return
@@ -113,7 +122,7 @@ class ConnectionAcceptor:
         from_unknown = sum(count for address, count in self._handshakes.items() if address not in self.member_addresses)
         pending = self._handshakes[source] if source in self.member_addresses else from_unknown
         if pending >= MAX_HANDSHAKES:
-            self.record_refusal(source, PeerRejected("too many connections at once"))
+            self.record_refusal(source, PeerRejected("too many concurrent connections"))
             connection.close()
             return
         self._unclaimed.add(connection)

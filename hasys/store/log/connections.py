@@ -21,6 +21,7 @@ from google.protobuf.message import DecodeError
 
 from hasys.config import NodeConfig
 from hasys.model.errors import ConfigRefused
+from hasys.model.text import msg
 from hasys.util.certificate_validity import is_clock_behind, wrong_clock_message
 from hasys.util.files import signature
 from hasys.util.tls import NotANodeCertificate, node_name, tls_context
@@ -46,7 +47,15 @@ TCP_NOTSENT_LOWAT = 25
 PROTOCOL_VERSION = 1
 _RETRANSMITS_OFFSET = 2
 """Offset of ``tcpi_retransmits``, the timeouts since the last acknowledgement, in ``struct tcp_info`` (linux/tcp.h)."""
-_VALIDITY_ERRORS = {9: "begins later", 10: "has ended"}
+_VALIDITY_ERRORS = {
+    9: msg(
+        "store_transport.peer_certificate_not_yet_valid",
+        "the peer's certificate is not valid yet according to this node's clock",
+    ),
+    10: msg(
+        "store_transport.peer_certificate_expired", "the peer's certificate has expired according to this node's clock"
+    ),
+}
 """X509_V_ERR_CERT_NOT_YET_VALID and X509_V_ERR_CERT_HAS_EXPIRED; see X509_STORE_CTX_get_error(3)."""
 _EXPIRED_ALERT = "SSLV3_ALERT_CERTIFICATE_EXPIRED"
 _LENGTH = struct.Struct(">I")
@@ -89,7 +98,7 @@ class FrameReader:
         while len(buffer) - offset >= _LENGTH.size:
             (length,) = _LENGTH.unpack_from(buffer, offset)
             if length > self._limit:
-                raise PeerRejected(f"a frame of {length} bytes, over the limit of {self._limit}")
+                raise PeerRejected(f"frame of {length} bytes exceeds the limit of {self._limit}")
             end = offset + _LENGTH.size + length
             if len(buffer) < end:
                 break
@@ -121,7 +130,14 @@ class TlsContexts:
             return cls(tls_context(*files, server=True), tls_context(*files, server=False), config, current)
         except OSError as e:
             names = ", ".join(str(file) for file in files)
-            raise ConfigRefused(f"{names}: {e.strerror or e}: give this node the files that 'hasys init' wrote") from e
+            raise ConfigRefused(
+                msg(
+                    "store_transport.certificates_unreadable",
+                    "{names}: {output}; install the files that 'hasys init' wrote",
+                    names=names,
+                    output=e.strerror or e,
+                )
+            ) from e
 
     @staticmethod
     def signature(config: NodeConfig) -> tuple[object, ...]:
@@ -138,7 +154,7 @@ class TlsContexts:
         try:
             reloaded = TlsContexts.load(self.config)
         except ConfigRefused as e:
-            log.warning("the certificate stays the earlier one: %s", e)
+            log.warning("keeping the previous certificate: %s", e)
             return
         self.server, self.client, self.loaded_signature = reloaded.server, reloaded.client, reloaded.loaded_signature
 
@@ -149,12 +165,17 @@ def describe_validity_error(error: Exception | None) -> str:
     The error does not show whether the certificate or a clock is wrong.
     """
     if isinstance(error, ssl.SSLCertVerificationError) and error.verify_code in _VALIDITY_ERRORS:
-        return (
-            f"by this clock its certificate {_VALIDITY_ERRORS[error.verify_code]}: renew it, "
-            "or set the clock that is wrong"
+        return msg(
+            "store_transport.validity_advice",
+            "{cause}; renew the certificate, or correct the clock that is wrong",
+            cause=_VALIDITY_ERRORS[error.verify_code],
         )
     if isinstance(error, ssl.SSLError) and error.reason == _EXPIRED_ALERT:
-        return "by its clock this certificate has ended: renew it, or set the clock that is wrong"
+        return msg(
+            "store_transport.own_certificate_expired",
+            "this node's certificate has expired according to the peer's clock; renew the certificate, or "
+            "correct the clock that is wrong",
+        )
     return ""
 
 
@@ -201,7 +222,7 @@ class Sender(asyncio.Protocol):
         try:
             name = peer_name(transport)
             if name != self._peer_name:
-                raise PeerRejected(f"{name} answers at the address of {self._peer_name}")
+                raise PeerRejected(f"{name} responded at the address of {self._peer_name}")
         except PeerRejected as e:
             self._close(e)
             return
@@ -255,8 +276,12 @@ class Sender(asyncio.Protocol):
         try:
             for body in self._reader.feed(data):
                 if not _parse(pb.Refusal, body).no_member:
-                    raise PeerRejected(f"{self._peer_name} refuses for a reason that this version does not know")
-                raise NotAMember(f"{self._peer_name} says that {self._hello.name} is no member of the cluster any more")
+                    raise PeerRejected(
+                        f"{self._peer_name} refused the connection for a reason that this version does not know"
+                    )
+                raise NotAMember(
+                    f"{self._peer_name} reports that {self._hello.name} is no longer a member of the cluster"
+                )
         except PeerRejected as e:
             self._close(e)
 
@@ -318,7 +343,7 @@ class Receiver(asyncio.Protocol):
         """Close the connection if the peer has not sent its ``Hello`` in time."""
         closing = self._transport is None or self._transport.is_closing()
         if self.network is None and not self._refused and not closing:
-            self._refuse(PeerRejected(f"{self.name} did not greet"))
+            self._refuse(PeerRejected(f"{self.name} did not send a hello in time"))
 
     def eof_received(self) -> bool:
         return False
@@ -361,4 +386,4 @@ def _parse(kind: type[_M], body: bytes) -> _M:
     try:
         return kind.FromString(body)
     except DecodeError:
-        raise PeerRejected("a frame that is no message") from None
+        raise PeerRejected("frame is not a valid message") from None

@@ -17,6 +17,8 @@ import struct
 import zlib
 from dataclasses import dataclass
 
+from hasys.model.text import msg
+
 JOURNAL_MAGIC = b"hasysjr1"
 SNAPSHOT_MAGIC = b"hasyssn1"
 SALT_SIZE = 8
@@ -96,10 +98,10 @@ def encode_batch(salt: bytes, serial: int, payload: bytes) -> bytes:
 def decode_journal(data: bytes) -> list[bytes]:
     """Return the payload of every intact batch, ignoring a torn tail. Raises :class:`CorruptData`."""
     if len(data) < _HEADER.size:
-        raise CorruptData("the journal has no header")
+        raise CorruptData(msg("raft_journal.no_header", "the journal has no header"))
     magic, salt, checksum = _HEADER.unpack_from(data)
     if magic != JOURNAL_MAGIC or checksum != zlib.crc32(magic + salt):
-        raise CorruptData("the journal's header is damaged")
+        raise CorruptData(msg("raft_journal.header_damaged", "the journal header is damaged"))
     payloads: list[bytes] = []
     offset = _HEADER.size
     while offset < len(data):
@@ -110,7 +112,12 @@ def decode_journal(data: bytes) -> list[bytes]:
         payloads.append(payload)
         offset += _BATCH.size + len(payload)
     if not payloads:
-        raise CorruptData("the journal's first batch, written with the file, is damaged")
+        raise CorruptData(
+            msg(
+                "raft_journal.first_batch_damaged",
+                "the first batch of the journal, which was written with the file, is damaged",
+            )
+        )
     return payloads
 
 
@@ -136,7 +143,13 @@ def _check_torn_tail(data: bytes, damaged_at: int, salt: bytes, serial: int) -> 
     while offset != -1:
         start = offset - (_BATCH.size - len(next_serial))
         if start > damaged_at and _read_batch(data, start, salt, serial + 1) is not None:
-            raise CorruptData(f"the journal is damaged at byte {damaged_at}, before data that was synced later")
+            raise CorruptData(
+                msg(
+                    "raft_journal.damaged",
+                    "the journal is damaged at byte {offset}, before data that was synced later",
+                    offset=damaged_at,
+                )
+            )
         offset = data.find(next_serial, offset + 1)
 
 
@@ -153,10 +166,10 @@ def encode_snapshot(snapshot: SnapshotFile) -> bytes:
 def decode_snapshot(data: bytes) -> SnapshotFile:
     """Parse a snapshot file. Raises :class:`CorruptData`: the file is replaced atomically, so it is never torn."""
     if len(data) < _SNAPSHOT.size:
-        raise CorruptData("the snapshot is too short")
+        raise CorruptData(msg("raft_journal.snapshot_truncated", "the snapshot is truncated"))
     magic, checksum, index, term, length = _SNAPSHOT.unpack_from(data)
     body = data[_SNAPSHOT.size :]
     fields = struct.pack(">QQQ", index, term, length)
     if magic != SNAPSHOT_MAGIC or len(body) != length or checksum != zlib.crc32(body, zlib.crc32(fields)):
-        raise CorruptData("the snapshot is damaged")
+        raise CorruptData(msg("raft_journal.snapshot_damaged", "the snapshot is damaged"))
     return SnapshotFile(index, term, body)

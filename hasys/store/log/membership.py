@@ -15,6 +15,7 @@ from google.protobuf.message import DecodeError
 
 from hasys.config import Member
 from hasys.config.member_conversion import member_from
+from hasys.model.text import msg
 from hasys.v1 import raft_pb2 as pb
 
 _SNAPSHOT_MAGIC = b"hasys members 1\n"
@@ -163,4 +164,10 @@ def unpack_snapshot(data: bytes) -> tuple[Membership | None, bytes]:
         (length,) = _LENGTH.unpack_from(data, len(_SNAPSHOT_MAGIC))
         return Membership.decode(data[start : start + length]), data[start + length :]
     except (struct.error, DecodeError) as e:
-        raise ValueError(f"the members in a snapshot cannot be read: {e}") from None
+        raise ValueError(
+            msg(
+                "raft_journal.snapshot_members_unreadable",
+                "cannot read the members in the snapshot: {output}",
+                output=e,
+            )
+        ) from None

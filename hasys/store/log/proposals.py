@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from hasys.model.errors import HasysError, Refused, Unavailable, Unknown
+from hasys.model.text import msg
 from hasys.model.timing import format_seconds
 from hasys.store.interfaces import ApplyResult
 from hasys.store.log.timer import DeadlineTimer
@@ -76,9 +77,18 @@ class ProposalQueue:
         Raises the errors of ``hasys.store.interfaces.ConsensusEngine.propose``.
         """
         if len(command) > MAX_COMMAND_BYTES:
-            raise Refused(f"a change of {len(command)} bytes: the limit is {MAX_COMMAND_BYTES}")
+            raise Refused(
+                msg(
+                    "proposal.too_large",
+                    "the change has {count} bytes, but the limit is {limit}",
+                    count=len(command),
+                    limit=MAX_COMMAND_BYTES,
+                )
+            )
         if len(self._queue) >= MAX_QUEUED:
-            raise Unavailable(f"{MAX_QUEUED} changes already wait for a leader")
+            raise Unavailable(
+                msg("proposal.queue_full", "{count} changes are already waiting for a leader", count=MAX_QUEUED)
+            )
         loop = asyncio.get_running_loop()
         now = loop.time()
         proposal = _Proposal(command, loop.create_future())
@@ -94,7 +104,12 @@ class ProposalQueue:
                 with suppress(ValueError):
                     self._queue.remove(proposal)
         if isinstance(result, ProposalFailure):
-            raise Unknown("the leader changed before it answered: the change may have been made")
+            raise Unknown(
+                msg(
+                    "proposal.leader_changed",
+                    "the leader changed before it responded; the change may have been applied",
+                )
+            )
         return result
 
     def _is_batch_due(self, now: float) -> bool:
@@ -153,7 +168,9 @@ class ProposalQueue:
         self._batch_timer.cancel()
         for proposal in self._queue:
             if not proposal.future.done():
-                proposal.future.set_exception(Unavailable("this member stops; nothing changed"))
+                proposal.future.set_exception(
+                    Unavailable(msg("proposal.stopping", "this member is stopping; nothing was changed"))
+                )
         self._queue.clear()
 
 
@@ -161,7 +178,19 @@ def _expire(proposal: _Proposal, timeout: float) -> None:
     if proposal.future.done():
         return
     if proposal.submitted:
-        error: HasysError = Unknown(f"no answer within {format_seconds(timeout)}: the change may still be made")
+        error: HasysError = Unknown(
+            msg(
+                "proposal.timed_out",
+                "no response within {duration}; the change may still be applied",
+                duration=format_seconds(timeout),
+            )
+        )
     else:
-        error = Unavailable(f"no leader took the change within {format_seconds(timeout)}; nothing changed")
+        error = Unavailable(
+            msg(
+                "proposal.no_leader",
+                "no leader accepted the change within {duration}; nothing was changed",
+                duration=format_seconds(timeout),
+            )
+        )
     proposal.future.set_exception(error)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from hasys.model.errors import HasysError
+from hasys.model.text import msg
 from hasys.store.log.membership import Membership
 
 
@@ -21,5 +22,11 @@ class YieldToSite(HasysError):
     """Another site has taken over and this site serves nothing, so this member must archive its log."""
 
     def __init__(self, successor: str, members: Membership = _NO_MEMBERS) -> None:
-        super().__init__(f"{successor} has taken over: this member sets its log aside, and copies that one")
+        super().__init__(
+            msg(
+                "store_process.yielding",
+                "{node} has taken over; this member archives its log and resyncs",
+                node=successor,
+            )
+        )
         self.members = members

@@ -153,17 +153,20 @@ class Transport:
     def check_member(self, name: str) -> None:
         if name not in self.peers:
             raise (connections.NotAMember if self._callbacks.has_membership() else connections.PeerRejected)(
-                f"{name} is no other member of the store"
+                f"{name} is not a peer of this store"
             )
 
     def on_hello(self, receiver: connections.Receiver, hello: pb.Hello) -> int:
         """Validate a peer's ``Hello``, register its connection, and return the index of the connection's network."""
         if hello.protocol != connections.PROTOCOL_VERSION:
             raise connections.PeerRejected(
-                f"{receiver.name} speaks protocol {hello.protocol}, this is {connections.PROTOCOL_VERSION}"
+                f"{receiver.name} uses protocol version {hello.protocol}, but this member uses "
+                f"{connections.PROTOCOL_VERSION}"
             )
         if hello.cluster_id != self._config.cluster_id or hello.name != receiver.name:
-            raise connections.PeerRejected(f"{receiver.name} greets as {hello.name} of cluster {hello.cluster_id}")
+            raise connections.PeerRejected(
+                f"{receiver.name} identifies itself as {hello.name} of cluster {hello.cluster_id}"
+            )
         self.check_member(receiver.name)
         self._check_generation(hello)
         peer = self.peers[receiver.name]
@@ -191,7 +194,8 @@ class Transport:
             and asyncio.get_running_loop().time() - last_received < PEER_ACTIVE_SECONDS
         ):
             raise connections.PeerRejected(
-                f"another process is {peer.name}, and is heard: two machines with one folder, or one clone"
+                f"another process is already connected as {peer.name}: two machines share one node "
+                "directory, or one is a clone"
             )
 
     def _check_generation(self, hello: pb.Hello) -> None:
@@ -200,8 +204,9 @@ class Transport:
         if not is_blank and not hello.blank and generation_id != hello.history:
             self._callbacks.on_other_generation(hello.name, hello)
             raise connections.PeerRejected(
-                f"{hello.name} and this member have logs of different histories: if another site has taken over, see"
-                " 'hasys site yield'; if one of them is from before a restore, stop it and move its data directory away"
+                f"{hello.name} and this member have logs of different cluster generations; if another site "
+                "has taken over, see 'hasys site yield'; if one log predates a restore, stop that "
+                "member and move its data directory away"
             )
 
     def _detect_restart(self, peer: Peer, process_id: int) -> None:
@@ -276,7 +281,7 @@ class Transport:
     def _on_rejected(self, peer: Peer, error: connections.NotAMember) -> None:
         if peer.name not in self.rejected_by:
             self.rejected_by |= {peer.name}
-            log.warning("%s: stop hasys here and remove its folder, or add it again", error)
+            log.warning("%s; stop hasys on this node and remove its directory, or add the node again", error)
 
     def _build_hello(self, network: int) -> pb.Hello:
         generation_id, is_blank = self._callbacks.get_log_identity()
@@ -310,7 +315,7 @@ class Transport:
 
     def _log_dial_error(self, path: PeerPath, error: Exception) -> None:
         """Log why a peer cannot be reached, once per reason."""
-        reason = str(error) or "no answer"
+        reason = str(error) or "no response"
         if reason != path.last_error:
             path.last_error = reason
             level = logging.WARNING if isinstance(error, ssl.SSLError) else logging.INFO

@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterable
 
 from hasys.config import Member
 from hasys.model.errors import Refused, Unavailable
+from hasys.model.text import msg
 from hasys.store.raft.elections import NEVER, Elections
 from hasys.store.raft.leader import Heartbeats
 from hasys.store.raft.log import ENTRY_END
@@ -143,7 +144,11 @@ class CompetingSites:
         """
         if competitor := self.competitor():
             raise Refused(
-                f"{competitor} has taken over and serves: 'hasys site yield' here or there ends one of the two"
+                msg(
+                    "competing_site.serving",
+                    "{node} has taken over and is serving; run 'hasys site yield' at the site that should stop",
+                    node=competitor,
+                )
             )
         awaited = self.awaited_members()
         self.record_no_takeover()
@@ -183,9 +188,11 @@ class CompetingSites:
         """
         competitor = self.competitor()
         if not competitor:
-            raise Refused("no other site that serves is met from here: there is nobody to make room for")
+            raise Refused(msg("competing_site.none", "cannot yield: no other serving site is reachable from this one"))
         if self._heartbeats.leadership_proof() is None or self._append(ENTRY_END) is None:
-            raise Unavailable(f"{self._state.name} does not lead with a majority")
+            raise Unavailable(
+                msg("raft.not_leader_with_quorum", "{node} is not a leader with quorum", node=self._state.name)
+            )
         return competitor
 
     def can_exit(self) -> bool:

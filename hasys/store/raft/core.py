@@ -14,6 +14,7 @@ import math
 from collections.abc import Callable
 
 from hasys.config import Member
+from hasys.model.text import msg
 from hasys.model.timing import Timing
 from hasys.store.interfaces import ApplyResult, LeadershipProof, StateMachine
 from hasys.store.log.membership import Membership
@@ -408,6 +409,6 @@ class RaftCore(RaftState):
         if self.is_voting and self.name not in self.voters:
             me = self.membership.get(self.name)
             if me is None:
-                return "is no member any more"
-            return "" if me.copies else "copies the log, and votes once it has caught up"
+                return msg("consensus.no_longer_member", "no longer a member")
+            return "" if me.copies else msg("raft.catching_up", "replicating the log; votes once it has caught up")
         return self.admission.non_voting_reason()

@@ -19,6 +19,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from hasys.model.text import msg
 from hasys.store.raft.journal import FIRST_INDEX
 from hasys.store.raft.state import RaftState
 from hasys.v1 import raft_pb2 as pb
@@ -104,8 +105,20 @@ class Admission:
         if self._state.is_voting:
             return ""
         if self._loss_reason:
-            return f"does not vote until admitted again: {self._loss_reason}"
+            return msg("raft.not_voting_after_loss", "not voting until readmitted: {reason}", reason=self._loss_reason)
         if self._joining:
-            return "does not vote until admitted: it has no journal of the running cluster"
-        missing = ", ".join(self._pending_voters()) or "an answer"
-        return f"waits for {missing}: the first election of a cluster needs every voter once"
+            return msg(
+                "raft.not_voting_without_journal",
+                "not voting until admitted: this member has no journal of the running cluster",
+            )
+        missing = ", ".join(self._pending_voters())
+        if not missing:
+            return msg(
+                "raft.first_election_pending",
+                "waiting for a response: the first election of a cluster requires every voter",
+            )
+        return msg(
+            "raft.first_election",
+            "waiting for {names}: the first election of a cluster requires every voter",
+            names=missing,
+        )

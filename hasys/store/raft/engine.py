@@ -17,6 +17,7 @@ from typing import TypeVar
 
 from hasys.config import Member, NodeConfig
 from hasys.model.errors import Refused, Unavailable, Unknown
+from hasys.model.text import msg
 from hasys.model.timing import Timing, format_seconds
 from hasys.store.interfaces import (
     NO_CALLBACKS,
@@ -44,7 +45,7 @@ _Result = TypeVar("_Result")
 
 log = logging.getLogger(__name__)
 
-JOURNAL_DISCARDED = "it was set aside"
+JOURNAL_DISCARDED = "the journal was quarantined"
 """The words with which the log reports a damaged journal. Tests check that they are absent."""
 
 
@@ -66,7 +67,9 @@ class RaftEngine:
     ) -> None:
         """``prepare`` runs on the locked data directory before the journal is read."""
         if not config.me.has_store:
-            raise Refused(f"{config.name} keeps no log: it is an observer at home")
+            raise Refused(
+                msg("raft.observer_has_no_log", "{node} is a local observer and keeps no log", node=config.name)
+            )
         self._config = config
         self._timing = timing
         self._machine = machine
@@ -105,7 +108,14 @@ class RaftEngine:
             contexts = await loop.run_in_executor(self._disk_thread, TlsContexts.load, self._config)
             await self._serve(opened, startup, contexts)
         except OSError as e:
-            raise DiskFailed(f"{self._data_dir}: {e.strerror or e}: this member cannot keep its log") from e
+            raise DiskFailed(
+                msg(
+                    "raft.disk_failed",
+                    "{path}: {output}: this member cannot keep its log",
+                    path=self._data_dir,
+                    output=e.strerror or e,
+                )
+            ) from e
         finally:
             self._core, self._cached_proof = None, ()
             self._proposals.shut_down()
@@ -131,10 +141,14 @@ class RaftEngine:
                 is_leader = await confirmed
         except TimeoutError:
             raise Unavailable(
-                f"no majority confirmed within {format_seconds(timeout)} that this member still leads"
+                msg(
+                    "raft.leadership_unconfirmed",
+                    "no majority confirmed within {duration} that this member is still the leader",
+                    duration=format_seconds(timeout),
+                )
             ) from None
         if not is_leader:
-            raise Unavailable("this member does not lead any more")
+            raise Unavailable(msg("consensus.no_longer_leader", "this member is no longer the leader"))
 
     def leadership_proof(self) -> LeadershipProof | None:
         """Return the leadership proof. It is cached between events, because every API call needs it several times."""
@@ -146,7 +160,9 @@ class RaftEngine:
         core, transport = self._core, self._transport
         if core is None or transport is None:
             voters = core.voters if core is not None else tuple(v.name for v in self._config.voters)
-            return EngineStatus("Follower", None, 0, 0, 0, voters, (), quorum=False, message="starting")
+            return EngineStatus(
+                "Follower", None, 0, 0, 0, voters, (), quorum=False, message=msg("raft.starting", "starting")
+            )
         return build_status(core, transport, self._callbacks.get_path_faults(), asyncio.get_running_loop().time())
 
     def awaited_remote_members(self) -> tuple[str, ...]:
@@ -228,7 +244,7 @@ class RaftEngine:
 
     def _require_core(self) -> RaftCore:
         if self._core is None:
-            raise Unavailable("this member is starting, or stops")
+            raise Unavailable(msg("raft.not_running", "this member is starting or stopping"))
         return self._core
 
     async def _change_membership(self, change: Callable[[RaftCore, float], int], timeout: float) -> None:
@@ -244,9 +260,15 @@ class RaftEngine:
                 while core.is_leader and core.term == term and core.applied_index < index:
                     await wait_for_call(self._on_applied, self._on_change)
         except TimeoutError:
-            raise Unknown(f"not committed within {format_seconds(timeout)}: the members may still change") from None
+            raise Unknown(
+                msg(
+                    "raft.membership_timed_out",
+                    "the change was not committed within {duration}; the membership may still change",
+                    duration=format_seconds(timeout),
+                )
+            ) from None
         if core.term != term or core.applied_index < index:
-            raise Unknown("the leader changed: the members may have changed")
+            raise Unknown(msg("raft.membership_leader_changed", "the leader changed; the membership may have changed"))
 
     @property
     def refusals(self) -> int:
@@ -258,7 +280,7 @@ class RaftEngine:
         """Open and lock the data directory. Two processes on one journal would each assume that they own it."""
         directory = LogDirectory(self._data_dir)
         if not directory.try_lock():
-            raise Refused(f"{self._data_dir} is in use by another store process")
+            raise Refused(msg("raft.data_dir_in_use", "{path} is in use by another store process", path=self._data_dir))
         directory.check_writable()
         return directory
 
@@ -266,7 +288,7 @@ class RaftEngine:
         loop = asyncio.get_running_loop()
         if opened.loss_reason:
             log.error(
-                "%s: %s; %s, this member will not vote until admitted again",
+                "%s: %s; %s, and this member will not vote until it is readmitted",
                 self._data_dir,
                 opened.loss_reason,
                 JOURNAL_DISCARDED,
@@ -394,7 +416,11 @@ class RaftEngine:
     def _notify_changes(self, core: RaftCore) -> None:
         """Notify the listeners of changes in the core, and stop the engine if its cluster generation has ended."""
         if core.competitors.can_exit():
-            self._fail(YieldToSite(core.competitors.competitor() or "another site", core.membership))
+            self._fail(
+                YieldToSite(
+                    core.competitors.competitor() or msg("competing_site.another_site", "another site"), core.membership
+                )
+            )
         if (missing := core.admission.missing_voters(asyncio.get_running_loop().time())) != self._missing_voters:
             self._missing_voters = missing
             if missing:
@@ -460,4 +486,8 @@ def build_status(
 
 def _removal_message(transport: Transport) -> str:
     peers = sorted(transport.rejected_by)
-    return f"is no member any more, as {', '.join(peers)} says" if peers else ""
+    return (
+        msg("raft.removed_according_to", "no longer a member, according to {names}", names=", ".join(peers))
+        if peers
+        else ""
+    )

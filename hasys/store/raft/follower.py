@@ -11,6 +11,7 @@ from collections import OrderedDict, deque
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from hasys.model.text import msg
 from hasys.store.interfaces import ApplyResult
 from hasys.store.log.file_format import SnapshotFile
 from hasys.store.raft.log import ENTRY_COMMAND, ProposalCallback, ProposalFailure
@@ -64,7 +65,7 @@ class Follower:
         try:
             match = self._state.log.accept_entries(request, self._state.commit_index)
         except ValueError as e:
-            self.error = f"cannot read the leader's {e}"
+            self.error = msg("raft.entry_unreadable", "cannot read the leader's {error}", error=e)
             return
         self.error = ""
         if match is None:
@@ -118,7 +119,7 @@ class Follower:
         try:
             self._state.log.install(snapshot)
         except ValueError as e:  # nothing has changed; a leader sends it again
-            self.error = f"cannot read the leader's snapshot: {e}"
+            self.error = msg("raft.snapshot_unreadable", "cannot read the leader's snapshot: {error}", error=e)
             return
         self.error = ""
         self.matched_index = max(self.matched_index, snapshot.index)

@@ -23,6 +23,7 @@ from dataclasses import dataclass
 
 from google.protobuf.message import DecodeError
 
+from hasys.model.text import msg
 from hasys.store.log import file_format
 from hasys.store.log.file_format import CorruptData, SnapshotFile, SyncMarker
 from hasys.store.log.file_operations import LogDirectory, replace_atomically
@@ -246,7 +247,7 @@ class Journal:
     def complete_job(self, job: WriteJob) -> None:
         """Advance the durable position after a disk job has finished."""
         if job is not self._job:
-            raise AssertionError("done: another job is under way")
+            raise AssertionError("the completed job is not the running one")
         self._job = None
         self.durable_seq = job.seq
         while self._unsynced and self._unsynced[0][0] <= job.seq:
@@ -352,9 +353,9 @@ def _check_never_written(has_snapshot: bool, markers: list[SyncMarker]) -> None:
     A power failure during the very first start can leave only the marker file, but no marker with a durable batch.
     """
     if has_snapshot:
-        raise CorruptData("there is a snapshot but no journal")
+        raise CorruptData(msg("raft_journal.only_snapshot", "there is a snapshot but no journal"))
     if any(marker.serial for marker in markers):
-        raise CorruptData("the journal is missing")
+        raise CorruptData(msg("raft_journal.missing", "the journal is missing"))
 
 
 def _quarantine(directory: LogDirectory) -> None:
@@ -372,7 +373,7 @@ def _rebuild(directory: LogDirectory, data: bytes, snapshot: SnapshotFile | None
         for record in _decode_records(payload):
             _replay(journal, record)
     if snapshot is None and journal.first_index > FIRST_INDEX:
-        raise CorruptData("the snapshot that the journal builds on is missing")
+        raise CorruptData(msg("raft_journal.snapshot_missing", "the snapshot on which the journal is based is missing"))
     if snapshot is not None:
         _attach_snapshot(journal, snapshot)
     journal.mark_recovered()
@@ -382,10 +383,17 @@ def _rebuild(directory: LogDirectory, data: bytes, snapshot: SnapshotFile | None
 def _check_length(journal: Journal, batches: int, markers: list[SyncMarker]) -> None:
     """Raise :class:`CorruptData` if batches that were reported as durable are missing at the end of the journal."""
     if not markers:
-        raise CorruptData("the journal is not the one that was written here last")
+        raise CorruptData(msg("raft_journal.replaced", "the journal is not the one that this member last wrote"))
     newest = max(markers, key=lambda marker: marker.serial)
     if batches < newest.serial:
-        raise CorruptData(f"the journal ends after write {batches}, but write {newest.serial} was acknowledged")
+        raise CorruptData(
+            msg(
+                "raft_journal.truncated",
+                "the journal ends after write {last}, but write {acknowledged} was acknowledged",
+                last=batches,
+                acknowledged=newest.serial,
+            )
+        )
     journal.set_marker_slot(newest.slot)
 
 
@@ -393,7 +401,9 @@ def _decode_records(payload: bytes) -> Iterable[pb.Record]:
     try:
         return pb.Batch.FromString(payload).records
     except DecodeError:
-        raise CorruptData("the journal has a batch that is no message") from None
+        raise CorruptData(
+            msg("raft_journal.invalid_batch", "the journal contains a batch that cannot be decoded")
+        ) from None
 
 
 def _replay(journal: Journal, record: pb.Record) -> None:
@@ -401,12 +411,27 @@ def _replay(journal: Journal, record: pb.Record) -> None:
     if kind == "entry":
         entry = record.entry
         if entry.index != journal.last_index + 1:
-            raise CorruptData(f"the journal has entry {entry.index} after {journal.last_index}")
+            raise CorruptData(
+                msg(
+                    "raft_journal.entry_out_of_order",
+                    "the journal has entry {index} after {last_index}",
+                    index=entry.index,
+                    last_index=journal.last_index,
+                )
+            )
         journal.items.append((entry.command, entry.index, entry.term))
         journal.bytes_written += len(entry.command)
     elif kind == "truncate":
         if not journal.first_index < record.truncate <= journal.last_index:
-            raise CorruptData(f"the journal truncates {journal.first_index}..{journal.last_index} at {record.truncate}")
+            raise CorruptData(
+                msg(
+                    "raft_journal.invalid_truncation",
+                    "the journal truncates entries {first_index}..{last_index} at {index}",
+                    first_index=journal.first_index,
+                    last_index=journal.last_index,
+                    index=record.truncate,
+                )
+            )
         del journal.items[record.truncate - journal.first_index :]
     elif kind == "ballot":
         journal.term, journal.voted_for = record.ballot.term, record.ballot.voted_for
@@ -421,7 +446,14 @@ def _attach_snapshot(journal: Journal, snapshot: SnapshotFile) -> None:
     other.
     """
     if snapshot.index < journal.first_index:
-        raise CorruptData(f"the snapshot ends at {snapshot.index}, the journal begins after {journal.first_index}")
+        raise CorruptData(
+            msg(
+                "raft_journal.gap_after_snapshot",
+                "the snapshot ends at entry {index}, but the journal begins after entry {first_index}",
+                index=snapshot.index,
+                first_index=journal.first_index,
+            )
+        )
     journal.snapshot = snapshot
     if snapshot.index > journal.last_index or journal.term_at(snapshot.index) != snapshot.term:
         journal.items = [(b"", snapshot.index, snapshot.term)]

@@ -8,6 +8,7 @@ from itertools import islice
 
 from google.protobuf.message import DecodeError
 
+from hasys.model.text import msg
 from hasys.store.interfaces import ApplyResult, StateMachine
 from hasys.store.log.file_format import SnapshotFile
 from hasys.store.log.membership import Membership, MembershipTracker, pack_snapshot, unpack_snapshot
@@ -93,7 +94,7 @@ class RaftLog:
                 if decode := ENTRY_DECODERS.get(entry.command[:1]):
                     decode(entry.command[1:])
             except (DecodeError, ValueError) as e:
-                raise ValueError(f"entry {index}: {e}") from None
+                raise ValueError(msg("raft.invalid_entry", "entry {index}: {error}", index=index, error=e)) from None
         journal = self.journal
         prev, entries = request.prev_index, list(request.entries)
         end = prev + len(entries)

@@ -11,6 +11,7 @@ from collections.abc import Callable
 
 from hasys.config import Member
 from hasys.model.errors import Refused, Unavailable
+from hasys.model.text import msg
 from hasys.store.log.membership import Membership
 from hasys.store.raft.leader import Heartbeats
 from hasys.store.raft.log import ENTRY_ADMISSION, ENTRY_MEMBERSHIP
@@ -64,14 +65,26 @@ class MembershipChanger:
             return self._append_change(members.with_addresses(member))
         if members.learners and member.is_voter:
             joining = ", ".join(sorted(members.learners))
-            raise Refused(f"{joining} has not caught up yet: one change at a time (or remove it again)")
+            raise Refused(
+                msg(
+                    "raft.learner_behind",
+                    "{names} has not caught up yet, and members are added one at a time; wait, or remove it again",
+                    names=joining,
+                )
+            )
         return self._append_change(members.with_member(member))
 
     def remove(self, name: str) -> int:
         """Remove a member. The result and the errors are those of :meth:`add`."""
         desired = self.plan_removal(name)
         if name == self._state.name:
-            raise Unavailable(f"{name} leads: it hands over first")
+            raise Unavailable(
+                msg(
+                    "consensus.leader_must_transfer",
+                    "{node} is the leader and must transfer leadership first",
+                    node=name,
+                )
+            )
         return self._append_change(desired)
 
     def plan_removal(self, name: str) -> Membership:
@@ -82,10 +95,10 @@ class MembershipChanger:
         """
         self._check_ready()
         if name not in self._members.current.names:
-            raise Refused(f"{name} is no member of the store")
+            raise Refused(msg("consensus.unknown_member", "{node} is not a member of the store", node=name))
         desired = self._members.current.without(name)
         if name in self._members.current.voters:
-            self._check_majority(desired, f"remove {name}")
+            self._check_majority(desired, msg("raft.action_remove", "remove {node}", node=name))
         return desired
 
     def _check_ready(self) -> None:
@@ -94,27 +107,48 @@ class MembershipChanger:
         Until an entry of the current term is committed, two leaders could each change the same old membership.
         """
         if self._heartbeats.leadership_proof() is None:
-            raise Unavailable(f"{self._state.name} does not lead with a majority")
+            raise Unavailable(
+                msg("raft.not_leader_with_quorum", "{node} is not a leader with quorum", node=self._state.name)
+            )
         if not self.is_committed():
-            raise Unavailable("another change of the members is not committed yet: one at a time")
+            raise Unavailable(
+                msg(
+                    "raft.membership_change_pending",
+                    "another membership change is not committed yet; make one change at a time",
+                )
+            )
 
     def _check_majority(self, desired: Membership, action: str) -> None:
         """Raise ``Refused`` unless a majority of the voters in ``desired`` is alive."""
         if not desired.voters:
-            raise Refused(f"cannot {action}: it is the only voter")
+            raise Refused(msg("raft.only_voter", "cannot {action}: it is the only voter", action=action))
         alive = sorted(self._heartbeats.live_voters() & set(desired.voters))
         if len(alive) < desired.majority:
-            answering = f"only {', '.join(alive)} answer" if alive else "none answers"
+            answering = (
+                msg("raft.only_reachable", "only {names} can be reached", names=", ".join(alive))
+                if alive
+                else msg("raft.none_reachable", "none can be reached")
+            )
             raise Refused(
-                f"cannot {action}: of the voters {', '.join(desired.voters)} that remain {answering},"
-                f" and a majority of {desired.majority} is needed"
+                msg(
+                    "raft.would_lose_quorum",
+                    "cannot {action}: of the remaining voters {names}, {cause}, but quorum requires {count}",
+                    action=action,
+                    names=", ".join(desired.voters),
+                    cause=answering,
+                    count=desired.majority,
+                )
             )
 
     def _append_change(self, desired: Membership) -> int:
         index = self._append(ENTRY_MEMBERSHIP + desired.encode())
         if index is None:
             raise Unavailable(
-                f"{self._state.name} takes no changes now: it hands over, or its followers are far behind"
+                msg(
+                    "raft.not_accepting_changes",
+                    "{node} is not accepting changes: it is transferring leadership, or its followers are far behind",
+                    node=self._state.name,
+                )
             )
         return index
 
