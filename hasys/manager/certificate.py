@@ -54,9 +54,9 @@ class CertificateReloader:
             if (mtimes := self._mtimes()) != self._loaded_mtimes:
                 self._loaded_mtimes = mtimes
                 self._context.load_cert_chain(*self._files)
-                log.info("browsers are shown the new certificate in %s", self._files[0])
+                log.info("loaded the new TLS certificate from %s", self._files[0])
         except (OSError, ConfigRefused) as error:  # includes ssl.SSLError
-            log.error("%s: the page keeps its earlier certificate: %s", self._files[0], error)
+            log.error("cannot load %s, keeping the previous TLS certificate: %s", self._files[0], error)
 
     def _mtimes(self) -> list[int]:
         return [file.stat().st_mtime_ns for file in self._files]

@@ -9,6 +9,7 @@ from hasys.api.client import INVENTORY_TIMEOUT, TIMEOUT
 from hasys.manager.cluster_registry import ClusterRegistry
 from hasys.manager.rpc_dispatch import Requester
 from hasys.model.errors import NotFound
+from hasys.model.text import msg
 from hasys.v1 import api_pb2
 
 READ_ONLY_METHODS = frozenset(("Get", "List", "Ask", "Inventory", "TryMonitor", "ListMembers"))
@@ -30,7 +31,7 @@ class Gateway:
     def request_type(self, path: str) -> type[Message]:
         """Return the request type of the RPC at ``path``. Raises ``NotFound``."""
         if path not in self._message_types:
-            raise NotFound(f"there is no call {path[:100]!r}")
+            raise NotFound(msg("manager_api.unknown_method", "unknown API method {path!r}", path=path[:100]))
         return self._message_types[path][0]
 
     async def forward(self, cluster: str, path: str, request: Message, requester: Requester) -> Message:

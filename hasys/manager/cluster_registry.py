@@ -20,6 +20,7 @@ from hasys.manager.cluster_state import ClusterState
 from hasys.manager.outages.no_quorum_polling import merge_responses, probe_servers
 from hasys.manager.outages.tracker import STALE_STATUS_SECONDS, OutageTracker, Reachability
 from hasys.model.errors import HasysError, NotFound, Refused, Unavailable, Unknown
+from hasys.model.text import msg
 from hasys.util.files import read_or_empty
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as objects
@@ -232,7 +233,13 @@ class ClusterRegistry:
     def find(self, cluster_id: str) -> WatchedCluster:
         """Return the cluster with this ID. Raises ``NotFound``."""
         if cluster_id not in self._clusters:
-            raise NotFound(f"this manager does not watch a cluster {cluster_id[:64]!r}")
+            raise NotFound(
+                msg(
+                    "manager_api.unknown_cluster",
+                    "cluster {cluster!r} is not connected to this web manager",
+                    cluster=cluster_id[:64],
+                )
+            )
         return self._clusters[cluster_id]
 
     async def load(self) -> None:

@@ -13,12 +13,14 @@ from typing import TypeVar
 
 from hasys.api.client.resumable_watch import event_position
 from hasys.api.schema.kinds import KINDS, Ref, ref_of, resource_in
+from hasys.api.schema.prose_fields import get_prose, set_prose
 from hasys.api.schema.protobuf_conversion import format_duration
 from hasys.api.schema.user_roles import Permissions, Role, applies_to, compute_permissions
 from hasys.manager.history.search_terms import PUBLIC_REASONS, visibility_scope
 from hasys.manager.redaction import Redactor
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.placement_records import NodeState
+from hasys.model.text import msg
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as objects
 
@@ -212,10 +214,11 @@ class ClusterState:
         stored = self._objects.get(Ref("Group", "", view.name))
         if stored is not None:
             update.labels.update(stored.group.metadata.labels)
-            update.cause = stored.group.status.assignment.cause
+            set_prose(update, cause=get_prose(stored.group.status.assignment, "cause"))
             update.version = stored.group.status.resources_version
         if (since := self._changed_since(view, stored)) is not None:
             update.since.FromMicroseconds(since)
+        replication: dict[str, str] = {}
         for member in view.resources:
             obj = self._objects.get(Ref(member.kind, view.name, member.name))
             if obj is None:
@@ -224,10 +227,11 @@ class ClusterState:
                 update.addresses.append(obj.virtual_ip.spec.address.partition("/")[0])
             body = resource_in(obj)
             for node, replica in body.status.copies.items() if body is not None else ():
-                update.replication[f"{member.name}/{node}"] = self._replica_state(node, replica.state, member)
+                replication[f"{member.name}/{node}"] = self._replica_state(node, replica.state, member)
             for reported in member.copies:  # for a directory, the primary knows more than each replica
-                age = f", {format_duration(reported.age)} old" if reported.age.seconds else ""
-                update.replication[f"{member.name}/{reported.node}"] = f"{reported.state}{age}"
+                replication[f"{member.name}/{reported.node}"] = _describe_replica(reported)
+        if replication:
+            set_prose(update, replication=replication)
         return update
 
     def _is_unobserved(self, node: api.NodeView) -> bool:
@@ -307,6 +311,13 @@ class ClusterState:
                 update.events.append(redactor.redact_event(event))
         sent.event = sent.revision = self.revision
         return update
+
+
+def _describe_replica(replica: api.CopyView) -> str:
+    """Return the state of a directory replica, with its age if it lags."""
+    if not replica.age.seconds:
+        return replica.state
+    return msg("manager_view.replica_age", "{state}, {age} old", state=replica.state, age=format_duration(replica.age))
 
 
 def _unsent_parts(

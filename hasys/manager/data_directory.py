@@ -8,6 +8,7 @@ from pathlib import Path
 
 from hasys.manager.certificate import ensure_certificate
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 
 
 def default_data_directory() -> Path:
@@ -48,9 +49,22 @@ class DataDirectory:
         try:
             self.clusters.mkdir(mode=0o700, parents=True, exist_ok=True)
         except OSError as error:
-            raise Refused(f"{self.path}: {error.strerror}: name a folder that you may write with --data") from None
+            raise Refused(
+                msg(
+                    "manager_data.create_failed",
+                    "cannot create {path}: {error}; specify a writable directory with --data",
+                    path=self.path,
+                    error=error.strerror,
+                )
+            ) from None
         if not os.access(self.path, os.W_OK):
-            raise Refused(f"{self.path}: no right to write there: name another folder with --data")
+            raise Refused(
+                msg(
+                    "manager_data.not_writable",
+                    "{path} is not writable; specify another directory with --data",
+                    path=self.path,
+                )
+            )
 
     def default_certificate(self) -> tuple[Path, Path]:
         """Return the paths of the self-signed certificate and its key, creating them if necessary."""

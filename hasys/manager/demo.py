@@ -17,6 +17,7 @@ from hasys.manager.auth.accounts import AccountStore
 from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 
 GUEST_USER = "demo"
 """The account that the printed demo link logs in to."""
@@ -48,7 +49,9 @@ class Demo:
     async def power(self, request: pb.PowerRequest, requester: Requester) -> pb.Stage:
         """Power a machine off or on. The effects reach the browser through the live stream."""
         if request.machine not in self.stage.machines or self._writer is None:
-            raise Refused(f"the demo has no machine {request.machine[:40]!r}")
+            raise Refused(
+                msg("manager_demo.unknown_machine", "the demo has no machine {machine!r}", machine=request.machine[:40])
+            )
         self._writer.write(json.dumps({"machine": request.machine, "on": request.on}).encode() + b"\n")
         await self._writer.drain()
         return self.stage

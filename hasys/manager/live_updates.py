@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import AsyncGenerator, Callable
 from functools import partial
 
+from hasys.api.schema.prose_fields import set_prose
 from hasys.api.schema.user_roles import Role
 from hasys.manager.cluster_registry import ClusterRegistry, WatchedCluster
 from hasys.manager.cluster_state import SentState
@@ -80,7 +81,8 @@ def _build_update(clusters: ClusterRegistry, requester: Requester, sent: dict[st
 
 def _cluster_summary(cluster: WatchedCluster, requester: Requester, now: float) -> pb.ClusterNews:
     """Return the fields of a cluster that every user receives, even one without a role in that cluster."""
-    summary = pb.ClusterNews(id=cluster.id, name=cluster.name, trouble=cluster.error, older=cluster.state.is_legacy)
+    summary = pb.ClusterNews(id=cluster.id, name=cluster.name, older=cluster.state.is_legacy)
+    set_prose(summary, trouble=cluster.error)
     role = cluster.rights(requester.current_user).highest_role
     if role >= Role.VIEWER:
         summary.role = str(role)

@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable
 
+from hasys.api.schema.prose_fields import get_prose, replace_prose, set_prose
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.farm_names import farm_of
 from hasys.v1 import api_pb2 as api
@@ -35,7 +36,9 @@ class Redactor:
         self._hidden_names = names[False] - names[True]
 
     def redact_text(self, text: str) -> str:
-        return _NAME_PATTERN.sub(lambda match: HIDDEN if match[0] in self._hidden_names else match[0], text)
+        """Replace the hidden names. A changed text loses its codes, whose checksum would reveal the names."""
+        redacted = _NAME_PATTERN.sub(lambda match: HIDDEN if match[0] in self._hidden_names else match[0], text)
+        return text if redacted == text else redacted
 
     def redact_event(self, event: objects.Event) -> objects.Event:
         """Return the event, or a redacted copy if it is about a node or the cluster."""
@@ -43,7 +46,7 @@ class Redactor:
             return event
         redacted = objects.Event()
         redacted.CopyFrom(event)
-        redacted.message, redacted.cause = self.redact_text(event.message), self.redact_text(event.cause)
+        replace_prose(redacted, self.redact_text)
         return redacted
 
     def redact_node(self, node: api.NodeView) -> api.NodeView:
@@ -52,9 +55,9 @@ class Redactor:
             return node
         redacted = api.NodeView()
         redacted.CopyFrom(node)
-        redacted.message = self.redact_text(node.message)
+        set_prose(redacted, message=self.redact_text(get_prose(node, "message")))
         if node.guard.message:
-            redacted.guard.message = self.redact_text(node.guard.message)
+            replace_prose(redacted.guard, self.redact_text)
         if node.figures.monitors:
             redacted.figures.ClearField("monitors")
             visible = (

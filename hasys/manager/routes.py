@@ -16,7 +16,7 @@ from urllib.parse import urlsplit
 from google.protobuf.json_format import MessageToJson, Parse, ParseError
 from google.protobuf.message import DecodeError, Message
 from starlette.applications import Starlette
-from starlette.datastructures import Headers
+from starlette.datastructures import Headers, QueryParams
 from starlette.requests import HTTPConnection, Request
 from starlette.responses import FileResponse, HTMLResponse, PlainTextResponse, Response
 from starlette.routing import Route, WebSocketRoute
@@ -30,8 +30,10 @@ from hasys.manager.cluster_registry import ClusterRegistry
 from hasys.manager.live_updates import stream_updates
 from hasys.manager.rpc_dispatch import AccessLevel, Requester, RpcMethod
 from hasys.manager.services.login import csrf_token
+from hasys.manager.translation import LANGUAGE_HEADER, LANGUAGE_PARAMETER, translate_response, without_codes
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Conflict, HasysError, NotFound, Refused, Unavailable
+from hasys.model.text import encode_codes, msg
 
 log = logging.getLogger("hasys.manager")
 
@@ -90,7 +92,7 @@ class Routes:
             async def serve(requester: Requester) -> Message:
                 method = self.methods.get(path)
                 if method is None:
-                    raise NotFound(f"there is no call {path[:100]!r}")
+                    raise NotFound(msg("manager_api.unknown_method", "unknown API method {path!r}", path=path[:100]))
                 requester.authorize(method.access)
                 if requester.session is not None and method.access is not AccessLevel.ANONYMOUS:
                     _check_csrf_token(request.headers, requester)
@@ -120,7 +122,7 @@ class Routes:
 
     # ------------------------------------------------------------ RPCs
     async def _handle_rpc(self, request: Request, serve: Callable[[Requester], Awaitable[Message]]) -> Response:
-        """Authenticate a request, run ``serve``, and encode its result or its error in the format of the request."""
+        """Authenticate a request, run ``serve``, and encode its result or error as the request specifies."""
         as_json = request.headers.get("Content-Type", "").partition(";")[0].strip() == JSON
         requester = None
         try:
@@ -131,8 +133,10 @@ class Routes:
             message, status = error_response(error)
         except Exception:
             log.exception("%s", request.url.path)
-            message, status = pb.Refusal(code="unknown", message="the manager made a mistake; its log says more"), 500
-        body = MessageToJson(message, indent=None) if as_json else message.SerializeToString()
+            text = msg("manager_api.internal_error", "internal error in the web manager; see its log for details")
+            message, status = pb.Refusal(code="unknown", message=text, codes=encode_codes(text)), 500
+        message = translate_response(message, request.headers.get(LANGUAGE_HEADER, ""))
+        body = MessageToJson(without_codes(message), indent=None) if as_json else message.SerializeToString()
         response = Response(body, status, SECURITY_HEADERS, JSON if as_json else PROTOBUF)
         if requester is not None and requester.cookie_secret is not None:
             _set_session_cookie(response, requester.cookie_secret, f"{_path_prefix(request.headers)}/")
@@ -163,11 +167,12 @@ class Routes:
         await socket.accept()
         session = requester.session
         assert session is not None
+        language = QueryParams(socket.scope.get("query_string", b"")).get(LANGUAGE_PARAMETER, "")
         try:
             async with aclosing(stream_updates(self.clusters, requester, self.clock, self.annotate_live)) as messages:
                 async for message in messages:
                     self.sessions.get(session.digest)
-                    await socket.send_bytes(message.SerializeToString())
+                    await socket.send_bytes(translate_response(message, language).SerializeToString())
         except NotAuthenticated:
             await socket.close(_CLOSE_SESSION_ENDED)
         except (WebSocketDisconnect, RuntimeError) as error:
@@ -197,10 +202,10 @@ class Routes:
                 return FileResponse(gzipped, headers={**headers, "Content-Encoding": "gzip"}, media_type=media_type)
             return Response(gzip.decompress(gzipped.read_bytes()), headers=headers, media_type=media_type)
         if request.path_params["path"].startswith(("api/", "assets/")):
-            return PlainTextResponse("there is nothing here\n", 404, SECURITY_HEADERS)
+            return PlainTextResponse("not found\n", 404, SECURITY_HEADERS)
         index = self.static_dir / "index.html"
         if not index.exists():
-            return PlainTextResponse("the page was not built: 'make web' builds it\n", 503, SECURITY_HEADERS)
+            return PlainTextResponse("the web interface has not been built; run 'make web'\n", 503, SECURITY_HEADERS)
         prefix = _path_prefix(request.headers)
         text = (
             index.read_text("utf-8")
@@ -213,7 +218,7 @@ class Routes:
 def error_response(error: HasysError) -> tuple[pb.Refusal, int]:
     """Return the error message for the client and the HTTP status."""
     status, code = next((status, code) for error_type, status, code in _ERROR_STATUSES if isinstance(error, error_type))
-    message = pb.Refusal(code=code, message=str(error))
+    message = pb.Refusal(code=code, message=str(error), codes=encode_codes(str(error)))
     if isinstance(error, Invalid):
         message.faults.faults.extend(fault.to_proto() for fault in error.faults)
     return message, status
@@ -225,7 +230,13 @@ async def _parse_request(request: Request, message_type: type[Message]) -> Messa
     async for chunk in request.stream():
         body += chunk
         if len(body) > MAX_REQUEST_BYTES:
-            raise TooLarge(f"the request is larger than {MAX_REQUEST_BYTES >> 20} MiB: split it")
+            raise TooLarge(
+                msg(
+                    "manager_api.request_too_large",
+                    "the request is larger than {limit} MiB; split it into smaller requests",
+                    limit=MAX_REQUEST_BYTES >> 20,
+                )
+            )
     content_type = request.headers.get("Content-Type", "").partition(";")[0].strip()
     try:
         if content_type == JSON:
@@ -233,8 +244,18 @@ async def _parse_request(request: Request, message_type: type[Message]) -> Messa
         if content_type == PROTOBUF:
             return message_type.FromString(bytes(body))
     except (DecodeError, ParseError, UnicodeDecodeError) as error:
-        raise Invalid((), f"the request cannot be read: {error}") from None
-    raise Invalid((), f"Content-Type: give {PROTOBUF} or {JSON}")
+        raise Invalid(
+            (), msg("manager_api.request_invalid", "cannot parse the request: {output}", output=error)
+        ) from None
+    raise Invalid(
+        (),
+        msg(
+            "manager_api.content_type_invalid",
+            "Content-Type must be {protobuf} or {json}",
+            protobuf=PROTOBUF,
+            json=JSON,
+        ),
+    )
 
 
 def _check_origin(headers: Headers) -> None:
@@ -245,7 +266,13 @@ def _check_origin(headers: Headers) -> None:
     """
     origin = headers.get("Origin")
     if origin is not None and urlsplit(origin).netloc not in (headers.get("Host"), headers.get("X-Forwarded-Host")):
-        raise Denied(f"a page of {origin[:100]} may not ask here: a reverse proxy must pass on the header Host")
+        raise Denied(
+            msg(
+                "manager_api.cross_origin",
+                "cross-origin request from {origin} refused; a reverse proxy must forward the Host header",
+                origin=origin[:100],
+            )
+        )
 
 
 def _check_csrf_token(headers: Headers, requester: Requester) -> None:
@@ -255,7 +282,13 @@ def _check_csrf_token(headers: Headers, requester: Requester) -> None:
     """
     expected = csrf_token(requester.session) if requester.session else ""
     if not hmac.compare_digest(headers.get(CSRF_HEADER, "").encode(), expected.encode()):
-        raise NotAuthenticated(f"header {CSRF_HEADER}: send the token that the login returned")
+        raise NotAuthenticated(
+            msg(
+                "manager_api.csrf_token_invalid",
+                "the header {header} must contain the token that the login returned",
+                header=CSRF_HEADER,
+            )
+        )
 
 
 def _set_session_cookie(response: Response, secret: str, path: str) -> None:

@@ -15,6 +15,7 @@ from hasys.api.schema.errors import Denied
 from hasys.manager.auth.accounts import User
 from hasys.manager.auth.sessions import NotAuthenticated, Session
 from hasys.manager.v1 import manager_pb2
+from hasys.model.text import msg
 
 
 class AccessLevel(Enum):
@@ -45,15 +46,17 @@ class Requester:
     def current_user(self) -> User:
         """The logged-in user. Raises :class:`NotAuthenticated` if there is none."""
         if self.user is None:
-            raise NotAuthenticated("log in first")
+            raise NotAuthenticated(msg("login.required", "log in first"))
         return self.user
 
     def authorize(self, level: AccessLevel) -> None:
         """Raise ``Denied`` unless the requester has the given access level."""
         if level is not AccessLevel.ANONYMOUS and self.current_user.locked:
-            raise NotAuthenticated("this account is locked: ask an administrator")
+            raise NotAuthenticated(msg("account.locked", "this account is locked; contact an administrator"))
         if level is AccessLevel.ADMINISTRATOR and not self.current_user.administrator:
-            raise Denied("that is for administrators of the manager")
+            raise Denied(
+                msg("manager_api.administrator_required", "only administrators of the web manager may do this")
+            )
 
 
 @dataclass(frozen=True, slots=True)

@@ -16,6 +16,7 @@ from pathlib import Path
 
 import uvicorn
 
+from hasys.api.schema.prose_fields import set_prose
 from hasys.linux.sd_notify import READY, Notifier, inherited_fds
 from hasys.manager.acknowledgements import AcknowledgementStore
 from hasys.manager.auth.accounts import AccountStore
@@ -51,6 +52,7 @@ from hasys.manager.services.notifications import Notifications
 from hasys.manager.services.users import People
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Refused, Unavailable
+from hasys.model.text import msg
 from hasys.util.files import replace_file
 
 DEFAULT_PORT = 7443
@@ -136,7 +138,7 @@ class Manager:
 
     def annotate_live(self, message: pb.Live) -> None:
         """Add the recorder's error and the state of the demo to a live message."""
-        message.trouble = self._recorder.error
+        set_prose(message, trouble=self._recorder.error)
         if self._demo is not None:
             message.stage.CopyFrom(self._demo.stage)
 
@@ -204,7 +206,14 @@ async def serve(settings: ManagerSettings, announce: Callable[[str], None]) -> N
             replace_file(settings.data_dir.url_file, f"{settings.url}\n".encode())
             announce(f"hasys manager: {settings.url}")
             if token := await manager.accounts.create_bootstrap_link():
-                announce(f"The first administrator enters here, once: {settings.url}/enter#{token}")
+                announce(
+                    msg(
+                        "manager_server.first_login_link",
+                        "Create the first administrator with this one-time link: {url}/enter#{token}",
+                        url=settings.url,
+                        token=token,
+                    )
+                )
             Notifier.from_environment().send(READY)
             await uvicorn.Server(config).serve(sockets=[listener])
     finally:
@@ -234,6 +243,12 @@ def _listen(settings: ManagerSettings) -> socket.socket:
     except OSError as error:
         listener.close()
         raise Refused(
-            f"cannot listen on {settings.address} port {settings.port}: {error.strerror}: see --listen"
+            msg(
+                "manager_server.listen_failed",
+                "cannot listen on {address} port {port}: {error}; see --listen",
+                address=settings.address,
+                port=settings.port,
+                error=error.strerror,
+            )
         ) from None
     return listener

@@ -19,12 +19,13 @@ from hasys.manager.auth.sso.identity import ExternalIdentity
 from hasys.manager.database import Database
 from hasys.manager.database.tables import AUDIT_LOG, LOGIN_LINKS, USERS
 from hasys.model.errors import Conflict, NotFound, Refused
+from hasys.model.text import msg
 
 LINK_VALIDITY_HOURS = 24.0
 MIN_PASSWORD_LENGTH, MAX_PASSWORD_LENGTH = 8, 1024
 """The limits for the length of a password, in characters."""
 _MAX_NAME_LENGTH = 64
-_BAD_CREDENTIALS = "the name or the password is wrong"
+_BAD_CREDENTIALS = msg("login.bad_credentials", "incorrect user name or password")
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,20 +120,24 @@ class AccountStore:
 
         linked_name = await self._database.transact(read)
         if linked_name is None:
-            raise Denied("this link was used, or is too old: ask for another one")
+            raise Denied(msg("login.link_invalid", "this link has expired or was already used; request a new one"))
         check_name(linked_name or name)
         check_password(password, linked_name or name)
         hashed = await self._hash_password(password)
 
         def write(connection: sa.Connection) -> None:
             if connection.execute(sa.delete(LOGIN_LINKS).where(is_valid_link)).rowcount != 1:
-                raise Denied("this link was used, or is too old: ask for another one")
+                raise Denied(msg("login.link_invalid", "this link has expired or was already used; request a new one"))
             if linked_name:
                 connection.execute(
                     sa.update(USERS).where(USERS.c.name == linked_name).values(password=hashed, groups="")
                 )
             elif connection.execute(sa.select(sa.func.count()).select_from(USERS)).scalar():
-                raise Denied("there is an administrator already: ask him for a link")
+                raise Denied(
+                    msg(
+                        "login.administrator_exists", "an administrator already exists; ask an administrator for a link"
+                    )
+                )
             else:
                 connection.execute(sa.insert(USERS).values(name=name, password=hashed, administrator=True))
 
@@ -169,7 +174,9 @@ class AccountStore:
 
     def _check_throttle(self, keys: Iterable[str]) -> None:
         if (delay := self._throttle.remaining_delay(keys)) > 0:
-            raise Denied(f"too many wrong attempts: try again in {delay:.0f} s")
+            raise Denied(
+                msg("login.throttled", "too many failed login attempts; try again in {seconds:.0f} s", seconds=delay)
+            )
 
     async def admit_external(self, identity: ExternalIdentity) -> User:
         """Admit a user whom an external provider has authenticated. Raises ``Denied``.
@@ -185,7 +192,12 @@ class AccountStore:
             stored_hash = connection.execute(sa.select(USERS.c.password).where(where)).scalar()
             if stored_hash:  # the local account may belong to a different person with the same name
                 raise Denied(
-                    f"{name} has a password here: log in with it, or ask an administrator to delete the account"
+                    msg(
+                        "login.local_account_exists",
+                        "user {user} has a local password; log in with it, or ask an administrator to delete "
+                        "the account",
+                        user=name,
+                    )
                 )
             if stored_hash is None:
                 connection.execute(sa.insert(USERS).values(name=name))
@@ -196,7 +208,9 @@ class AccountStore:
 
     async def change_password(self, name: str, old: str, new: str, address: str) -> None:
         if (await self.find(name)).passwordless:
-            raise Refused("your password is not kept here: change it where your company keeps it")
+            raise Refused(
+                msg("account.password_external", "your password is managed by your identity provider; change it there")
+            )
         await self.login(name, old, address)
         check_password(new, name)
         hashed = await self._hash_password(new)
@@ -230,7 +244,7 @@ class AccountStore:
 
         user = await self._database.transact(read)
         if user is None:
-            raise NotFound(f"nobody here is called {name[:_MAX_NAME_LENGTH]!r}")
+            raise NotFound(msg("account.not_found", "user {user!r} does not exist", user=name[:_MAX_NAME_LENGTH]))
         return user
 
     async def put(self, user: User) -> None:
@@ -260,7 +274,7 @@ class AccountStore:
 
         def write(connection: sa.Connection) -> None:
             if connection.execute(sa.delete(USERS).where(USERS.c.name == name)).rowcount == 0:
-                raise NotFound(f"nobody here is called {name[:_MAX_NAME_LENGTH]!r}")
+                raise NotFound(msg("account.not_found", "user {user!r} does not exist", user=name[:_MAX_NAME_LENGTH]))
             connection.execute(sa.delete(LOGIN_LINKS).where(LOGIN_LINKS.c.name == name))
             _require_administrator(connection)
 
@@ -285,7 +299,7 @@ class AccountStore:
 
 def _require_unlocked(user: User) -> User:
     if user.locked:
-        raise Denied("this account is locked: ask an administrator")
+        raise Denied(msg("account.locked", "this account is locked; contact an administrator"))
     return user
 
 
@@ -306,7 +320,13 @@ def _normalize_password(password: str) -> str:
 def check_name(name: str) -> None:
     """Raise ``Refused`` if ``name`` is not a valid user name."""
     if not name or len(name) > _MAX_NAME_LENGTH or not name.isprintable() or normalize_name(name) != name:
-        raise Refused(f"name: give 1 to {_MAX_NAME_LENGTH} characters, without line breaks, or spaces at the ends")
+        raise Refused(
+            msg(
+                "account.name_invalid",
+                "name: must be 1 to {limit} characters, without line breaks or leading or trailing spaces",
+                limit=_MAX_NAME_LENGTH,
+            )
+        )
 
 
 def check_password(password: str, name: str) -> None:
@@ -315,16 +335,25 @@ def check_password(password: str, name: str) -> None:
     There are no rules about character classes, because such rules only make users write passwords down.
     """
     if not MIN_PASSWORD_LENGTH <= len(_normalize_password(password)) <= MAX_PASSWORD_LENGTH:
-        raise Refused(f"password: give at least {MIN_PASSWORD_LENGTH} characters")
+        raise Refused(
+            msg(
+                "account.password_too_short", "password: must be at least {limit} characters", limit=MIN_PASSWORD_LENGTH
+            )
+        )
     if len(set(password.lower())) < 4 or password.lower() in (name.lower() * 2, f"{name}1234".lower(), "password"):
-        raise Refused("password: this one is guessed at once: take some words that do not belong together")
+        raise Refused(msg("account.password_too_weak", "password: too easy to guess; use several unrelated words"))
 
 
 def _require_administrator(connection: sa.Connection) -> None:
     """Raise ``Conflict`` unless an unlocked administrator with a local password exists."""
     is_usable = USERS.c.administrator & ~USERS.c.locked & (USERS.c.password != "")
     if not connection.execute(sa.select(sa.func.count()).select_from(USERS).where(is_usable)).scalar():
-        raise Conflict("that would leave nobody who can administer the manager: make somebody else administrator first")
+        raise Conflict(
+            msg(
+                "account.last_administrator",
+                "the web manager would have no administrator; make another user an administrator first",
+            )
+        )
 
 
 def _user_from_row(row: sa.Row[tuple[object, ...]]) -> User:

@@ -10,6 +10,7 @@ from hasys.manager.auth.accounts import AccountStore
 from hasys.manager.data_directory import DataDirectory
 from hasys.manager.database import Database
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,7 +34,14 @@ async def create_login_link(data_dir: DataDirectory, database_url: str, name: st
     Raises ``Refused`` or ``NotFound``.
     """
     if not data_dir.url_file.exists():
-        raise Refused(f"{data_dir.path}: no manager has run here yet: 'hasys manager run' or 'hasys manager install'")
+        raise Refused(
+            msg(
+                "manager_data.never_used",
+                "{path}: no web manager has used this directory yet; run 'hasys manager run' or 'hasys manager "
+                "install'",
+                path=data_dir.path,
+            )
+        )
     database = await asyncio.to_thread(Database, database_url or data_dir.database_url)
     try:
         accounts = AccountStore(database, time.time, time.monotonic)

@@ -14,6 +14,7 @@ from hasys.manager.auth.accounts import hash_token
 from hasys.manager.database import Database
 from hasys.manager.database.tables import SESSIONS, USERS
 from hasys.model.errors import Unavailable
+from hasys.model.text import msg
 
 IDLE_SECONDS, MAX_AGE_SECONDS, SSO_MAX_AGE_SECONDS = 12 * 3600.0, 30 * 86400.0, 12 * 3600.0
 """The limits of a session.
@@ -121,7 +122,7 @@ class SessionStore:
         """
         entry = self._active.get(digest)
         if entry is None or not self._is_valid(entry):
-            raise NotAuthenticated("log in first")
+            raise NotAuthenticated(msg("login.required", "log in first"))
         return entry.session
 
     def list_for_user(self, user_name: str) -> list[Session]:

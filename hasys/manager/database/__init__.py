@@ -14,6 +14,7 @@ from alembic.util.exc import CommandError
 from sqlalchemy.exc import ArgumentError, DBAPIError, NoSuchModuleError
 
 from hasys.model.errors import Refused, Unavailable
+from hasys.model.text import msg
 
 _Result = TypeVar("_Result")
 BUSY_TIMEOUT_SECONDS = 5.0
@@ -28,13 +29,25 @@ class Database:
         try:
             self._engine = sa.create_engine(url, **_engine_options(url, busy_timeout))
         except (ArgumentError, NoSuchModuleError, ModuleNotFoundError) as error:
-            raise Refused(f"--database: {error}: give sqlite:////PATH or postgresql+psycopg://...") from None
+            raise Refused(
+                msg(
+                    "manager_database.url_invalid",
+                    "--database: {output}; use sqlite:////PATH or postgresql+psycopg://...",
+                    output=error,
+                )
+            ) from None
         if self._engine.dialect.name == "sqlite":
             sa.event.listen(self._engine, "connect", _configure_sqlite)
         try:
             self._migrate()
         except DBAPIError as error:
-            raise Refused(f"the manager's database cannot be used: {_error_summary(error)}") from None
+            raise Refused(
+                msg(
+                    "manager_database.open_failed",
+                    "cannot open the web manager's database: {output}",
+                    output=_error_summary(error),
+                )
+            ) from None
 
     def _migrate(self) -> None:
         logging.getLogger("alembic").setLevel(logging.WARNING)
@@ -46,7 +59,12 @@ class Database:
             try:
                 command.upgrade(config, "head")
             except CommandError:
-                raise Refused("the manager's database is of a newer version: start that version again") from None
+                raise Refused(
+                    msg(
+                        "manager_database.newer_version",
+                        "the web manager's database was written by a newer version; run that version instead",
+                    )
+                ) from None
 
     async def transact(self, work: Callable[[sa.Connection], _Result]) -> _Result:
         """Run ``work`` in one transaction and return its result.
@@ -62,7 +80,13 @@ class Database:
         except sa.exc.IntegrityError:
             raise
         except DBAPIError as error:
-            raise Unavailable(f"the manager's database cannot be used now: {_error_summary(error)}") from None
+            raise Unavailable(
+                msg(
+                    "manager_database.unavailable",
+                    "the web manager's database is unavailable: {output}",
+                    output=_error_summary(error),
+                )
+            ) from None
 
     def close(self) -> None:
         self._engine.dispose()

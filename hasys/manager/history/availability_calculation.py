@@ -9,12 +9,14 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 
 from hasys.api.schema.failover_timeline import LEAD_SECONDS, Timeline
+from hasys.api.schema.prose_fields import get_prose
 from hasys.manager.history.event_store import TimeSpan
 from hasys.manager.history.failover_timelines import group_timelines, is_caused_by_failure, is_move_start, outage_range
 from hasys.manager.history.interruption_events import INTERRUPTED, RESTORED, UP_REASONS, drop_ineffective_events
 from hasys.manager.history.outage_correction import event_time, reconcile
 from hasys.manager.history.split_brain_event_merge import drop_masked_outages
 from hasys.manager.outages.tracker import GroupState, Period
+from hasys.model.text import msg
 from hasys.v1 import objects_pb2 as pb
 
 FAILURE_REASONS = ("GroupFailed", "GroupBlocked")
@@ -116,7 +118,9 @@ def _fill_gaps(intervals: Sequence[Interval], span: TimeSpan) -> list[Interval]:
     result, position = [], span.begin
     for interval in (*intervals, Interval(span.end, span.end, None)):
         if interval.begin > position:
-            result.append(Interval(position, interval.begin, None, "events are missing"))
+            result.append(
+                Interval(position, interval.begin, None, msg("availability.events_missing", "events are missing"))
+            )
         result.append(interval)
         position = interval.end
     return result
@@ -157,7 +161,7 @@ def compute_absences(events: Iterable[pb.Event], span: TimeSpan) -> list[Interva
     for event in events:
         if event.reason in NODE_DOWN_REASONS:
             absence = absence or Interval(
-                event_time(event), span.end, False, event.cause, event.reason != NODE_DOWN_REASONS[0]
+                event_time(event), span.end, False, get_prose(event, "cause"), event.reason != NODE_DOWN_REASONS[0]
             )
         elif absence is not None:
             result.append(replace(absence, end=event_time(event)))
@@ -197,12 +201,12 @@ def _intervals_from_events(
                 switch(
                     timeline.start_ns // 1000 + round(downtime[0] * 1e6),
                     serving=False,
-                    cause=event.cause,
+                    cause=get_prose(event, "cause"),
                     planned=is_planned,
                 )
         elif current.serving or (current.planned and event.reason in FAILURE_REASONS):
             began = _failure_start(events, time) if event.reason in FAILURE_REASONS and current.serving else time
-            switch(began, serving=False, cause=event.cause, planned=_is_user_action(event))
+            switch(began, serving=False, cause=get_prose(event, "cause"), planned=_is_user_action(event))
     return [*result, current]
 
 

@@ -19,6 +19,7 @@ from hasys.manager.history.failover_timelines import lifecycle_group
 from hasys.manager.history.search_terms import SearchQuery, SearchTerm, field_term, index_terms
 from hasys.model.errors import Unavailable
 from hasys.model.event_catalog import Severity
+from hasys.model.text import msg
 from hasys.v1 import objects_pb2 as pb
 
 _Item = TypeVar("_Item")
@@ -83,7 +84,9 @@ class EventStore:
             try:
                 return await self._database.transact(write)
             except sa.exc.IntegrityError:
-                raise Unavailable("another manager writes into the same database") from None
+                raise Unavailable(
+                    msg("manager_database.shared", "another web manager is writing to the same database")
+                ) from None
 
     async def set_watermarks(self, until: dict[str, int]) -> None:
         """Record, for each given cluster, the time up to which all of its events are stored."""

@@ -10,21 +10,34 @@ from datetime import datetime, tzinfo
 
 import xlsxwriter
 
+from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_conversion import format_time
 from hasys.manager.history.event_store import StoredEvent
 from hasys.manager.history.search_terms import event_group
-from hasys.util.i18n import korean_catalog
+from hasys.manager.translation import translate_text
+from hasys.model.text import msg
 
 MEDIA_TYPES = {
     "csv": "text/csv; charset=utf-8",
     "xlsx": "application/vnd.openxmlformats-officedocument.spreadsheetml.sheet",
     "json": "application/json",
 }
-_HEADERS = {
-    "en": ("Time", "Grade", "Cluster", "Group", "Node", "Event", "Text", "Cause", "Who"),
-    "ko": ("시각", "등급", "클러스터", "그룹", "노드", "이벤트", "내용", "원인", "누가"),
+_HEADERS = (
+    msg("event_export.severity", "Grade"),
+    msg("event_export.cluster", "Cluster"),
+    msg("event_export.group", "Group"),
+    msg("event_export.node", "Node"),
+    msg("event_export.event", "Event"),
+    msg("event_export.text", "Text"),
+    msg("event_export.cause", "Cause"),
+    msg("event_export.actor", "Who"),
+)
+"""The headers of the columns after the time."""
+_SEVERITIES = {
+    "Normal": msg("event_export.normal", "Normal"),
+    "Warning": msg("event_export.warning", "Warning"),
+    "Critical": msg("event_export.critical", "Critical"),
 }
-_KOREAN_SEVERITIES = {"Normal": "알림", "Warning": "경고", "Critical": "심각"}
 _COLUMN_WIDTHS = (22, 10, 14, 14, 12, 20, 70, 40, 20)
 _FORMULA_PREFIXES = ("=", "+", "-", "@", "\t", "\r", "\n", "\uff1d", "\uff0b", "\uff0d", "\uff20")
 """A spreadsheet evaluates a CSV cell that starts with one of these. The last four are the full-width forms."""
@@ -41,22 +54,22 @@ def export_events(
         return json.dumps(
             [_to_json_object(stored, cluster_name) for stored in events], ensure_ascii=False, indent=1
         ).encode()
-    locale = language if language in _HEADERS else "en"
-    headers = (f"{_HEADERS[locale][0]} ({zone})", *_HEADERS[locale][1:])
-    return (_to_csv if file_format == "csv" else _to_xlsx)(headers, _table_rows(events, cluster_name, zone, locale))
+    time_header = msg("event_export.time", "Time ({zone})", zone=zone)
+    headers = [translate_text(header, language) for header in (time_header, *_HEADERS)]
+    return (_to_csv if file_format == "csv" else _to_xlsx)(headers, _table_rows(events, cluster_name, zone, language))
 
 
 def _table_rows(
     events: Sequence[StoredEvent], cluster_name: Callable[[str], str], zone: tzinfo, language: str
 ) -> Iterator[tuple[datetime, Sequence[str]]]:
-    translate: Callable[[str], str] = korean_catalog().translate if language == "ko" else str
     for stored in events:
         event = stored.event
         time = datetime.fromtimestamp(event.time.ToMilliseconds() / 1000, zone).replace(tzinfo=None)
-        severity = _KOREAN_SEVERITIES.get(event.type, event.type) if language == "ko" else event.type
+        severity = translate_text(_SEVERITIES.get(event.type, event.type), language)
+        message, cause = (translate_text(get_prose(event, field), language) for field in ("message", "cause"))
         yield time, (
             severity, cluster_name(stored.cluster), event_group(event), event.node, event.reason,
-            translate(event.message), translate(event.cause), event.actor,
+            message, cause, event.actor,
         )  # fmt: skip
 
 

@@ -83,7 +83,7 @@ class NodeMetricsStore:
             try:
                 await self.sample()
             except Unavailable as error:
-                log.debug("figures of nodes are not kept: %s", error)
+                log.debug("cannot store node metrics: %s", error)
             await asyncio.sleep(SAMPLE_INTERVAL_SECONDS)
 
     async def sample(self) -> None:

@@ -9,6 +9,7 @@ from hasys.manager.history.availability_calculation import AvailabilityRecord, I
 from hasys.manager.history.failover_timelines import end_reason, outage_range
 from hasys.manager.history.group_history import MoveRecord
 from hasys.manager.v1 import manager_pb2 as pb
+from hasys.model.text import encode_codes
 
 
 def move_message(record: MoveRecord) -> pb.Move:
@@ -17,11 +18,11 @@ def move_message(record: MoveRecord) -> pb.Move:
         cluster=record.cluster, group=timeline.group, epoch=timeline.epoch,
         begin=timestamp_from_micros(timeline.start_ns // 1000), kind=timeline.kind,
         source=timeline.previous, target=timeline.node, cause=timeline.cause, actor=timeline.actor,
-        ended=end_reason(timeline),
+        ended=end_reason(timeline), codes=encode_codes(timeline.cause),
         marks=[
             pb.Mark(
                 begin=duration_from_micros(round(mark.begin * 1e6)), end=duration_from_micros(round(mark.end * 1e6)),
-                node=mark.node, what=mark.label, reason=mark.reason,
+                node=mark.node, what=mark.label, reason=mark.reason, codes=encode_codes(mark.label),
             )
             for mark in timeline.marks
         ],
@@ -47,6 +48,7 @@ def interruption_message(interval: Interval) -> pb.Interruption:
         lasted=duration_from_micros(interval.duration),
         cause=interval.cause,
         planned=interval.planned,
+        codes=encode_codes(interval.cause),
     )
 
 

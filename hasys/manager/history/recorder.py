@@ -59,7 +59,7 @@ class EventRecorder:
             await self._store(cluster, events)
             self._synced.add(cluster.id)
         except Unavailable as error:
-            log.error("events of %s wait: %s", cluster.name, error)
+            log.error("cannot store the events of %s, will retry: %s", cluster.name, error)
             self.error = str(error)
             self._backlog[cluster.id] = events
 
@@ -92,9 +92,9 @@ class EventRecorder:
                 del self._backlog[cluster.id]  # new events are stored again from here on; the list covers the rest
                 response = await cluster.client.list("Event")
                 await self._store(cluster, [obj.event for obj in response.objects])
-                log.info("events of %s are complete again", cluster.name)
+                log.info("the event history of %s has caught up", cluster.name)
             except HasysError as error:
-                log.debug("events of %s still wait: %s", cluster.name, error)
+                log.debug("still cannot store the events of %s: %s", cluster.name, error)
                 self._backlog[cluster.id] = batch
 
     def is_behind(self, cluster: str) -> bool:

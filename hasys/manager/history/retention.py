@@ -7,6 +7,7 @@ import sqlalchemy as sa
 from hasys.manager.database import Database
 from hasys.manager.database.tables import SETTINGS
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 
 DEFAULT_RETENTION_DAYS, MAX_RETENTION_DAYS = 400, 3650
 """The default exceeds a year, so that a month can be compared with the same month of the previous year."""
@@ -31,7 +32,13 @@ class RetentionPolicy:
     async def set_days(self, days: int) -> None:
         """Change the retention period. Raises ``Refused`` if ``days`` is out of range."""
         if not 1 <= days <= MAX_RETENTION_DAYS:
-            raise Refused(f"events are kept for 1 to {MAX_RETENTION_DAYS} days")
+            raise Refused(
+                msg(
+                    "event_history.retention_invalid",
+                    "the retention period must be 1 to {limit} days",
+                    limit=MAX_RETENTION_DAYS,
+                )
+            )
 
         def write(connection: sa.Connection) -> None:
             connection.execute(sa.delete(SETTINGS).where(SETTINGS.c.name == _SETTING_NAME))

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from hasys.api.schema.errors import Invalid
 from hasys.manager.history.search_terms import SearchQuery, SearchTerm, field_term, parse_term
 from hasys.model.event_catalog import Severity
+from hasys.model.text import msg
 
 FILTER_FIELDS = ("reason", "node", "group", "cluster", "grade", "person")
 _MAX_TOKENS = 50
@@ -22,7 +23,9 @@ def parse_query(query: str, resolve_cluster: Callable[[str], list[str]]) -> Sear
     """
     tokens = list(_TOKEN.finditer(query))
     if len(tokens) > _MAX_TOKENS:
-        raise Invalid((), f"search: at most {_MAX_TOKENS} words")
+        raise Invalid(
+            (), msg("event_history.too_many_terms", "search: at most {limit} terms are allowed", limit=_MAX_TOKENS)
+        )
     fields: dict[str, list[SearchTerm]] = {}
     required: list[tuple[SearchTerm, ...]] = []
     excluded: list[SearchTerm] = []
@@ -45,7 +48,15 @@ def parse_query(query: str, resolve_cluster: Callable[[str], list[str]]) -> Sear
 def _filter_terms(field: str, value: str, resolve_cluster: Callable[[str], list[str]]) -> list[SearchTerm]:
     """Return the alternative search terms for one ``field:value`` filter."""
     if field == "grade" and value.capitalize() not in tuple(Severity):
-        raise Invalid((), f"grade:{value[:40]}: give {', '.join(Severity)}")
+        raise Invalid(
+            (),
+            msg(
+                "event_history.severity_invalid",
+                "grade:{value}: must be one of {names}",
+                value=value[:40],
+                names=", ".join(Severity),
+            ),
+        )
     if field == "cluster":
         return [SearchTerm(field_term(field, cluster_id)) for cluster_id in resolve_cluster(value) or [value]]
     if field == "group" and "/" in value:  # group names are unique only within a cluster

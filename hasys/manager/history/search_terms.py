@@ -12,6 +12,7 @@ import unicodedata
 from collections.abc import Iterable
 from dataclasses import dataclass
 
+from hasys.api.schema.prose_fields import get_prose
 from hasys.model.farm_names import farm_of
 from hasys.util.i18n import korean_catalog
 from hasys.v1 import objects_pb2 as pb
@@ -64,7 +65,7 @@ def index_terms(cluster: str, event: pb.Event) -> list[str]:
         field_term("group", event_group(event)), field_term("seen", f"{cluster}/{visibility_scope(event)}"),
         field_term("person", event.actor), field_term("person", event.actor.partition(" via ")[0]),
     ]  # fmt: skip
-    translated = korean_catalog().translate(event.message)  # users search for the text that they have read
+    translated = korean_catalog().translate(get_prose(event, "message"))  # users search for the text that they read
     texts = (
         event.message,
         translated,

@@ -10,12 +10,14 @@ from collections import deque
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
+from hasys.api.schema.prose_fields import get_prose
 from hasys.manager.cluster_registry import WatchedCluster
 from hasys.manager.notifications import manager_event_reasons
 from hasys.manager.outages.no_quorum_polling import describe_held
 from hasys.manager.outages.tracker import NO_MAJORITY, UNREACHABLE, GroupState, Reachability, TrackedGroup, is_serving
 from hasys.model.event_catalog import Severity
 from hasys.model.placement_records import NodeState, Phase
+from hasys.model.text import concat, encode_codes, join_texts, msg
 from hasys.v1 import objects_pb2 as objects
 
 STABLE_SECONDS, MAX_DELAY_SECONDS = 4.0, 15.0
@@ -93,10 +95,10 @@ class ConditionMonitor:
 def describe_cluster(cluster: WatchedCluster) -> str:
     """Describe the manager's current contact with the cluster."""
     if not cluster.outages.is_lost:
-        return f"cluster {cluster.name} has a majority"
+        return msg("alert.cluster_has_majority", "cluster {cluster} has a majority", cluster=cluster.name)
     if cluster.outages.reachability is Reachability.NO_MAJORITY:
-        return f"cluster {cluster.name} has no majority"
-    return f"cluster {cluster.name} is unreachable"
+        return msg("alert.cluster_no_majority", "cluster {cluster} has no majority", cluster=cluster.name)
+    return msg("alert.cluster_unreachable", "cluster {cluster} is unreachable", cluster=cluster.name)
 
 
 def describe_group(cluster: WatchedCluster, name: str) -> str:
@@ -105,12 +107,20 @@ def describe_group(cluster: WatchedCluster, name: str) -> str:
     if cluster.outages.is_lost:
         if group is not None and group.state is GroupState.UP:
             return describe_held(name, group.holder, forced=group.forced)
-        return f"{name} is down" if _is_confirmed_down(cluster, group) else f"the state of {name} is unknown"
+        return (
+            msg("alert.group_down", "{group} is down", group=name)
+            if _is_confirmed_down(cluster, group)
+            else msg("alert.group_unknown", "the state of {group} is unknown", group=name)
+        )
     if update is None:
-        return f"{name} is deleted"
+        return msg("alert.group_deleted", "{group} was deleted", group=name)
     if update.view.stopped:
-        return f"{name} is stopped"
-    return f"{name} runs on {update.view.active}" if is_serving(update.view) else f"{name} is down"
+        return msg("alert.group_stopped", "{group} is stopped", group=name)
+    return (
+        msg("alert.group_running", "{group} is running on {node}", group=name, node=update.view.active)
+        if is_serving(update.view)
+        else msg("alert.group_down", "{group} is down", group=name)
+    )
 
 
 def _is_confirmed_down(cluster: WatchedCluster, group: TrackedGroup | None) -> bool:
@@ -166,7 +176,7 @@ def _condition_with_majority(
     expected = group.has_served or view.phase in (Phase.FAILED, Phase.BLOCKED)
     unreported = Severity.CRITICAL not in problems.values() and cluster.outages.down_for(name) >= DOWN_ALERT_SECONDS
     if current or (expected and unreported):
-        return Condition(manager_event_reasons.GROUP_DOWN, text, view.reason or view.phase)
+        return Condition(manager_event_reasons.GROUP_DOWN, text, get_prose(view, "reason") or view.phase)
     return None
 
 
@@ -176,23 +186,35 @@ def _cluster_condition(cluster: WatchedCluster, current: str) -> Condition | Non
     if not outages.is_lost:
         serving = {view.name for view in cluster.state.group_views() if is_serving(view)}
         down = [name for name in down if name not in serving]
-        still_down = f"groups still down: {_format_names(down)}" if down else ""
+        still_down = (
+            msg("alert.groups_still_down", "groups still down: {names}", names=_format_names(down)) if down else ""
+        )
         if current == manager_event_reasons.MAJORITY_LOST:
             return Condition(
-                manager_event_reasons.MAJORITY_RESTORED, f"cluster {cluster.name} has a majority again", still_down
+                manager_event_reasons.MAJORITY_RESTORED,
+                msg("alert.majority_restored", "cluster {cluster} has a majority again", cluster=cluster.name),
+                still_down,
             )
         reachable = Condition(
-            manager_event_reasons.CLUSTER_REACHABLE, f"cluster {cluster.name} is reachable again", still_down
+            manager_event_reasons.CLUSTER_REACHABLE,
+            msg("alert.cluster_reachable", "cluster {cluster} is reachable again", cluster=cluster.name),
+            still_down,
         )
         return reachable if current else None
     if outages.reachability is not Reachability.NO_MAJORITY:
         return Condition(
-            manager_event_reasons.CLUSTER_UNREACHABLE, describe_cluster(cluster), cluster.error or "no server answers"
+            manager_event_reasons.CLUSTER_UNREACHABLE,
+            describe_cluster(cluster),
+            cluster.error or msg("alert.no_server_responds", "no server responds"),
         )
     running = [name for name, group in outages.groups.items() if group.state is GroupState.UP]
     lost = [node.name for node in cluster.state.nodes() if node.state == NodeState.LOST]
-    parts = (("groups down", down), ("groups still running", running), ("members lost", lost))
-    cause = "; ".join(f"{label}: {_format_names(names)}" for label, names in parts if names)
+    parts = (
+        (down, msg("alert.groups_down", "groups down: {names}", names=_format_names(down))),
+        (running, msg("alert.groups_still_running", "groups still running: {names}", names=_format_names(running))),
+        (lost, msg("alert.members_lost", "members lost: {names}", names=_format_names(lost))),
+    )
+    cause = join_texts("; ", (text for names, text in parts if names))
     return Condition(manager_event_reasons.MAJORITY_LOST, describe_cluster(cluster), cause)
 
 
@@ -203,8 +225,8 @@ def _format_names(names: list[str]) -> str:
 
 def _condition_event(cluster: WatchedCluster, subject: str, condition: Condition) -> objects.Event:
     regarding = objects.Key(kind="Group", name=subject) if subject else objects.Key(kind="Cluster", name=cluster.id)
+    message = concat(condition.text, ": ", condition.cause) if condition.cause else condition.text
     return objects.Event(
         type=str(manager_event_reasons.SEVERITIES[condition.reason]), reason=condition.reason, regarding=regarding,
-        node=condition.node,
-        cause=condition.cause, message=f"{condition.text}: {condition.cause}" if condition.cause else condition.text,
+        node=condition.node, cause=condition.cause, message=message, codes=encode_codes(message, condition.cause),
     )  # fmt: skip

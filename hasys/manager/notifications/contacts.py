@@ -16,6 +16,7 @@ from hasys.manager.notifications.channels.common import SendError, create_tls_co
 from hasys.manager.notifications.rules import check_time_zone, parse_minutes
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 from hasys.util.files import write_new
 
 _MAX_NAME_LENGTH, _MAX_RECIPIENTS, _MAX_ADDRESS_LENGTH = 64, 50, 2000
@@ -56,9 +57,17 @@ def restore_secrets(new: pb.Contact, old: pb.Contact | None) -> None:
     for name, secret in secret_fields(new):
         if secret.known and not secret.value:
             if name not in stored or not stored[name].value:
-                raise Refused(f"{name}: give it: none is stored")
+                raise Refused(
+                    msg("contact.secret_missing", "{field}: required, because no value is stored", field=name)
+                )
             if is_redirected:
-                raise Refused(f"{name}: give it again: the one that is stored was given for another server")
+                raise Refused(
+                    msg(
+                        "contact.secret_for_other_server",
+                        "{field}: enter it again, because the stored value is for another server",
+                        field=name,
+                    )
+                )
             secret.value = stored[name].value
         secret.known = False
 
@@ -100,9 +109,11 @@ class Vault:
 def check_contact(contact: pb.Contact) -> None:
     """Validate a contact, and fill in the displayable parts of its secret URLs. Raises ``Refused``."""
     if not contact.name.strip() or len(contact.name) > _MAX_NAME_LENGTH or not contact.name.isprintable():
-        raise Refused(f"name: give 1 to {_MAX_NAME_LENGTH} characters in one line")
+        raise Refused(
+            msg("contact.name_invalid", "name: must be one line of 1 to {limit} characters", limit=_MAX_NAME_LENGTH)
+        )
     if contact.language not in ("ko", "en"):
-        raise Refused("language: give ko or en")
+        raise Refused(msg("contact.language_invalid", "language: must be ko or en"))
     check_time_zone(contact.time_zone)
     if contact.daily:
         parse_minutes(contact.daily)
@@ -127,24 +138,40 @@ def check_contact(contact: pb.Contact) -> None:
         case "syslog":
             _check_server(contact.syslog.server, contact.syslog.port)
             if contact.syslog.protocol not in ("udp", "tcp", "tls"):
-                raise Refused("protocol: give udp, tcp or tls")
+                raise Refused(msg("contact.protocol_invalid", "protocol: must be udp, tcp or tls"))
         case "trap":
             _check_server(contact.trap.server, contact.trap.port)
         case _:
-            raise Refused("way: say how this contact is told: mail, service, webhook, syslog, trap or heartbeat")
+            raise Refused(
+                msg(
+                    "contact.channel_missing",
+                    "way: choose a channel: mail, service, webhook, syslog, trap or heartbeat",
+                )
+            )
 
 
 def _check_mail(mail: pb.Mail) -> None:
     _check_server(mail.server, mail.port)
     if mail.security not in ("starttls", "tls", "none"):
-        raise Refused("security: give starttls, tls or none")
+        raise Refused(msg("contact.security_invalid", "security: must be starttls, tls or none"))
     if mail.security == "none" and mail.user:
-        raise Refused("security: without TLS everybody on the way could read the password: give starttls or tls")
+        raise Refused(
+            msg("contact.password_without_tls", "security: the password would be sent unencrypted; use starttls or tls")
+        )
     if not 1 <= len(mail.recipients) <= _MAX_RECIPIENTS:
-        raise Refused(f"recipients: give 1 to {_MAX_RECIPIENTS}")
+        raise Refused(
+            msg("contact.recipient_count", "recipients: specify 1 to {limit} addresses", limit=_MAX_RECIPIENTS)
+        )
     for field, text in (("sender", mail.sender), *(("recipients", secret) for secret in mail.recipients)):
         if not _is_mail_address(text):
-            raise Refused(f"{field}: {text[:80]!r} is no address: write NAME@HOST, or Kim <NAME@HOST>")
+            raise Refused(
+                msg(
+                    "contact.address_invalid",
+                    "{field}: {text!r} is not a valid email address; use NAME@HOST or Kim <NAME@HOST>",
+                    field=field,
+                    text=text[:80],
+                )
+            )
 
 
 def _is_mail_address(text: str) -> bool:
@@ -159,6 +186,6 @@ def _is_mail_address(text: str) -> bool:
 
 def _check_server(server: str, port: int) -> None:
     if not server or not server.isprintable() or any(character in server for character in " /@") or len(server) > 253:
-        raise Refused("server: give its name or address alone")
+        raise Refused(msg("contact.server_invalid", "server: must be only a host name or an IP address"))
     if port > 65535:
-        raise Refused("port: give 1 to 65535, or 0 for the usual one")
+        raise Refused(msg("contact.port_invalid", "port: must be 1 to 65535, or 0 for the default port"))

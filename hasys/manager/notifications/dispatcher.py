@@ -11,6 +11,7 @@ from dataclasses import replace
 from datetime import datetime, timedelta
 from functools import partial
 
+from hasys.api.schema.prose_fields import get_prose, set_prose
 from hasys.manager.cluster_registry import WatchedCluster
 from hasys.manager.notifications.alert_conditions import ConditionMonitor
 from hasys.manager.notifications.channels import SendError, send
@@ -33,6 +34,7 @@ from hasys.manager.notifications.state import NotificationState, new_id
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Unavailable
 from hasys.model.placement_records import Phase
+from hasys.model.text import concat, msg
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as objects
 
@@ -102,7 +104,7 @@ class Dispatcher:
         try:
             self.store.add_events(cluster.id, cluster.name, events, self.clock(), cluster.clock_skew)
         except Exception:
-            log.exception("notifications: events of %s", cluster.name)
+            log.exception("notifications: cannot process the events of %s", cluster.name)
 
     async def run(self) -> None:
         """Run passes until cancelled."""
@@ -229,7 +231,7 @@ class Dispatcher:
             if decision is SendDecision.SEND:
                 sendable.append(entry)
             elif decision is SendDecision.DISCARD:
-                entry.detail = "already sent by another notifier"
+                entry.detail = msg("delivery.sent_by_other", "already sent by another notifier")
                 self.store.save_entry(entry, DROPPED, now)
         return sendable
 
@@ -239,9 +241,8 @@ class Dispatcher:
         updated.CopyFrom(incident)
         for cluster in self._clusters:
             if cluster.id == updated.cluster:
-                updated.current = current_state(
-                    updated, cluster, self.store.open_problems(updated.cluster, updated.group, updated.node)
-                )
+                problems = self.store.open_problems(updated.cluster, updated.group, updated.node)
+                set_prose(updated, current=current_state(updated, cluster, problems))
         return updated
 
     def _enqueue_daily_reports(self, now: float) -> None:
@@ -276,8 +277,8 @@ class Dispatcher:
                 for entry in entries:
                     entry.finished_recipients |= error.finished_recipients
         except Exception as error:
-            log.exception("notifications: message to %s", contact.name)
-            failure = f"the manager made a mistake: {error!r}"
+            log.exception("notifications: cannot send a message to %s", contact.name)
+            failure = msg("delivery.internal_error", "internal error in the web manager: {output!r}", output=error)
         now = self.clock()
         for entry in entries:
             if failure:
@@ -369,5 +370,5 @@ def daily_report_date(contact: pb.Contact, now: float) -> str:
 def _describe_problem(view: api.GroupView) -> str:
     """Describe why a group needs attention, or return "" if it does not."""
     if view.phase != Phase.RUNNING and not view.stopped:
-        return f"{view.phase}: {view.reason}" if view.reason else view.phase
-    return view.alone
+        return concat(view.phase, ": ", get_prose(view, "reason")) if view.reason else view.phase
+    return str(get_prose(view, "alone"))

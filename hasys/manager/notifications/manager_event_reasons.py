@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from hasys.model.event_catalog import Severity
+from hasys.model.text import msg
 
 MAJORITY_LOST, MAJORITY_RESTORED = "MajorityLost", "MajorityRestored"
 CLUSTER_UNREACHABLE, CLUSTER_REACHABLE = "ClusterSilent", "ClusterHeard"
@@ -37,9 +38,18 @@ A cluster or group has at most one alert, so each event ends the previous one.
 """
 
 ADVICE: Mapping[str, str] = {
-    MAJORITY_LOST: "Start or reconnect the missing members. If that is impossible, see 'hasys failover --help' for "
-    "a forced failover.",
-    CLUSTER_UNREACHABLE: "Check whether the servers are running, and whether the manager can reach them.",
-    MANAGER_UNREACHABLE: "Check the manager's machine. Until it is back, the fallback notifiers send the alerts.",
-    GROUP_DOWN: "Run 'hasys status' on a node to see why the group does not start.",
+    MAJORITY_LOST: msg(
+        "alert.advice_majority_lost",
+        "Start or reconnect the missing members. If that is impossible, see 'hasys failover --help' for a "
+        "forced failover.",
+    ),
+    CLUSTER_UNREACHABLE: msg(
+        "alert.advice_cluster_unreachable",
+        "Check that the servers are running and that the web manager can reach them.",
+    ),
+    MANAGER_UNREACHABLE: msg(
+        "alert.advice_manager_unreachable",
+        "Check the web manager's machine. Until it is back, the fallback notifiers send the alerts.",
+    ),
+    GROUP_DOWN: msg("alert.advice_group_down", "Run 'hasys status' on a node to see why the group does not start."),
 }

@@ -10,51 +10,22 @@ from dataclasses import dataclass
 from datetime import datetime
 from urllib.parse import quote
 
+from hasys.api.schema.prose_fields import get_prose
 from hasys.manager.notifications import manager_event_reasons
 from hasys.manager.notifications.incidents import completed_failover, leading_event, severity_rank
 from hasys.manager.notifications.recommended_actions import advice_for, fill_placeholders
 from hasys.manager.notifications.rules import get_time_zone
+from hasys.manager.translation import translate_text
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.event_catalog import Severity
 from hasys.model.log_format import one_line
-from hasys.util.i18n import korean_catalog
+from hasys.model.text import msg
 from hasys.v1 import objects_pb2 as objects
 
 MAX_SUBJECT_LENGTH, MAX_LINE_LENGTH, MAX_BRIEF_LENGTH = 100, 500, 300
 """The limits, in characters, for a subject, for a line of the body, and for the brief text of an SMS."""
 MAX_INCIDENTS, MAX_EVENTS = 20, 30
 """The limits for one message. The web interface shows all incidents and events."""
-
-_TEMPLATES = {
-    "en": {
-        "Normal": "Info", "Warning": "Warning", "Critical": "Critical", "over": "OK",
-        "cause": "Cause", "do": "What to do", "events": "What happened, {zone} time",
-        "more": "{subject}, and {count} more", "others": "and {count} more: see the page",
-        "late": "This is not new: it happened earlier and is told only now.",
-        "moved": "{group} runs on {node} after a failover", "cluster": "Cluster",
-        "sender": "Sent by the fallback notifier on {node}.",
-        "sign": "Sign of life", "earlier": "{current} (earlier: {subject})",
-        "test": "hasys: a test message", "tested": "{name} is told in this way. Nothing has happened.",
-        "daily": "hasys watches: {groups} groups, {wrong} not well",
-        "well": "hasys watches: all {groups} groups are well",
-        "alive": "This message comes each day. If it does not, the manager is off, or its way to you.",
-        "unheard": "{name} is unreachable or has no majority",
-    },
-    "ko": {
-        "Normal": "알림", "Warning": "경고", "Critical": "심각", "over": "복구",
-        "cause": "원인", "do": "조치", "events": "경과({zone} 시각)",
-        "more": "{subject} 외 {count}건", "others": "외 {count}건은 관리 페이지에서 볼 수 있습니다",
-        "late": "지난 일을 이제 알립니다.",
-        "moved": "{group} 그룹이 장애 절체되어 {node} 노드에서 실행 중입니다", "cluster": "클러스터",
-        "sender": "{node} 노드의 예비 알림 서비스가 보낸 메시지입니다.",
-        "sign": "생존 신호", "earlier": "{current} (이전: {subject})",
-        "test": "hasys 시험 메시지", "tested": "{name} 연락처에는 이렇게 알립니다. 아무 일도 일어나지 않았습니다.",
-        "daily": "hasys 감시 중: 그룹 {groups}개 중 {wrong}개에 문제가 있습니다",
-        "well": "hasys 감시 중: 그룹 {groups}개 모두 정상",
-        "alive": "이 메시지는 매일 옵니다. 오지 않으면 관리 서버나 메시지 경로에 문제가 있는 것입니다.",
-        "unheard": "{name} 클러스터에 연결할 수 없거나 과반수가 없습니다",
-    },
-}  # fmt: skip
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,7 +52,6 @@ class MessageFormatter:
         """Create a formatter. ``sender`` is the member whose fallback notifier sends, or is empty for the manager."""
         self._contact = contact
         self._sender = sender
-        self._templates = _TEMPLATES["ko" if contact.language == "ko" else "en"]
         self._zone = get_time_zone(contact.time_zone)
 
     # ------------------------------------------------------------ messages
@@ -91,22 +61,23 @@ class MessageFormatter:
         worst = max(ordered, key=_importance)
         subject = self.headline(worst)
         if len(ordered) > 1:
-            subject = self._render("more", subject=truncate(subject, MAX_SUBJECT_LENGTH - 30), count=len(ordered) - 1)
-        label = (
-            self._templates["over"]
-            if _is_recovery(worst)
-            else self._templates.get(worst.grade, self._templates["Critical"])
-        )
-        text = [self._templates["late"], ""] if any(incident.late for incident in ordered) else []
+            first, count = truncate(subject, MAX_SUBJECT_LENGTH - 30), len(ordered) - 1
+            subject = self._translate(
+                msg("notification.subject_with_more", "{subject}, and {count} more", subject=first, count=count)
+            )
+        text = []
+        if any(incident.late for incident in ordered):
+            delayed = msg("notification.delayed", "This notification is delayed: the events happened earlier.")
+            text += [self._translate(delayed), ""]
         sections = [
             self._incident_section(incident, now, alone=len(ordered) == 1) for incident in ordered[:MAX_INCIDENTS]
         ]
         text += [line for section in sections for line in (*section, "")]
         if len(ordered) > MAX_INCIDENTS:
-            text += [self._render("others", count=len(ordered) - MAX_INCIDENTS), ""]
+            text += [self._omitted_line(len(ordered) - MAX_INCIDENTS), ""]
         link = self._page_link(worst if len(ordered) == 1 else None)
         body = "\n".join((*text, *self._signature(), link)).strip() + "\n"
-        title = f"[{label}] {truncate(subject, MAX_SUBJECT_LENGTH)}"
+        title = self._translate(_title(worst, truncate(subject, MAX_SUBJECT_LENGTH)))
         brief = truncate(
             f"{title} - {worst.cluster_name}\n{self._cause(worst)}".strip(), MAX_BRIEF_LENGTH - len(link) - 1
         )
@@ -115,8 +86,15 @@ class MessageFormatter:
 
     def test_message(self, message_id: str, now: float) -> Message:
         """Format the message that a user sends to test a contact."""
-        text = self._render("tested", name=self._contact.name)
-        return self._plain_message(message_id, now, self._templates["test"], [text, *self._signature()])
+        subject = msg("notification.test_subject", "hasys: test message")
+        text = msg(
+            "notification.test_body",
+            "Notifications for {contact} arrive like this. No action is needed.",
+            contact=self._contact.name,
+        )
+        return self._plain_message(
+            message_id, now, self._translate(subject), [self._translate(text), *self._signature()]
+        )
 
     def daily_report(
         self,
@@ -131,12 +109,30 @@ class MessageFormatter:
         ``unhealthy`` holds pairs of a group name and its problem. ``unreachable`` holds cluster names.
         """
         lines = [f"{name}: {self._translate(state)}" for name, state in unhealthy]
-        outages = [self._render("unheard", name=name) for name in unreachable]
-        subject = self._render("daily" if lines else "well", groups=group_count, wrong=len(lines))
-        if outages:
-            subject = f"{subject}; {outages[0]}"
+        outages = [
+            self._translate(
+                msg("notification.daily_cluster_lost", "{cluster} is unreachable or has no majority", cluster=name)
+            )
+            for name in unreachable
+        ]
+        if lines:
+            summary = msg(
+                "notification.daily_unhealthy",
+                "hasys daily report: {count} of {total} groups unhealthy",
+                count=len(lines),
+                total=group_count,
+            )
+        else:
+            summary = msg(
+                "notification.daily_healthy", "hasys daily report: all {total} groups are healthy", total=group_count
+            )
+        subject = "; ".join((self._translate(summary), *outages[:1]))
+        footer = msg(
+            "notification.daily_footer",
+            "This message is sent every day. If it does not arrive, the web manager or this channel is down.",
+        )
         return self._plain_message(
-            message_id, now, subject, [*outages, *lines[:MAX_EVENTS], "", self._templates["alive"]]
+            message_id, now, subject, [*outages, *lines[:MAX_EVENTS], "", self._translate(footer)]
         )
 
     def _plain_message(self, message_id: str, now: float, subject: str, lines: list[str]) -> Message:
@@ -157,15 +153,28 @@ class MessageFormatter:
         """Summarize an incident in one line. An incident without events is the daily report."""
         events = incident.events
         if not events:
-            return self._templates["sign"]
+            return self._translate(msg("notification.daily_headline", "Daily report"))
         event = leading_event(incident)
         text = self._event_text(event)
         if event.reason == "GroupRunning" and completed_failover(incident) is not None:
-            text = self._render("moved", group=incident.group, node=event.node)
-        return (
-            self._render("earlier", current=self._translate(incident.current), subject=text)
-            if incident.current
-            else text
+            text = self._translate(
+                msg(
+                    "notification.failed_over",
+                    "{group} is running on {node} after a failover",
+                    group=incident.group,
+                    node=event.node,
+                )
+            )
+        if not incident.current:
+            return text
+        current = get_prose(incident, "current")
+        return self._translate(
+            msg(
+                "notification.outdated_headline",
+                "{current} (earlier: {subject})",
+                current=self._translate(current),
+                subject=text,
+            )
         )
 
     def _incident_section(self, incident: pb.Incident, now: float, *, alone: bool) -> list[str]:
@@ -176,7 +185,7 @@ class MessageFormatter:
         headline, cause = self.headline(incident), self._cause(incident)
         lines = [headline if alone else f"{self._format_time(incident.events[0], now)}  {headline}"]
         if cause and cause not in headline:
-            lines.append(f"{self._templates['cause']}: {cause}")
+            lines.append(self._translate(msg("notification.cause", "Cause: {output}", output=cause)))
         action = (
             next((text for event in _events_by_importance(incident) if (text := advice_for(event))), "")
             if problem
@@ -184,40 +193,40 @@ class MessageFormatter:
         )
         if action:
             event = next(event for event in _events_by_importance(incident) if advice_for(event) == action)
-            lines.append(f"{self._templates['do']}: {fill_placeholders(self._translate(action), event)}")
+            action = fill_placeholders(self._translate(action), event)
+            lines.append(self._translate(msg("notification.action", "What to do: {output}", output=action)))
         if not alone:
             return [truncate(line, MAX_LINE_LENGTH) for line in lines]
-        lines += ["", self._render("events", zone=self._contact.time_zone or "UTC") + ":"]
+        zone = self._contact.time_zone or "UTC"
+        lines += ["", self._translate(msg("notification.events_heading", "Events ({zone} time):", zone=zone))]
         shown = incident.events[-MAX_EVENTS:]
         omitted = incident.left_out + len(incident.events) - len(shown)
         lines += [f"{self._format_time(event, now)}  {self._event_text(event)}" for event in shown]
         if omitted:
-            lines.append(self._render("others", count=omitted))
-        lines += ["", f"{self._templates['cluster']}: {incident.cluster_name}"]
+            lines.append(self._omitted_line(omitted))
+        lines += ["", self._translate(msg("notification.cluster", "Cluster: {cluster}", cluster=incident.cluster_name))]
         return [truncate(line, MAX_LINE_LENGTH) for line in lines]
 
     def _signature(self) -> list[str]:
-        return [self._render("sender", node=self._sender)] if self._sender else []
+        text = msg("notification.sent_by_notifier", "Sent by the fallback notifier on {node}.", node=self._sender)
+        return [self._translate(text)] if self._sender else []
+
+    def _omitted_line(self, count: int) -> str:
+        return self._translate(msg("notification.omitted", "and {count} more; see the web manager", count=count))
 
     def _cause(self, incident: pb.Incident) -> str:
         """Return the cause of the incident, or "" if there is none."""
         if (leading := leading_event(incident)).reason in manager_event_reasons.SEVERITIES:
-            return self._translate(leading.cause)
+            return self._translate(get_prose(leading, "cause"))
         problem = _first_problem(incident)
-        return "" if problem is None else self._translate(problem.cause) or self._event_text(problem)
+        return "" if problem is None else self._translate(get_prose(problem, "cause")) or self._event_text(problem)
 
     def _event_text(self, event: objects.Event) -> str:
-        return self._translate(event.message) or event.reason
+        return self._translate(get_prose(event, "message")) or event.reason
 
     def _translate(self, text: str) -> str:
-        """Translate a text of hasys for the contact, and reduce it to one line whatever users or programs put into
-        it.
-        """
-        return one_line(korean_catalog().translate(text) if self._contact.language == "ko" else text)
-
-    def _render(self, template: str, **values: object) -> str:
-        """Fill in the named template. Each value is reduced to one line."""
-        return self._templates[template].format(**{name: one_line(str(value)) for name, value in values.items()})
+        """Translate a message for the contact, and reduce it to one line whatever users or programs put into it."""
+        return one_line(translate_text(text, self._contact.language))
 
     def _format_time(self, event: objects.Event, now: float) -> str:
         time = datetime.fromtimestamp(event.time.ToNanoseconds() / 1e9, self._zone)
@@ -234,6 +243,17 @@ class MessageFormatter:
 
 def truncate(text: str, limit: int) -> str:
     return text if len(text) <= limit else text[: max(0, limit - 1)].rstrip() + "…"
+
+
+def _title(incident: pb.Incident, subject: str) -> str:
+    """Prefix the subject with the incident's severity. An unknown severity counts as critical."""
+    if _is_recovery(incident):
+        return msg("notification.title_recovery", "[OK] {subject}", subject=subject)
+    if incident.grade == Severity.NORMAL:
+        return msg("notification.title_info", "[Info] {subject}", subject=subject)
+    if incident.grade == Severity.WARNING:
+        return msg("notification.title_warning", "[Warning] {subject}", subject=subject)
+    return msg("notification.title_critical", "[Critical] {subject}", subject=subject)
 
 
 def _chronological_key(incident: pb.Incident) -> tuple[int, int]:

@@ -10,6 +10,7 @@ from hasys.manager.notifications.incidents import merge_incidents
 from hasys.manager.notifications.rules import is_rule_active, is_silenced, rule_matches
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.event_catalog import Severity
+from hasys.model.text import msg
 
 INITIAL_BACKOFF_SECONDS, MAX_BACKOFF_SECONDS = 30.0, 900.0
 """The limits of the exponential backoff after a failed delivery."""
@@ -129,15 +130,15 @@ def _drop_reason(entry: OutboxEntry, contacts: Mapping[str, pb.Contact], rules: 
     """Return why the entry should be dropped, or "" if it should not."""
     contact = contacts.get(entry.contact)
     if contact is None or contact.off:
-        return "the contact was deleted or switched off"
+        return msg("delivery.contact_disabled", "the contact was deleted or disabled")
     if entry.incident.events and not any(_rule_applies(rule, entry) for rule in rules):
-        return "no rule tells it any more"
+        return msg("delivery.no_matching_rule", "no notification rule matches any more")
     if (
         entry.was_silenced
         and entry.incident.over
         and any(event.type != Severity.NORMAL for event in entry.incident.events)
     ):
-        return "it was over before the silence was"
+        return msg("delivery.resolved_while_silenced", "resolved before the silence ended")
     return ""
 
 
@@ -152,7 +153,11 @@ def _hold_reason(
         return ""
     if contact.WhichOneof("way") not in MACHINE_CHANNELS and is_silenced(silences, entry.incident, now):
         return SILENCED
-    return "" if _is_within_hours(entry, rules, now) else "waits for the hours of its rule"
+    return (
+        ""
+        if _is_within_hours(entry, rules, now)
+        else msg("delivery.outside_rule_hours", "waiting for the time window of its rule")
+    )
 
 
 def _rule_applies(rule: pb.Rule, entry: OutboxEntry) -> bool:

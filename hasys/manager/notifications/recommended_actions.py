@@ -4,14 +4,15 @@ from __future__ import annotations
 
 from hasys.manager.history.search_terms import event_group
 from hasys.manager.notifications import manager_event_reasons
-from hasys.model.event_catalog import CATALOG
+from hasys.model.event_catalog import CATALOG, format_advice
 from hasys.v1 import objects_pb2 as objects
 
 
 def advice_for(event: objects.Event) -> str:
     """Return the recommended action in English, with placeholders for names, or "" if no action is needed."""
-    reason = CATALOG.get(event.reason)
-    return reason.advice if reason is not None else manager_event_reasons.ADVICE.get(event.reason, "")
+    if event.reason in CATALOG:
+        return format_advice(event.reason)
+    return manager_event_reasons.ADVICE.get(event.reason, "")
 
 
 def fill_placeholders(text: str, event: objects.Event) -> str:

@@ -13,6 +13,7 @@ from zoneinfo import ZoneInfo
 from hasys.manager.notifications.incidents import severity_rank
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 
 DAYS_PER_WEEK = 7
 
@@ -82,7 +83,13 @@ def get_time_zone(name: str) -> tzinfo:
 def check_time_zone(name: str) -> None:
     """Raise ``Refused`` if this machine does not know the time zone. An empty name is valid."""
     if name and get_time_zone(name) is UTC:
-        raise Refused(f"time zone {name[:64]!r} is not known here: write it like Asia/Seoul")
+        raise Refused(
+            msg(
+                "notification_rule.time_zone_unknown",
+                "unknown time zone {text!r}; use a name such as Asia/Seoul",
+                text=name[:64],
+            )
+        )
 
 
 def parse_minutes(text: str) -> int:
@@ -92,21 +99,29 @@ def parse_minutes(text: str) -> int:
         total = int(hour) * 60 + int(minute)
         if total <= 24 * 60 and int(minute) < 60:
             return total
-    raise Refused(f"{text[:16]!r} is no time: write it like 08:00")
+    raise Refused(
+        msg("notification_rule.time_invalid", "{text!r} is not a valid time; use a time such as 08:00", text=text[:16])
+    )
 
 
 def check_rule(rule: pb.Rule) -> None:
     """Raise ``Refused`` if the rule is invalid."""
     if not rule.contacts:
-        raise Refused("contacts: name somebody who is told")
+        raise Refused(msg("notification_rule.contacts_missing", "contacts: specify at least one contact"))
     if rule.grade not in ("Normal", "Warning", "Critical"):
-        raise Refused("grade: give Normal, Warning or Critical")
+        raise Refused(msg("notification_rule.severity_invalid", "grade: must be Normal, Warning or Critical"))
     if invalid := [label for label in rule.labels if "=" not in label]:
-        raise Refused(f"labels: {invalid[0][:64]!r}: write KEY=VALUE")
+        raise Refused(
+            msg(
+                "notification_rule.label_invalid", "labels: {text!r} must have the form KEY=VALUE", text=invalid[0][:64]
+            )
+        )
     if rule.HasField("hours"):
         check_time_zone(rule.hours.time_zone)
         begin, end = parse_minutes(rule.hours.begin or "00:00"), parse_minutes(rule.hours.end or "24:00")
         if begin == end:
-            raise Refused("hours: begin and end are the same: leave both out for the whole day")
+            raise Refused(
+                msg("notification_rule.hours_empty", "hours: begin and end are equal; omit both for the whole day")
+            )
         if any(not 1 <= day <= DAYS_PER_WEEK for day in rule.hours.days):
-            raise Refused("hours: days are 1 (Monday) to 7 (Sunday)")
+            raise Refused(msg("notification_rule.days_invalid", "hours: days must be 1 (Monday) to 7 (Sunday)"))

@@ -11,9 +11,10 @@ from hasys.manager.notifications.incidents import PROBLEM_REASONS, leading_event
 from hasys.manager.outages.tracker import is_serving
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.event_catalog import Severity
+from hasys.model.text import msg
 from hasys.v1 import objects_pb2 as objects
 
-RESOLVED = "resolved"
+RESOLVED = msg("alert.resolved", "resolved")
 _RUNNING_REASONS = (
     "GroupRunning", "GroupDegraded", "RedundancyLost", "RedundancyBack", "OathAdopted", "MoveTurnedBack",
     manager_event_reasons.GROUP_RECOVERED,

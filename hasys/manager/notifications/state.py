@@ -9,6 +9,7 @@ from dataclasses import dataclass, fields
 
 import sqlalchemy as sa
 
+from hasys.api.schema.prose_fields import get_prose, set_prose
 from hasys.manager.database import Database
 from hasys.manager.database.tables import CONTACTS, DELIVERIES, EVENT_CURSORS, OPEN_INCIDENTS, RULES, SILENCES
 from hasys.manager.notifications.contacts import Vault, without_secrets
@@ -19,6 +20,7 @@ from hasys.manager.notifications.state_writer import StateWriter
 from hasys.manager.services.login import timestamp_from_seconds
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.event_catalog import Severity
+from hasys.model.text import encode_codes
 from hasys.v1 import objects_pb2 as objects
 
 _NO_EVENT_YET = 2**62
@@ -97,7 +99,8 @@ class NotificationState:
             self.outbox.entries[delivery.id] = OutboxEntry(
                 delivery.id, str(row["contact"]), delivery.created.ToNanoseconds() / 1e9,
                 pb.Incident.FromString(_as_bytes(row["incident"])), bool(row["hushed"]), delivery.attempts,
-                row["tried"], delivery.next.ToNanoseconds() / 1e9, delivery.answer,  # type: ignore[arg-type]
+                row["tried"], delivery.next.ToNanoseconds() / 1e9,  # type: ignore[arg-type]
+                get_prose(delivery, "answer"),
                 finished_recipients=frozenset(delivery.finished),
             )  # fmt: skip
 
@@ -105,7 +108,7 @@ class NotificationState:
     def put_contact(self, contact: pb.Contact) -> None:
         self.contacts[contact.id] = contact
         body = without_secrets(contact)
-        body.ClearField("trouble")
+        set_prose(body, trouble="")
         alive = self.last_daily.setdefault(contact.id, "")
         self._writer.put(
             CONTACTS,
@@ -216,6 +219,7 @@ class NotificationState:
             id=entry.id, contact=contact.name if contact else "", created=timestamp_from_seconds(entry.created),
             state=state, subject=subject, grade=entry.incident.grade, attempts=entry.attempts, answer=entry.detail,
             cluster=entry.incident.cluster, group=entry.incident.group, finished=sorted(entry.finished_recipients),
+            codes=encode_codes(entry.detail),
             next=timestamp_from_seconds(entry.next_attempt) if entry.next_attempt else None,
             ended=timestamp_from_seconds(ended) if ended is not None else None,
         )  # fmt: skip

@@ -14,6 +14,7 @@ from hasys.manager.notifier.registry import NotifierEntry, NotifierRegistry, der
 from hasys.manager.notifier.sender_selection import Coordinator
 from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.v1 import manager_pb2 as pb
+from hasys.model.text import msg
 
 _CONTACT_RECORD_SECONDS = 30.0
 """The minimum interval between two updates of a notifier's last contact time."""
@@ -41,7 +42,11 @@ class Notifiers:
         sync_request = None if entry is None else unseal(entry.key, request.content, pb.SyncRequest)
         if entry is None or sync_request is None:
             raise Denied(
-                "the manager does not know this notifier: invite it again with 'hasys manager notifier invite'"
+                msg(
+                    "fallback_notifier.not_registered",
+                    "this notifier is not registered with the web manager; invite it again with 'hasys manager "
+                    "notifier invite'",
+                )
             )
         response = pb.SyncResponse(reply_to=sync_request.nonce)
         cluster = next((item for item in self._clusters if item.id == entry.cluster), None)

@@ -12,10 +12,12 @@ from urllib.parse import urlsplit
 
 from google.protobuf.message import DecodeError
 
+from hasys.api.schema.prose_fields import get_prose
 from hasys.manager.notifier.protocol import MAX_RESPONSE_BYTES, Invitation, seal, unseal
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Unavailable
 from hasys.model.log_format import one_line
+from hasys.model.text import concat, msg
 
 TIMEOUT_SECONDS = 3.0
 """The timeout for one exchange."""
@@ -37,14 +39,21 @@ def sync_with_manager(invitation: Invitation, state: pb.SenderState) -> pb.SyncR
             with connection.getresponse() as response:
                 body = response.read(MAX_RESPONSE_BYTES)
         if response.status != 200:
-            is_refusal = response.getheader("Content-Type") == "application/protobuf"
-            reason = one_line(pb.Refusal.FromString(body).message)[:200] if is_refusal else f"HTTP {response.status}"
-            raise Unavailable(f"{invitation.url}: {reason}")
+            reason = f"HTTP {response.status}"
+            if response.getheader("Content-Type") == "application/protobuf":
+                reason = one_line(get_prose(pb.Refusal.FromString(body), "message"))[:200]
+            raise Unavailable(concat(invitation.url, ": ", reason))
         reply = unseal(invitation.key, pb.Sealed.FromString(body).content, pb.SyncResponse)
     except (OSError, ValueError, http.client.HTTPException, DecodeError) as error:
         raise Unavailable(f"{invitation.url}: {getattr(error, 'strerror', None) or error}") from None
     if reply is None or reply.reply_to != nonce:
-        raise Unavailable(f"{invitation.url}: the answer is not from the manager that invited this notifier")
+        raise Unavailable(
+            msg(
+                "fallback_notifier.wrong_manager",
+                "{url}: the response is not from the web manager that invited this notifier",
+                url=invitation.url,
+            )
+        )
     return reply
 
 

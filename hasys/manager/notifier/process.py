@@ -29,6 +29,7 @@ from hasys.manager.notifier.protocol import Invitation, ca_digest, parse_token
 from hasys.manager.notifier.sender_selection import Coordinator
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Refused, Unavailable
+from hasys.model.text import encode_codes, msg
 from hasys.util.files import replace_file, write_new
 from hasys.v1 import objects_pb2 as objects
 
@@ -46,14 +47,26 @@ async def join(directory: Path, notifier_token: str, cluster_token: str) -> Invi
     """Set up a new notifier. Nothing is stored unless both the manager and the cluster accept it."""
     invitation, data_dir = parse_token(notifier_token), DataDirectory(directory)
     if (directory / _TOKEN_FILE).exists():
-        raise Refused(f"{directory} already holds a notifier: stop it and remove this directory first")
+        raise Refused(
+            msg(
+                "fallback_notifier.directory_in_use",
+                "{directory} already contains a notifier; stop it and remove this directory first",
+                directory=directory,
+            )
+        )
     await run_in_thread(partial(peers.sync_with_manager, invitation, pb.SenderState(name=invitation.name)))
     await asyncio.to_thread(directory.mkdir, mode=0o700, parents=True, exist_ok=True)
     data_dir.create()
     cluster_dir = await join_manager(cluster_token, data_dir.clusters / invitation.cluster)
     if ca_digest(cluster_dir / "ca.crt") != invitation.authority:
         shutil.rmtree(cluster_dir)
-        raise Refused(f"the two tokens are for different clusters: create the cluster token on {invitation.cluster}")
+        raise Refused(
+            msg(
+                "fallback_notifier.token_mismatch",
+                "the two tokens are for different clusters; create the cluster token on {cluster}",
+                cluster=invitation.cluster,
+            )
+        )
     write_new(directory / _TOKEN_FILE, invitation.token())
     return invitation
 
@@ -62,7 +75,12 @@ def read_invitation(directory: Path) -> Invitation:
     try:
         return parse_token((directory / _TOKEN_FILE).read_text("ascii"))
     except FileNotFoundError:
-        raise Refused("no notifier is set up here: run 'hasys manager notifier join' first, or give --data") from None
+        raise Refused(
+            msg(
+                "fallback_notifier.not_set_up",
+                "no notifier is set up here; run 'hasys manager notifier join' first, or specify --data",
+            )
+        ) from None
 
 
 @asynccontextmanager
@@ -155,21 +173,34 @@ class FallbackNotifier:
         if response.HasField("settings"):
             self._apply_settings(response.settings)
         if not response.state.working:
-            self.on_failure("it answers, but does not send alerts for this cluster")
+            self.on_failure(
+                msg(
+                    "fallback_notifier.manager_not_sending",
+                    "the web manager responds but is not sending alerts for this cluster",
+                )
+            )
             return
         self._manager_seen = self._monotonic()
         self.coordinator.update_sender(response.state, requested_at)
         if self._is_manager_reported():
             self._report_manager(
                 manager_event_reasons.MANAGER_REACHABLE,
-                f"the web manager is reachable again from {self._invitation.name}",
+                msg(
+                    "alert.manager_reachable",
+                    "the web manager is reachable again from {node}",
+                    node=self._invitation.name,
+                ),
             )
 
     def on_failure(self, reason: str) -> None:
         if self._monotonic() - self._manager_seen >= MANAGER_TIMEOUT_SECONDS and not self._is_manager_reported():
             self._report_manager(
                 manager_event_reasons.MANAGER_UNREACHABLE,
-                f"the web manager is unreachable from {self._invitation.name}",
+                msg(
+                    "alert.manager_unreachable",
+                    "the web manager is unreachable from {node}",
+                    node=self._invitation.name,
+                ),
                 reason,
             )
 
@@ -182,6 +213,7 @@ class FallbackNotifier:
         event = objects.Event(
             type=str(manager_event_reasons.SEVERITIES[reason]), reason=reason, message=message, cause=cause,
             node=manager_event_reasons.MANAGER_SUBJECT, regarding=objects.Key(kind="Manager", name="manager"),
+            codes=encode_codes(message, cause),
         )  # fmt: skip
         now = self._dispatcher.clock()
         event.time.FromNanoseconds(int((now + self._cluster.clock_skew) * 1e9))

@@ -18,6 +18,7 @@ from google.protobuf.message import DecodeError, Message
 
 from hasys.config import DNS_LABEL
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 
 _Message = TypeVar("_Message", bound=Message)
 _INVITATION_PREFIX = "hasys-notifier."
@@ -54,7 +55,12 @@ def parse_token(token: str) -> Invitation:
             return invitation
     except (ValueError, TypeError):
         pass
-    raise Refused("the notifier token is not valid: copy the whole line that 'hasys manager notifier invite' printed")
+    raise Refused(
+        msg(
+            "fallback_notifier.token_invalid",
+            "the notifier token is not valid; copy the whole line that 'hasys manager notifier invite' printed",
+        )
+    )
 
 
 def ca_digest(certificate: Path) -> str:

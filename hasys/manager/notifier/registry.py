@@ -15,6 +15,7 @@ from hasys.config import DNS_LABEL
 from hasys.manager.data_directory import DataDirectory
 from hasys.manager.notifier.protocol import Invitation, ca_digest
 from hasys.model.errors import NotFound, Refused
+from hasys.model.text import msg
 from hasys.util.files import replace_file
 
 
@@ -47,7 +48,13 @@ class NotifierRegistry:
     def invite(self, name: str, cluster: str, url: str, port: int) -> Invitation:
         """Add a notifier, or give it a new key. Empty values select the only cluster and the manager's own URL."""
         if not DNS_LABEL.fullmatch(name):
-            raise Refused(f"{name!r} is not a member name: give the name that 'hasys status' shows")
+            raise Refused(
+                msg(
+                    "fallback_notifier.name_invalid",
+                    "{name!r} is not a valid member name; use the name that 'hasys status' shows",
+                    name=name,
+                )
+            )
         cluster = self._resolve_cluster(cluster)
         url = url or self._data_dir.url_file.read_text("utf-8").strip()
         entry = NotifierEntry(name, cluster, Fernet.generate_key().decode(), port)
@@ -62,9 +69,21 @@ class NotifierRegistry:
             if entry.name == name and cluster in ("", entry.cluster) and not entry.revoked
         ]
         if not matches:
-            raise NotFound(f"there is no notifier {name!r}: 'hasys manager notifier list' shows them")
+            raise NotFound(
+                msg(
+                    "fallback_notifier.not_found",
+                    "notifier {name!r} does not exist; see 'hasys manager notifier list'",
+                    name=name,
+                )
+            )
         if len(matches) > 1:
-            raise Refused(f"several clusters have a notifier {name!r}: choose one with --cluster")
+            raise Refused(
+                msg(
+                    "fallback_notifier.ambiguous",
+                    "several clusters have a notifier {name!r}; choose one with --cluster",
+                    name=name,
+                )
+            )
         self._write(replace(matches[0], revoked=True))
 
     def record_contact(self, entry: NotifierEntry) -> None:
@@ -81,10 +100,21 @@ class NotifierRegistry:
     def _resolve_cluster(self, requested: str) -> str:
         cluster_ids = sorted(path.parent.name for path in self._data_dir.clusters.glob("[!.]*/client.yaml"))
         if not cluster_ids or not self._data_dir.url_file.exists():
-            raise Refused("this manager follows no cluster yet: start it and add the cluster first")
+            raise Refused(
+                msg(
+                    "fallback_notifier.no_cluster",
+                    "this web manager has no cluster yet; start it and add the cluster first",
+                )
+            )
         if requested in cluster_ids or (not requested and len(cluster_ids) == 1):
             return requested or cluster_ids[0]
-        raise Refused(f"choose the cluster with --cluster: {', '.join(cluster_ids)}")
+        raise Refused(
+            msg(
+                "fallback_notifier.cluster_required",
+                "choose the cluster with --cluster: {names}",
+                names=", ".join(cluster_ids),
+            )
+        )
 
     def _write(self, entry: NotifierEntry) -> None:
         self._directory.mkdir(mode=0o700, exist_ok=True)

@@ -14,8 +14,10 @@ import grpc
 
 from hasys.api.client import Client
 from hasys.api.client.connection import ServerConnection, await_response
+from hasys.api.schema.prose_fields import set_prose
 from hasys.model.errors import HasysError
 from hasys.model.placement_records import Phase
+from hasys.model.text import msg
 from hasys.v1 import api_pb2 as api
 
 PROBE_INTERVAL_SECONDS = 0.4
@@ -61,12 +63,19 @@ def merge_responses(responses: Mapping[str, api.StatusResponse]) -> api.StatusRe
         if (view := held.get(group.name)) is not None:
             group.held_by, group.forced = view.held_by, view.forced
             group.active, group.phase = view.held_by, Phase.DEGRADED.value
-            group.reason = describe_held(group.name, view.held_by, forced=view.forced)
+            set_prose(group, reason=describe_held(group.name, view.held_by, forced=view.forced))
     return merged
 
 
 def describe_held(group: str, node: str, *, forced: bool) -> str:
     """Describe a group that serves although there is no majority."""
     if forced:
-        return f"{group} runs on {node} without a majority after a forced failover"
-    return f"{group} runs on {node} without a majority"
+        return msg(
+            "alert.group_forced_without_majority",
+            "{group} is running on {node} without a majority after a forced failover",
+            group=group,
+            node=node,
+        )
+    return msg(
+        "alert.group_without_majority", "{group} is running on {node} without a majority", group=group, node=node
+    )

@@ -19,7 +19,9 @@ import json
 from dataclasses import asdict, dataclass, field
 from enum import StrEnum
 
+from hasys.api.schema.prose_fields import get_prose
 from hasys.model.placement_records import Phase
+from hasys.model.text import msg
 from hasys.v1 import api_pb2 as api
 
 STATUS_TIMEOUT_SECONDS = 2.5
@@ -36,8 +38,8 @@ _HALF_SAMPLE_MICROS = 500_000
 """Half the interval between two status samples. The midpoint is the best estimate for the time of a failure."""
 SERVING_PHASES = (Phase.RUNNING, Phase.DEGRADED)
 
-NO_MAJORITY = "the cluster has no majority"
-UNREACHABLE = "the cluster is unreachable"
+NO_MAJORITY = msg("availability.no_majority", "the cluster has no majority")
+UNREACHABLE = msg("availability.cluster_unreachable", "the cluster is unreachable")
 NOT_OBSERVED = "the manager did not observe the cluster"
 
 
@@ -362,9 +364,8 @@ class OutageTracker:
             self._settling_since.pop(name, None)
             group.restarting = group.restarting or view.phase not in SERVING_PHASES
             if not is_serving(view):
-                self._enter_state(
-                    group, GroupState.DOWN, self._to_cluster_micros(self._now), view.reason or NO_MAJORITY
-                )
+                cause = get_prose(view, "reason") or NO_MAJORITY
+                self._enter_state(group, GroupState.DOWN, self._to_cluster_micros(self._now), cause)
         elif (
             view.epoch != group.epoch
             or group.restarting

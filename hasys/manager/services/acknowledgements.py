@@ -16,6 +16,7 @@ from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import NotFound, Refused
 from hasys.model.event_catalog import Severity
+from hasys.model.text import msg
 
 _MAX_COMMENT_LENGTH = 200
 
@@ -37,14 +38,24 @@ class Acknowledgements:
     async def put(self, request: pb.AcknowledgeRequest, requester: Requester) -> pb.Acknowledgement:
         """Acknowledge an event. Raises ``Denied``, ``NotFound`` or ``Refused``."""
         if len(request.word) > _MAX_COMMENT_LENGTH or not request.word.isprintable():
-            raise Refused(f"word: give one line of at most {_MAX_COMMENT_LENGTH} characters")
+            raise Refused(
+                msg(
+                    "acknowledgement.comment_invalid",
+                    "word: the comment must be one line of at most {limit} characters",
+                    limit=_MAX_COMMENT_LENGTH,
+                )
+            )
         cluster = self._clusters.find(request.cluster)
         stored = await self._find_event(cluster, request, requester)
         name, groups = stored.event.metadata.name, _affected_groups(cluster, stored, requester)
         acknowledgement = await self._store.put(
             stored.id, name, requester.name, request.word.strip(), cluster.id, groups
         )
-        await self._accounts.audit(requester.name, f"acknowledged {stored.event.message[:100]!r}", requester.address)
+        await self._accounts.audit(
+            requester.name,
+            msg("audit.acknowledged", "acknowledged {text!r}", text=stored.event.message[:100]),
+            requester.address,
+        )
         return acknowledgement
 
     async def delete(self, request: pb.AcknowledgeRequest, requester: Requester) -> pb.Acknowledgement:
@@ -53,7 +64,13 @@ class Acknowledgements:
         stored = await self._find_event(cluster, request, requester)
         await self._store.delete(stored.id, cluster.id)
         await self._accounts.audit(
-            requester.name, f"took back: acknowledged {stored.event.message[:100]!r}", requester.address
+            requester.name,
+            msg(
+                "audit.acknowledgement_withdrawn",
+                "withdrew the acknowledgement of {text!r}",
+                text=stored.event.message[:100],
+            ),
+            requester.address,
         )
         return pb.Acknowledgement()
 
@@ -79,10 +96,21 @@ class Acknowledgements:
             stored = newest[0] if newest else None
         if not _can_operate(cluster, requester, group):
             raise Denied(
-                f"{requester.name} may not acknowledge that: it is for those who may operate {group or 'groups'}"
+                msg(
+                    "acknowledgement.denied_for_group",
+                    "{user} may not acknowledge this event; the Operator role for {group} is required",
+                    user=requester.name,
+                    group=group,
+                )
+                if group
+                else msg(
+                    "acknowledgement.denied",
+                    "{user} may not acknowledge this event; the Operator role is required",
+                    user=requester.name,
+                )
             )
         if stored is None:
-            raise NotFound("there is no such event: nothing to acknowledge")
+            raise NotFound(msg("acknowledgement.event_not_found", "the event to acknowledge was not found"))
         return stored
 
 

@@ -7,6 +7,7 @@ from hasys.manager.cluster_registry import ClusterRegistry
 from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Refused
+from hasys.model.text import encode_codes, msg
 
 
 class Clusters:
@@ -19,7 +20,11 @@ class Clusters:
     async def list(self, request: pb.ListClustersRequest, requester: Requester) -> pb.ListClustersResponse:
         entries = [
             pb.ClusterEntry(
-                id=cluster.id, name=cluster.name, servers=cluster.client.context.servers, trouble=cluster.error
+                id=cluster.id,
+                name=cluster.name,
+                servers=cluster.client.context.servers,
+                trouble=cluster.error,
+                codes=encode_codes(cluster.error),
             )
             for cluster in self._clusters
         ]
@@ -31,14 +36,27 @@ class Clusters:
         """
         token = request.token.strip().removeprefix("hasys manager join")
         if not token.strip():
-            raise Refused("paste the token that 'hasys manager invite' prints on a node of the cluster")
+            raise Refused(
+                msg(
+                    "manager_api.cluster_token_missing",
+                    "paste the token that 'hasys manager invite' prints on a node of the cluster",
+                )
+            )
         joined = await self._clusters.join(token)
-        await self._accounts.audit(requester.name, f"added the cluster {joined.name}", requester.address)
+        await self._accounts.audit(
+            requester.name,
+            msg("audit.cluster_added", "added the cluster {cluster}", cluster=joined.name),
+            requester.address,
+        )
         return await self.list(pb.ListClustersRequest(), requester)
 
     async def remove(self, request: pb.RemoveClusterRequest, requester: Requester) -> pb.ListClustersResponse:
         """Stop watching a cluster. The cluster keeps running, and accepts this manager until it is revoked there."""
         name = self._clusters.find(request.id).name
         await self._clusters.remove(request.id)
-        await self._accounts.audit(requester.name, f"removed the cluster {name}", requester.address)
+        await self._accounts.audit(
+            requester.name,
+            msg("audit.cluster_removed", "removed the cluster {cluster}", cluster=name),
+            requester.address,
+        )
         return await self.list(pb.ListClustersRequest(), requester)

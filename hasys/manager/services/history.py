@@ -28,6 +28,7 @@ from hasys.manager.redaction import Redactor
 from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.event_catalog import Severity
+from hasys.model.text import encode_codes, msg
 
 DEFAULT_PAGE_SIZE, MAX_PAGE_SIZE = 100, 1_000
 """The number of events in one response."""
@@ -76,10 +77,11 @@ class Past:
         response = pb.EventsResponse(after=str(results[limit - 1].id) if len(results) > limit else "")
         move_names = assign_moves(results[:limit])
         for stored in results[:limit]:
+            advice = advice_for(stored.event)
             response.events.add(
                 cluster=stored.cluster, event=stored.event, gap=stored.gap_start is not None,
                 move=move_names.get(stored.id, ""),
-                advice=advice_for(stored.event), acknowledged=self._get_acknowledgement(stored.id),
+                advice=advice, codes=encode_codes(advice), acknowledged=self._get_acknowledgement(stored.id),
             )  # fmt: skip
         if request.counts:
             response.bars.extend(await self._histogram(search, span))
@@ -110,7 +112,9 @@ class Past:
     async def export(self, request: pb.ExportRequest, requester: Requester) -> pb.File:
         """Return the matching events as a file."""
         if request.format not in MEDIA_TYPES:
-            raise Invalid((), f"format: give {', '.join(MEDIA_TYPES)}")
+            raise Invalid(
+                (), msg("event_history.format_invalid", "format: must be one of {names}", names=", ".join(MEDIA_TYPES))
+            )
         time_zone = _parse_time_zone(request.time_zone)
         search, span = self._build_search(request.search, requester)
         results = self._redact(await self._events.find(search, span, MAX_EXPORTED_EVENTS), requester)
@@ -173,7 +177,11 @@ class Past:
     async def keep(self, request: pb.KeepRequest, requester: Requester) -> pb.KeptResponse:
         """Set the retention period."""
         await self._retention.set_days(request.days)
-        await self._accounts.audit(requester.name, f"events are kept for {request.days} days", requester.address)
+        await self._accounts.audit(
+            requester.name,
+            msg("audit.retention_set", "set the event retention period to {days} days", days=request.days),
+            requester.address,
+        )
         return await self.kept(pb.KeptRequest(), requester)
 
     # ------------------------------------------------------------ authorization
@@ -250,7 +258,7 @@ def _parse_month(text: str, time_zone: tzinfo) -> TimeSpan:
     """Return the span of a month such as ``2026-12`` in the given time zone. Raises ``Invalid``."""
     match = _MONTH_PATTERN.fullmatch(text)
     if match is None:
-        raise Invalid((), "month: write it like 2026-12")
+        raise Invalid((), msg("availability.month_invalid", "month: must have the form 2026-12"))
     year, month = int(match[1]), int(match[2])
     bounds = (
         datetime(year, month, 1, tzinfo=time_zone),
@@ -262,5 +270,5 @@ def _parse_month(text: str, time_zone: tzinfo) -> TimeSpan:
 def _parse_cursor(after: str) -> int:
     """Return the event ID below which the next page starts. Raises ``Invalid``."""
     if after and not (after.isascii() and after.isdecimal() and len(after) < 19):
-        raise Invalid((), "after: give what the last answer had there")
+        raise Invalid((), msg("event_history.cursor_invalid", "after: must be the cursor from the previous response"))
     return int(after) if after else ALL_TIME.end

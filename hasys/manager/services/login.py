@@ -15,6 +15,7 @@ from hasys.manager.auth.sso import SingleSignOn
 from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 
 _LANGUAGES, _THEMES = ("", "ko", "en"), ("", "light", "dark")
 
@@ -71,7 +72,9 @@ class Door:
             return await self._start_session(await self._accounts.find(self._guest_user), requester)
         user = await self._accounts.redeem_link(request.token, request.name, request.password)
         await self._sessions.revoke(user.name)
-        await self._accounts.audit(user.name, "set a password by a link", requester.address)
+        await self._accounts.audit(
+            user.name, msg("audit.password_set_by_link", "set a password with a one-time link"), requester.address
+        )
         return await self._start_session(user, requester)
 
     async def sign_on(self, request: pb.SignOnRequest, requester: Requester) -> pb.SignOnResponse:
@@ -82,7 +85,11 @@ class Door:
     async def signed(self, request: pb.SignedRequest, requester: Requester) -> pb.Visitor:
         """Complete an OpenID Connect login with the code that the provider returned."""
         if request.error:
-            raise Denied(f"the other login refused: {request.error[:200]}")
+            raise Denied(
+                msg(
+                    "sso.login_refused", "the identity provider refused the login: {output}", output=request.error[:200]
+                )
+            )
         identity = await self._sign_on.provider().finish_login(request.state, request.kept, request.code)
         user = await self._accounts.admit_external(identity)
         self._sign_on.warnings.pop(user.name, None)
@@ -126,7 +133,13 @@ class Own:
     async def set(self, request: pb.Preferences, requester: Requester) -> pb.Visitor:
         """Store the user's preferences."""
         if request.language not in _LANGUAGES or request.theme not in _THEMES or len(request.time_zone) > 64:
-            raise Refused("language: ko or en; theme: light or dark; empty: as the browser has it")
+            raise Refused(
+                msg(
+                    "account.preferences_invalid",
+                    "language must be ko or en, and theme must be light or dark; leave them empty to use the "
+                    "browser's settings",
+                )
+            )
         await self._accounts.set_preferences(requester.name, request.language, request.theme, request.time_zone)
         return visitor_message(await self._accounts.find(requester.name), requester.session)
 

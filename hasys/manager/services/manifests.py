@@ -6,8 +6,9 @@ import asyncio
 import json
 from collections.abc import Iterable
 
-from hasys.api.schema.kinds import copy_object, kind_of, unwrap
+from hasys.api.schema.kinds import Ref, copy_object, kind_of, unwrap
 from hasys.api.schema.manifest import InvalidManifest, load
+from hasys.api.schema.prose_fields import set_prose
 from hasys.api.schema.render import dump_yaml, to_json
 from hasys.api.schema.validation import check_object
 from hasys.importing import hasys_v5, keepalived
@@ -15,6 +16,7 @@ from hasys.importing.result import MAX_INPUT_CHARS, ImportResult, node_fault
 from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Refused
+from hasys.model.text import encode_codes, msg
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as objects
 
@@ -33,22 +35,28 @@ class Manifests:
     async def write(self, request: pb.WriteRequest, requester: Requester) -> pb.Manifest:
         """Render objects as YAML and JSON. Raises ``Refused`` if an object has no kind."""
         if any(kind_of(obj) is None for obj in request.objects):
-            raise Refused("an object has no kind")
+            raise Refused(msg("manager_api.object_without_kind", "an object has no kind"))
         return await asyncio.to_thread(_render_manifest, request.objects)
 
     async def translate(self, request: pb.TranslateRequest, requester: Requester) -> pb.Translated:
         """Convert the configuration of another product to a manifest. Raises ``Refused``."""
         if len(request.text) > MAX_INPUT_CHARS:
-            raise Refused(f"the settings file is longer than {MAX_INPUT_CHARS >> 10} KiB")
+            raise Refused(
+                msg(
+                    "manager_api.import_too_large",
+                    "the configuration file is larger than {limit} KiB",
+                    limit=MAX_INPUT_CHARS >> 10,
+                )
+            )
         if not request.nodes:
-            raise Refused("name the nodes that may run it")
+            raise Refused(msg("manager_api.nodes_missing", "specify the nodes that may run the group"))
         if error := next(filter(None, map(node_fault, request.nodes)), ""):
             raise Refused(error)
         imported = await asyncio.to_thread(_translate, request)
         manifest = await asyncio.to_thread(_parse_manifest, dump_yaml({"kind": "List", "items": imported.objects}))
-        return pb.Translated(
-            manifest=manifest if imported.objects else None, left=imported.skipped, notes=imported.notes
-        )
+        response = pb.Translated(manifest=manifest if imported.objects else None)
+        set_prose(response, left=imported.skipped, notes=imported.notes)
+        return response
 
 
 def _parse_manifest(text: str, *, validate: bool = False) -> pb.Manifest:
@@ -57,18 +65,19 @@ def _parse_manifest(text: str, *, validate: bool = False) -> pb.Manifest:
         violations = [fault for obj in parsed for fault in check_object(obj)] if validate else []
         manifest = _render_manifest(parsed)
         manifest.faults.extend(
-            pb.Misread(fault=api_pb2.Fault(key=fault.ref.key(), field=fault.field, message=fault.message))
-            for fault in violations
+            pb.Misread(fault=_fault_message(fault.ref, fault.field, fault.message)) for fault in violations
         )
         return manifest
     except InvalidManifest as error:
         faults = [
-            pb.Misread(
-                line=fault.line, fault=api_pb2.Fault(key=fault.ref.key(), field=fault.field, message=fault.message)
-            )
+            pb.Misread(line=fault.line, fault=_fault_message(fault.ref, fault.field, fault.message))
             for fault in error.faults
         ]
         return pb.Manifest(faults=faults)
+
+
+def _fault_message(ref: Ref, field: str, message: str) -> api_pb2.Fault:
+    return api_pb2.Fault(key=ref.key(), field=field, message=message, codes=encode_codes(message))
 
 
 def _render_manifest(originals: Iterable[objects.Object]) -> pb.Manifest:
@@ -86,4 +95,10 @@ def _translate(request: pb.TranslateRequest) -> ImportResult:
         return keepalived.translate(request.text, request.nodes)
     if request.product == "hasys-v5":
         return hasys_v5.translate(request.text, hasys_v5.ImportOptions(request.group or "ha-group", request.nodes))
-    raise Refused(f"no settings of {request.product[:40]!r} can be read: hasys-v5 or keepalived")
+    raise Refused(
+        msg(
+            "manager_api.import_product_unknown",
+            "cannot import the configuration of {product!r}; supported products are hasys-v5 and keepalived",
+            product=request.product[:40],
+        )
+    )

@@ -10,6 +10,7 @@ from hasys.api.schema.string_formats import check_label
 from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Refused
+from hasys.model.text import encode_codes, msg
 from hasys.modules import templates
 from hasys.modules.builtin import builtin_modules
 from hasys.modules.definition import Module, Parameter, is_condition_met
@@ -43,11 +44,13 @@ class Modules:
         """
         module = (await asyncio.to_thread(builtin_modules)).get(request.module)
         if module is None:
-            raise Refused(f"there is no module {request.module[:40]!r}")
+            raise Refused(
+                msg("manager_api.unknown_module", "module {module!r} does not exist", module=request.module[:40])
+            )
         if fault := check_label(request.group):
             raise Refused(fault)
         if not request.nodes:
-            raise Refused("name the nodes that may run it")
+            raise Refused(msg("manager_api.nodes_missing", "specify the nodes that may run the group"))
         return render_module(module, request)
 
 
@@ -70,7 +73,7 @@ def render_module(module: Module, request: pb.MakeRequest) -> pb.Made:
             except Refused as error:
                 faults[parameter.name] = str(error)
     if faults:
-        return pb.Made(faults=faults)
+        return pb.Made(faults=faults, codes=encode_codes(*faults.values()))
     is_complete = is_complete and not templates.needs_new_volume(
         answers
     )  # only the install command can create a volume

@@ -23,6 +23,7 @@ from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.services.history import last_known_serving
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import NotFound
+from hasys.model.text import msg
 
 MIN_RANGE_SECONDS = 600
 MAX_MOVES = 100
@@ -51,7 +52,13 @@ class Figures:
         """Return the recent metrics of one node, or of the nodes of one group."""
         cluster = next((item for item in self._clusters if item.id == request.cluster), None)
         if cluster is None or cluster.rights(requester.current_user).highest_role < Role.VIEWER:
-            raise NotFound(f"this manager does not watch a cluster {request.cluster[:64]!r}")
+            raise NotFound(
+                msg(
+                    "manager_api.unknown_cluster",
+                    "cluster {cluster!r} is not connected to this web manager",
+                    cluster=request.cluster[:64],
+                )
+            )
         end = int(self._clock() + cluster.clock_skew) + 1
         begin = end - min(node_metrics.RETENTION_SECONDS, max(MIN_RANGE_SECONDS, request.last.seconds))
         span = TimeSpan(begin * _MICROS_PER_SECOND, end * _MICROS_PER_SECOND)

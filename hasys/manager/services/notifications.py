@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import TypeVar
 
 from hasys.api.schema.errors import Denied
+from hasys.api.schema.prose_fields import set_prose
 from hasys.manager.auth.accounts import AccountStore
 from hasys.manager.cluster_registry import ClusterRegistry
 from hasys.manager.live_updates import GroupFilter
@@ -20,6 +21,7 @@ from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import NotFound, Refused
 from hasys.model.event_catalog import Severity
+from hasys.model.text import encode_codes, msg
 
 _Entry = TypeVar("_Entry")
 _PAGE_SIZE = 200
@@ -59,7 +61,7 @@ class Notifications:
         settings = pb.NotificationSettings(rules=self._store.rules.values())
         for contact in sorted(self._store.contacts.values(), key=lambda contact: contact.name):
             settings.contacts.append(without_secrets(contact))
-            settings.contacts[-1].trouble = self._dispatcher.contact_errors.get(contact.id, "")
+            set_prose(settings.contacts[-1], trouble=self._dispatcher.contact_errors.get(contact.id, ""))
         return settings
 
     # ------------------------------------------------------------ contacts
@@ -68,7 +70,13 @@ class Notifications:
         is_new = not request.id
         contact = await self._validated_contact(request)
         if any(other.name == contact.name and other.id != contact.id for other in self._store.contacts.values()):
-            raise Refused(f"name: there is a contact {contact.name!r} already: choose another one")
+            raise Refused(
+                msg(
+                    "contact.name_taken",
+                    "name: a contact named {contact!r} already exists; choose another name",
+                    contact=contact.name,
+                )
+            )
         _check_limit(self._store.contacts, is_new=is_new)
         if is_new:
             contact.id = new_id(self._dispatcher.clock())
@@ -79,25 +87,36 @@ class Notifications:
             rule.id = new_id(self._dispatcher.clock())
             self._store.put_rule(rule)
         self._dispatcher.on_contact_changed(contact.id)
-        return await self._commit(f"{'added' if is_new else 'changed'} contact {contact.name}", requester)
+        return await self._commit(
+            (
+                msg("audit.contact_added", "added contact {contact}", contact=contact.name)
+                if is_new
+                else msg("audit.contact_changed", "changed contact {contact}", contact=contact.name)
+            ),
+            requester,
+        )
 
     async def delete_contact(self, request: pb.DeleteContactRequest, requester: Requester) -> pb.NotificationSettings:
         name = _get_entry(self._store.contacts, request.id).name
         self._store.delete_contact(request.id)
-        return await self._commit(f"deleted contact {name}", requester)
+        return await self._commit(msg("audit.contact_deleted", "deleted contact {contact}", contact=name), requester)
 
     async def test(self, request: pb.Contact, requester: Requester) -> pb.TestResponse:
         """Send a test message to a contact, which does not have to be saved yet."""
         contact = await self._validated_contact(request)
-        await self._accounts.audit(requester.name, f"sent a test message to {contact.name}", requester.address)
+        await self._accounts.audit(
+            requester.name,
+            msg("audit.test_message_sent", "sent a test message to {contact}", contact=contact.name),
+            requester.address,
+        )
         sent, answer = await self._dispatcher.send_test(contact)
-        return pb.TestResponse(sent=sent, answer=answer)
+        return pb.TestResponse(sent=sent, answer=answer, codes=encode_codes(answer))
 
     async def _validated_contact(self, request: pb.Contact) -> pb.Contact:
         """Return a validated copy of the contact with its stored secrets filled in. Raises ``Refused``."""
         contact = pb.Contact()
         contact.CopyFrom(request)
-        contact.ClearField("trouble")
+        set_prose(contact, trouble="")
         restore_secrets(contact, _get_entry(self._store.contacts, contact.id) if contact.id else None)
         await run_in_thread(lambda: check_contact(contact))  # the first use of Apprise takes a second
         return contact
@@ -113,12 +132,20 @@ class Notifications:
         _check_limit(self._store.rules, is_new=not rule.id)
         rule.id = rule.id or new_id(self._dispatcher.clock())
         self._store.put_rule(rule)
-        return await self._commit(f"set a rule: {', '.join(names)}: {rule.grade}", requester)
+        return await self._commit(
+            msg(
+                "audit.rule_set",
+                "set a rule for {names} with severity {severity}",
+                names=", ".join(names),
+                severity=rule.grade,
+            ),
+            requester,
+        )
 
     async def delete_rule(self, request: pb.DeleteRuleRequest, requester: Requester) -> pb.NotificationSettings:
         _get_entry(self._store.rules, request.id)
         self._store.delete_rule(request.id)
-        return await self._commit("deleted a rule", requester)
+        return await self._commit(msg("audit.rule_deleted", "deleted a rule"), requester)
 
     async def _commit(self, action: str, requester: Requester) -> pb.NotificationSettings:
         """Persist a change, record it in the audit log and return the new settings.
@@ -163,9 +190,14 @@ class Notifications:
         await self._authorize_silence(request, requester)
         remaining = request.until.ToNanoseconds() / 1e9 - self._dispatcher.clock()
         if not 0 < remaining <= _MAX_SILENCE_SECONDS:
-            raise Refused("until: give a time in the next year: a silence without an end would be forgotten")
+            raise Refused(
+                msg(
+                    "silence.end_invalid",
+                    "until: must be a time within the next year, so that the silence is not forgotten",
+                )
+            )
         if len(request.reason) > 200:
-            raise Refused("reason: give 200 characters at most")
+            raise Refused(msg("silence.reason_too_long", "reason: must be at most 200 characters"))
         entry = pb.SilenceEntry()
         entry.CopyFrom(request)
         if entry.id:
@@ -174,7 +206,11 @@ class Notifications:
         entry.id, entry.person = entry.id or new_id(self._dispatcher.clock()), requester.name
         self._store.put_silence(entry)
         await self._store.flush()
-        await self._accounts.audit(requester.name, f"silenced {_silence_scope(entry)}", requester.address)
+        if scope := _silence_scope(entry):
+            action = msg("audit.silence_set", "silenced notifications for {scope}", scope=scope)
+        else:
+            action = msg("audit.silence_set_everywhere", "silenced all notifications")
+        await self._accounts.audit(requester.name, action, requester.address)
         return await self.silences(pb.SilencesRequest(), requester)
 
     async def end_silence(self, request: pb.EndSilenceRequest, requester: Requester) -> pb.SilencesResponse:
@@ -182,7 +218,11 @@ class Notifications:
         await self._authorize_silence(entry, requester)
         self._store.delete_silence(entry.id)
         await self._store.flush()
-        await self._accounts.audit(requester.name, f"ended the silence of {_silence_scope(entry)}", requester.address)
+        if scope := _silence_scope(entry):
+            action = msg("audit.silence_ended", "ended the silence of {scope}", scope=scope)
+        else:
+            action = msg("audit.silence_ended_everywhere", "ended the silence of all notifications")
+        await self._accounts.audit(requester.name, action, requester.address)
         return await self.silences(pb.SilencesRequest(), requester)
 
     async def _authorize_silence(self, entry: pb.SilenceEntry, requester: Requester) -> None:
@@ -193,10 +233,22 @@ class Notifications:
         if requester.current_user.administrator:
             return
         if not entry.cluster or not entry.group:
-            raise Denied("only administrators of the manager may silence more than one group: name a group")
+            raise Denied(
+                msg(
+                    "silence.group_required",
+                    "only administrators of the web manager may silence more than one group; specify a group",
+                )
+            )
         self._clusters.find(entry.cluster)
         if not await self._can_operate(requester, entry.cluster, entry.group):
-            raise Denied(f"{requester.name} may not silence {entry.group}: that is for those who may operate it")
+            raise Denied(
+                msg(
+                    "silence.denied",
+                    "{user} may not silence {group}; the Operator role for the group is required",
+                    user=requester.name,
+                    group=entry.group,
+                )
+            )
 
 
 def _default_rules(contact: pb.Contact) -> list[pb.Rule]:
@@ -214,16 +266,23 @@ def _default_rules(contact: pb.Contact) -> list[pb.Rule]:
 
 
 def _silence_scope(entry: pb.SilenceEntry) -> str:
-    return "/".join(part for part in (entry.cluster, entry.group) if part) or "everything"
+    """Return the cluster and group of a silence for the audit log, or "" if the silence applies to all clusters."""
+    return "/".join(part for part in (entry.cluster, entry.group) if part)
 
 
 def _check_limit(entries: Mapping[str, object], *, is_new: bool) -> None:
     if is_new and len(entries) >= _MAX_ENTRIES:
-        raise Refused(f"there are {_MAX_ENTRIES} already: delete one that nobody needs")
+        raise Refused(
+            msg(
+                "notification.too_many_entries",
+                "the limit of {limit} entries has been reached; delete an unused one",
+                limit=_MAX_ENTRIES,
+            )
+        )
 
 
 def _get_entry(entries: Mapping[str, _Entry], key: str) -> _Entry:
     """Return the entry with this ID. Raises ``NotFound``."""
     if key not in entries:
-        raise NotFound("that is not there any more: load the page anew")
+        raise NotFound(msg("notification.entry_not_found", "this entry no longer exists; reload the page"))
     return entries[key]

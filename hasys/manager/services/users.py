@@ -16,6 +16,7 @@ from hasys.manager.cluster_registry import ClusterRegistry, WatchedCluster
 from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.services.login import timestamp_from_seconds
 from hasys.manager.v1 import manager_pb2 as pb
+from hasys.model.text import encode_codes, join_texts, msg
 
 _PAGE_SIZE = 200
 """The maximum number of audit entries in one response."""
@@ -50,7 +51,8 @@ class People:
         ]  # fmt: skip
         without_rights = {user.name for user in users if all(status.access for status in user.standings)}
         warnings = [text for name, text in self._sign_on.warnings.items() if name in without_rights]
-        return pb.ListPeopleResponse(people=users, trouble=self._sign_on.error or "".join(warnings[-1:]))
+        error = self._sign_on.error or (warnings[-1] if warnings else "")
+        return pb.ListPeopleResponse(people=users, trouble=error, codes=encode_codes(error))
 
     async def put(self, request: pb.Person, requester: Requester) -> pb.ListPeopleResponse:
         """Create an account, or change its flags. Locking an account ends its sessions."""
@@ -60,20 +62,26 @@ class People:
         await self._accounts.put(new)
         if new.locked:
             await self._sessions.revoke(name)
-        if action := "; ".join(_describe_changes(old, new)):
+        if action := join_texts("; ", _describe_changes(old, new)):
             await self._accounts.audit(requester.name, action, requester.address)
         return await self.list(pb.ListPeopleRequest(), requester)
 
     async def delete(self, request: pb.DeletePersonRequest, requester: Requester) -> pb.ListPeopleResponse:
         await self._accounts.delete(request.name)
         await self._sessions.revoke(request.name)
-        await self._accounts.audit(requester.name, f"deleted {request.name}", requester.address)
+        await self._accounts.audit(
+            requester.name, msg("audit.user_deleted", "deleted the user {user}", user=request.name), requester.address
+        )
         return await self.list(pb.ListPeopleRequest(), requester)
 
     async def invite(self, request: pb.InviteRequest, requester: Requester) -> pb.InviteResponse:
         """Create a one-time link with which a user sets a new password."""
         token = await self._accounts.invite(request.name)
-        await self._accounts.audit(requester.name, f"made a link for {request.name}", requester.address)
+        await self._accounts.audit(
+            requester.name,
+            msg("audit.link_created", "created a one-time link for {user}", user=request.name),
+            requester.address,
+        )
         return pb.InviteResponse(
             path=f"/enter#{token}", ends=timestamp_from_seconds(self._accounts.now() + LINK_VALIDITY_HOURS * 3600)
         )
@@ -99,12 +107,20 @@ class People:
 def _describe_changes(old: User | None, new: User) -> Iterator[str]:
     """Yield the audit log text for each difference between two versions of an account."""
     if old is None:
-        yield f"added {new.name}"
+        yield msg("audit.user_added", "added the user {user}", user=new.name)
     before = old or User(new.name)
     if new.administrator != before.administrator:
-        yield f"made {new.name} administrator" if new.administrator else f"took administration from {new.name}"
+        yield (
+            msg("audit.administrator_granted", "made {user} an administrator", user=new.name)
+            if new.administrator
+            else msg("audit.administrator_revoked", "revoked the administrator rights of {user}", user=new.name)
+        )
     if new.locked != before.locked:
-        yield f"locked {new.name}" if new.locked else f"unlocked {new.name}"
+        yield (
+            msg("audit.user_locked", "locked the user {user}", user=new.name)
+            if new.locked
+            else msg("audit.user_unlocked", "unlocked the user {user}", user=new.name)
+        )
 
 
 def _cluster_roles(

@@ -5,6 +5,8 @@ The API between the web manager and its page. The page reaches clusters through 
 hasys/v1/api.proto.
 A call is POST /api/SERVICE/METHOD. The body is protobuf, or JSON with "Content-Type: application/json".
 An error response is a Refusal with an HTTP status of 400 or higher.
+Fields with the option `prose` are in English. To get them in Korean, send the header "Hasys-Language: ko" with a
+call, or open the live stream as /api/live?language=ko.
 """
 
 from collections import abc as _abc
@@ -35,9 +37,12 @@ class Refusal(_message.Message):
     CODE_FIELD_NUMBER: _builtins.int
     MESSAGE_FIELD_NUMBER: _builtins.int
     FAULTS_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
     code: _builtins.str
     """invalid | unauthenticated | denied | not-found | conflict | refused | unavailable | unknown"""
     message: _builtins.str
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
     @_builtins.property
     def faults(self) -> _api_pb2.Faults:
         """The invalid fields of a manifest."""
@@ -48,10 +53,11 @@ class Refusal(_message.Message):
         code: _builtins.str = ...,
         message: _builtins.str = ...,
         faults: _api_pb2.Faults | None = ...,
+        codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["faults", b"faults"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["code", b"code", "faults", b"faults", "message", b"message"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["code", b"code", "codes", b"codes", "faults", b"faults", "message", b"message"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -580,8 +586,11 @@ class ListPeopleResponse(_message.Message):
 
     PEOPLE_FIELD_NUMBER: _builtins.int
     TROUBLE_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
     trouble: _builtins.str
     """Why sign-on.yaml is not in effect, or why a user's groups grant no rights."""
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
     @_builtins.property
     def people(self) -> _containers.RepeatedCompositeFieldContainer[Global___Person]: ...
     def __init__(
@@ -589,10 +598,11 @@ class ListPeopleResponse(_message.Message):
         *,
         people: _abc.Iterable[Global___Person] | None = ...,
         trouble: _builtins.str = ...,
+        codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["people", b"people", "trouble", b"trouble"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["codes", b"codes", "people", b"people", "trouble", b"trouble"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -725,10 +735,13 @@ class Deed(_message.Message):
     PERSON_FIELD_NUMBER: _builtins.int
     WHAT_FIELD_NUMBER: _builtins.int
     ADDRESS_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     person: _builtins.str
     what: _builtins.str
     address: _builtins.str
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
     @_builtins.property
     def time(self) -> _timestamp_pb2.Timestamp: ...
     def __init__(
@@ -739,10 +752,11 @@ class Deed(_message.Message):
         person: _builtins.str = ...,
         what: _builtins.str = ...,
         address: _builtins.str = ...,
+        codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["time", b"time"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "id", b"id", "person", b"person", "time", b"time", "what", b"what"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "codes", b"codes", "id", b"id", "person", b"person", "time", b"time", "what", b"what"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -800,10 +814,13 @@ class ClusterEntry(_message.Message):
     NAME_FIELD_NUMBER: _builtins.int
     SERVERS_FIELD_NUMBER: _builtins.int
     TROUBLE_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     name: _builtins.str
     trouble: _builtins.str
     """Why the cluster is unreachable. Empty if it is reachable."""
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
     @_builtins.property
     def servers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     def __init__(
@@ -813,10 +830,11 @@ class ClusterEntry(_message.Message):
         name: _builtins.str = ...,
         servers: _abc.Iterable[_builtins.str] | None = ...,
         trouble: _builtins.str = ...,
+        codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["id", b"id", "name", b"name", "servers", b"servers", "trouble", b"trouble"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["codes", b"codes", "id", b"id", "name", b"name", "servers", b"servers", "trouble", b"trouble"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1019,6 +1037,9 @@ class Translated(_message.Message):
     MANIFEST_FIELD_NUMBER: _builtins.int
     LEFT_FIELD_NUMBER: _builtins.int
     NOTES_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
     @_builtins.property
     def manifest(self) -> Global___Manifest: ...
     @_builtins.property
@@ -1035,10 +1056,11 @@ class Translated(_message.Message):
         manifest: Global___Manifest | None = ...,
         left: _abc.Iterable[_builtins.str] | None = ...,
         notes: _abc.Iterable[_builtins.str] | None = ...,
+        codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["manifest", b"manifest"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["left", b"left", "manifest", b"manifest", "notes", b"notes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["codes", b"codes", "left", b"left", "manifest", b"manifest", "notes", b"notes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1379,10 +1401,13 @@ class Made(_message.Message):
     NOTES_FIELD_NUMBER: _builtins.int
     FAULTS_FIELD_NUMBER: _builtins.int
     COMMAND_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
     text: _builtins.str
     """The manifest. Empty if some answers must first be detected on the server."""
     command: _builtins.str
     """A command that performs all of these steps when run on the first node."""
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
     @_builtins.property
     def before(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The commands to run on every server before the manifest is applied."""
@@ -1403,10 +1428,11 @@ class Made(_message.Message):
         notes: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         faults: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         command: _builtins.str = ...,
+        codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["before", b"before", "command", b"command", "faults", b"faults", "notes", b"notes", "text", b"text"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["before", b"before", "codes", b"codes", "command", b"command", "faults", b"faults", "notes", b"notes", "text", b"text"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1427,8 +1453,11 @@ class Live(_message.Message):
     GONE_FIELD_NUMBER: _builtins.int
     STAGE_FIELD_NUMBER: _builtins.int
     TROUBLE_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
     trouble: _builtins.str
     """Why the manager cannot write at the moment. Current events are added to its history later."""
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
     @_builtins.property
     def time(self) -> _timestamp_pb2.Timestamp: ...
     @_builtins.property
@@ -1451,10 +1480,11 @@ class Live(_message.Message):
         gone: _abc.Iterable[_builtins.str] | None = ...,
         stage: Global___Stage | None = ...,
         trouble: _builtins.str = ...,
+        codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["stage", b"stage", "time", b"time"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["clusters", b"clusters", "gone", b"gone", "stage", b"stage", "time", b"time", "trouble", b"trouble"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["clusters", b"clusters", "codes", b"codes", "gone", b"gone", "stage", b"stage", "time", b"time", "trouble", b"trouble"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1562,6 +1592,7 @@ class ClusterNews(_message.Message):
     HEARD_FIELD_NUMBER: _builtins.int
     ROLE_FIELD_NUMBER: _builtins.int
     OLDER_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     name: _builtins.str
     trouble: _builtins.str
@@ -1570,6 +1601,8 @@ class ClusterNews(_message.Message):
     """The user's highest role in any group of the cluster. If empty, the user has none and sees nothing."""
     older: _builtins.bool
     """Some member does not support user rights yet, so all users can view and none can act."""
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
     @_builtins.property
     def view(self) -> _api_pb2.ClusterView:
         """Absent if unchanged."""
@@ -1605,10 +1638,11 @@ class ClusterNews(_message.Message):
         heard: _timestamp_pb2.Timestamp | None = ...,
         role: _builtins.str = ...,
         older: _builtins.bool = ...,
+        codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["heard", b"heard", "view", b"view"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["events", b"events", "gone_groups", b"gone_groups", "gone_nodes", b"gone_nodes", "groups", b"groups", "heard", b"heard", "id", b"id", "name", b"name", "nodes", b"nodes", "older", b"older", "role", b"role", "trouble", b"trouble", "view", b"view"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["codes", b"codes", "events", b"events", "gone_groups", b"gone_groups", "gone_nodes", b"gone_nodes", "groups", b"groups", "heard", b"heard", "id", b"id", "name", b"name", "nodes", b"nodes", "older", b"older", "role", b"role", "trouble", b"trouble", "view", b"view"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1668,10 +1702,13 @@ class GroupNews(_message.Message):
     REPLICATION_FIELD_NUMBER: _builtins.int
     ACKNOWLEDGED_FIELD_NUMBER: _builtins.int
     SINCE_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
     cause: _builtins.str
     """Why the group is on its current node."""
     version: _builtins.int
     """Increases when the spec of the group or of one of its resources changes."""
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
     @_builtins.property
     def view(self) -> _api_pb2.GroupView: ...
     @_builtins.property
@@ -1701,10 +1738,11 @@ class GroupNews(_message.Message):
         replication: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         acknowledged: Global___Acknowledgement | None = ...,
         since: _timestamp_pb2.Timestamp | None = ...,
+        codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["acknowledged", b"acknowledged", "since", b"since", "view", b"view"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledged", b"acknowledged", "addresses", b"addresses", "cause", b"cause", "labels", b"labels", "replication", b"replication", "since", b"since", "version", b"version", "view", b"view"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledged", b"acknowledged", "addresses", b"addresses", "cause", b"cause", "codes", b"codes", "labels", b"labels", "replication", b"replication", "since", b"since", "version", b"version", "view", b"view"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1795,6 +1833,7 @@ class PastEvent(_message.Message):
     MOVE_FIELD_NUMBER: _builtins.int
     ADVICE_FIELD_NUMBER: _builtins.int
     ACKNOWLEDGED_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
     cluster: _builtins.str
     """The cluster ID."""
     gap: _builtins.bool
@@ -1803,6 +1842,8 @@ class PastEvent(_message.Message):
     """Identifies the group move to which the event belongs. Empty if there is none."""
     advice: _builtins.str
     """The recommended action, with the placeholders GROUP and NODE. Empty if there is none."""
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
     @_builtins.property
     def event(self) -> _objects_pb2.Event: ...
     @_builtins.property
@@ -1816,10 +1857,11 @@ class PastEvent(_message.Message):
         move: _builtins.str = ...,
         advice: _builtins.str = ...,
         acknowledged: Global___Acknowledgement | None = ...,
+        codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["acknowledged", b"acknowledged", "event", b"event"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledged", b"acknowledged", "advice", b"advice", "cluster", b"cluster", "event", b"event", "gap", b"gap", "move", b"move"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledged", b"acknowledged", "advice", b"advice", "cluster", b"cluster", "codes", b"codes", "event", b"event", "gap", b"gap", "move", b"move"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1996,6 +2038,7 @@ class Move(_message.Message):
     OUTAGE_FIELD_NUMBER: _builtins.int
     ENDED_FIELD_NUMBER: _builtins.int
     MARKS_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
     cluster: _builtins.str
     group: _builtins.str
     epoch: _builtins.int
@@ -2007,6 +2050,8 @@ class Move(_message.Message):
     actor: _builtins.str
     ended: _builtins.str
     """The reason of the event that ended the move. Empty while it is in progress."""
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
     @_builtins.property
     def begin(self) -> _timestamp_pb2.Timestamp: ...
     @_builtins.property
@@ -2028,10 +2073,11 @@ class Move(_message.Message):
         outage: _duration_pb2.Duration | None = ...,
         ended: _builtins.str = ...,
         marks: _abc.Iterable[Global___Mark] | None = ...,
+        codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["begin", b"begin", "outage", b"outage"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["actor", b"actor", "begin", b"begin", "cause", b"cause", "cluster", b"cluster", "ended", b"ended", "epoch", b"epoch", "group", b"group", "kind", b"kind", "marks", b"marks", "outage", b"outage", "source", b"source", "target", b"target"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["actor", b"actor", "begin", b"begin", "cause", b"cause", "cluster", b"cluster", "codes", b"codes", "ended", b"ended", "epoch", b"epoch", "group", b"group", "kind", b"kind", "marks", b"marks", "outage", b"outage", "source", b"source", "target", b"target"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2048,10 +2094,13 @@ class Mark(_message.Message):
     NODE_FIELD_NUMBER: _builtins.int
     WHAT_FIELD_NUMBER: _builtins.int
     REASON_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
     node: _builtins.str
     what: _builtins.str
     reason: _builtins.str
     """The reason of the underlying event. Detected stands for the time until the decision."""
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
     @_builtins.property
     def begin(self) -> _duration_pb2.Duration:
         """Relative to the start of the move."""
@@ -2066,10 +2115,11 @@ class Mark(_message.Message):
         node: _builtins.str = ...,
         what: _builtins.str = ...,
         reason: _builtins.str = ...,
+        codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["begin", b"begin", "end", b"end"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["begin", b"begin", "end", b"end", "node", b"node", "reason", b"reason", "what", b"what"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["begin", b"begin", "codes", b"codes", "end", b"end", "node", b"node", "reason", b"reason", "what", b"what"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2194,8 +2244,11 @@ class Interruption(_message.Message):
     LASTED_FIELD_NUMBER: _builtins.int
     CAUSE_FIELD_NUMBER: _builtins.int
     PLANNED_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
     cause: _builtins.str
     planned: _builtins.bool
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
     @_builtins.property
     def begin(self) -> _timestamp_pb2.Timestamp: ...
     @_builtins.property
@@ -2207,10 +2260,11 @@ class Interruption(_message.Message):
         lasted: _duration_pb2.Duration | None = ...,
         cause: _builtins.str = ...,
         planned: _builtins.bool = ...,
+        codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["begin", b"begin", "lasted", b"lasted"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["begin", b"begin", "cause", b"cause", "lasted", b"lasted", "planned", b"planned"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["begin", b"begin", "cause", b"cause", "codes", b"codes", "lasted", b"lasted", "planned", b"planned"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2544,6 +2598,7 @@ class Contact(_message.Message):
     TRAP_FIELD_NUMBER: _builtins.int
     HEARTBEAT_FIELD_NUMBER: _builtins.int
     TROUBLE_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     """Empty for a new contact."""
     name: _builtins.str
@@ -2560,6 +2615,8 @@ class Contact(_message.Message):
     """The PEM certificate of the CA that signed the server's certificate. If empty, the system's trust store is used."""
     trouble: _builtins.str
     """Why the last message was not delivered. Empty if it was."""
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
     @_builtins.property
     def mail(self) -> Global___Mail: ...
     @_builtins.property
@@ -2590,10 +2647,11 @@ class Contact(_message.Message):
         trap: Global___Trap | None = ...,
         heartbeat: Global___Heartbeat | None = ...,
         trouble: _builtins.str = ...,
+        codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["heartbeat", b"heartbeat", "mail", b"mail", "service", b"service", "syslog", b"syslog", "trap", b"trap", "way", b"way", "webhook", b"webhook"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["authority", b"authority", "daily", b"daily", "heartbeat", b"heartbeat", "id", b"id", "language", b"language", "mail", b"mail", "name", b"name", "off", b"off", "page", b"page", "service", b"service", "syslog", b"syslog", "time_zone", b"time_zone", "trap", b"trap", "trouble", b"trouble", "way", b"way", "webhook", b"webhook"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["authority", b"authority", "codes", b"codes", "daily", b"daily", "heartbeat", b"heartbeat", "id", b"id", "language", b"language", "mail", b"mail", "name", b"name", "off", b"off", "page", b"page", "service", b"service", "syslog", b"syslog", "time_zone", b"time_zone", "trap", b"trap", "trouble", b"trouble", "way", b"way", "webhook", b"webhook"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType_way: _TypeAlias = _typing.Literal["mail", "service", "webhook", "syslog", "trap", "heartbeat"]  # noqa: Y015
     _WhichOneofArgType_way: _TypeAlias = _typing.Literal["way", b"way"]  # noqa: Y015
@@ -2965,18 +3023,22 @@ class TestResponse(_message.Message):
 
     SENT_FIELD_NUMBER: _builtins.int
     ANSWER_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
     sent: _builtins.bool
     answer: _builtins.str
     """The response of the receiving side."""
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
     def __init__(
         self,
         *,
         sent: _builtins.bool = ...,
         answer: _builtins.str = ...,
+        codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["answer", b"answer", "sent", b"sent"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["answer", b"answer", "codes", b"codes", "sent", b"sent"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -3044,6 +3106,7 @@ class Delivery(_message.Message):
     CLUSTER_FIELD_NUMBER: _builtins.int
     GROUP_FIELD_NUMBER: _builtins.int
     FINISHED_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     contact: _builtins.str
     """The name of the contact."""
@@ -3057,6 +3120,8 @@ class Delivery(_message.Message):
     cluster: _builtins.str
     """The cluster ID."""
     group: _builtins.str
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
     @_builtins.property
     def created(self) -> _timestamp_pb2.Timestamp: ...
     @_builtins.property
@@ -3085,10 +3150,11 @@ class Delivery(_message.Message):
         cluster: _builtins.str = ...,
         group: _builtins.str = ...,
         finished: _abc.Iterable[_builtins.str] | None = ...,
+        codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["created", b"created", "ended", b"ended", "next", b"next"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["answer", b"answer", "attempts", b"attempts", "cluster", b"cluster", "contact", b"contact", "created", b"created", "ended", b"ended", "finished", b"finished", "grade", b"grade", "group", b"group", "id", b"id", "next", b"next", "state", b"state", "subject", b"subject"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["answer", b"answer", "attempts", b"attempts", "cluster", b"cluster", "codes", b"codes", "contact", b"contact", "created", b"created", "ended", b"ended", "finished", b"finished", "grade", b"grade", "group", b"group", "id", b"id", "next", b"next", "state", b"state", "subject", b"subject"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -3231,6 +3297,7 @@ class Incident(_message.Message):
     LEFT_OUT_FIELD_NUMBER: _builtins.int
     LABELS_FIELD_NUMBER: _builtins.int
     CURRENT_FIELD_NUMBER: _builtins.int
+    CODES_FIELD_NUMBER: _builtins.int
     cluster: _builtins.str
     """The cluster ID."""
     cluster_name: _builtins.str
@@ -3247,6 +3314,8 @@ class Incident(_message.Message):
     """The number of events omitted from `events`."""
     current: _builtins.str
     """The state when the message was sent, if the events no longer describe it."""
+    codes: _builtins.str
+    """For translation. See the option `prose`."""
     @_builtins.property
     def events(self) -> _containers.RepeatedCompositeFieldContainer[_objects_pb2.Event]:
         """In the order in which they happened."""
@@ -3269,10 +3338,11 @@ class Incident(_message.Message):
         left_out: _builtins.int = ...,
         labels: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         current: _builtins.str = ...,
+        codes: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster", b"cluster", "cluster_name", b"cluster_name", "current", b"current", "events", b"events", "grade", b"grade", "group", b"group", "labels", b"labels", "late", b"late", "left_out", b"left_out", "node", b"node", "over", b"over"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster", b"cluster", "cluster_name", b"cluster_name", "codes", b"codes", "current", b"current", "events", b"events", "grade", b"grade", "group", b"group", "labels", b"labels", "late", b"late", "left_out", b"left_out", "node", b"node", "over", b"over"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

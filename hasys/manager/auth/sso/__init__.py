@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 from hasys.manager.auth.sso.identity import ExternalIdentity
 from hasys.manager.auth.sso.settings import SignOnSettings, load_settings
 from hasys.model.errors import ConfigRefused, NotFound
+from hasys.model.text import msg
 
 if TYPE_CHECKING:
     from hasys.manager.auth.sso.oidc import OidcProvider
@@ -65,7 +66,7 @@ class SingleSignOn:
         """Return the OpenID Connect provider. Raises ``NotFound`` or ``ConfigRefused``."""
         openid = self.settings().openid
         if openid is None:
-            raise NotFound("this manager knows no other login: log in with a password")
+            raise NotFound(msg("sso.not_configured", "single sign-on is not configured; log in with a password"))
         if self._provider is None:
             # load its libraries only if OpenID Connect is configured
             from hasys.manager.auth.sso.oidc import OidcProvider

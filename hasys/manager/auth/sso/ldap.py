@@ -16,15 +16,19 @@ from hasys.api.schema.errors import Denied
 from hasys.manager.auth.sso.identity import ExternalIdentity, make_identity
 from hasys.manager.auth.sso.settings import Ldap, is_loopback
 from hasys.model.errors import Unavailable
+from hasys.model.text import msg
 
 _TIMEOUT_SECONDS = 5
 _GROUP_FILTER = "(|(member={entry})(uniqueMember={entry})(memberUid={name})(member:1.2.840.113556.1.4.1941:={entry}))"
 """Matches the groups of a user. The last clause finds nested groups and works only in Active Directory."""
 _ACCOUNT_ERRORS = {
-    "530": "the account may not be used at this time", "531": "the account may not be used from here",
-    "532": "the password has expired: change it there", "533": "the account is disabled",
-    "701": "the account has expired", "773": "choose a new password there first",
-}  # fmt: skip
+    "530": msg("ldap.outside_logon_hours", "the account is not allowed to log in at this time"),
+    "531": msg("ldap.workstation_restricted", "the account is not allowed to log in from this machine"),
+    "532": msg("ldap.password_expired", "the password has expired; change it in the directory service"),
+    "533": msg("ldap.account_disabled", "the account is disabled"),
+    "701": msg("ldap.account_expired", "the account has expired"),
+    "773": msg("ldap.password_change_required", "the password must be changed in the directory service first"),
+}
 """The Active Directory error codes for an account that cannot log in although its password is correct."""
 
 
@@ -57,11 +61,25 @@ class LdapAuthenticator:
         except LDAPInvalidCredentialsResult as error:
             match = re.search(r"\bdata ([0-9a-f]+)", str(error.message))
             if match and (reason := _ACCOUNT_ERRORS.get(match[1])):
-                raise Denied(f"{self._settings.server} does not let you in: {reason}") from None
+                raise Denied(
+                    msg(
+                        "ldap.login_refused",
+                        "{server} refused the login: {reason}",
+                        server=self._settings.server,
+                        reason=reason,
+                    )
+                ) from None
             return None
         except (LDAPException, OSError) as error:
             reason = (str(error) or type(error).__name__).splitlines()[0]
-            raise Unavailable(f"{self._settings.server} does not say who you are: {reason}") from None
+            raise Unavailable(
+                msg(
+                    "ldap.server_unavailable",
+                    "cannot authenticate with {server}: {output}",
+                    server=self._settings.server,
+                    output=reason,
+                )
+            ) from None
 
     def _bind_and_search(self, name: str, password: str) -> ExternalIdentity | None:
         template = self._settings.user

@@ -25,6 +25,7 @@ from hasys.manager.auth.sso.identity import ExternalIdentity, make_identity
 from hasys.manager.auth.sso.settings import OpenID
 from hasys.manager.ca_bundle import system_ca_bundle
 from hasys.model.errors import Unavailable
+from hasys.model.text import msg
 
 LOGIN_TIMEOUT_SECONDS = 600.0
 """How long a user has to log in at the provider."""
@@ -81,11 +82,20 @@ class OidcProvider:
         """
         login = self._pending.pop(state, None) if hmac.compare_digest(state.encode(), browser_state.encode()) else None
         if login is None or login.expires < self._clock():
-            raise Denied("this login was not begun in this browser, or too long ago: log in again")
+            raise Denied(
+                msg("oidc.login_expired", "this login has expired or was started in another browser; log in again")
+            )
         claims = await self._call_provider(lambda: self._redeem_code(login, code))
         name = claims.get(self._settings.name)
         if not isinstance(name, str):
-            raise Denied(f"{self._settings.issuer} gives no {self._settings.name}: see openid.name in sign-on.yaml")
+            raise Denied(
+                msg(
+                    "oidc.name_claim_missing",
+                    "{issuer} did not send the claim {claim}; check openid.name in sign-on.yaml",
+                    issuer=self._settings.issuer,
+                    claim=self._settings.name,
+                )
+            )
         groups = claims.get(self._settings.groups) or ()
         identity = make_identity(name, groups if isinstance(groups, list) else (groups,))
         return replace(identity, warning=self._group_warning(identity, claims))
@@ -95,14 +105,18 @@ class OidcProvider:
         claim_names = claims.get("_claim_names")
         overage = isinstance(claim_names, dict) and self._settings.groups in claim_names
         if not identity.groups and (overage or claims.get("hasgroups")):
-            return (
-                f"the sign-on provider sent no groups for {identity.name}, who is in too many: "
-                "configure it to send only the groups that are assigned to this application"
+            return msg(
+                "oidc.too_many_groups",
+                "the identity provider sent no groups for {user}, who is in too many groups; configure it "
+                "to send only the groups that are assigned to this application",
+                user=identity.name,
             )
         if identity.groups and all(_GUID.fullmatch(group) for group in identity.groups):
-            return (
-                f"the sign-on provider sent IDs instead of group names for {identity.name}: "
-                "use these IDs in directoryGroup, or configure it to send names"
+            return msg(
+                "oidc.group_ids",
+                "the identity provider sent IDs instead of group names for {user}; use these IDs in "
+                "directoryGroup, or configure it to send names",
+                user=identity.name,
             )
         return ""
 
@@ -113,11 +127,32 @@ class OidcProvider:
             return await asyncio.to_thread(request)
         except requests.RequestException as error:
             reason = type(error).__name__
-            raise Unavailable(f"{issuer} gives no answer ({reason}): try later, or log in with a password") from None
+            raise Unavailable(
+                msg(
+                    "oidc.provider_unreachable",
+                    "{issuer} is unreachable ({output}); try again later, or log in with a password",
+                    issuer=issuer,
+                    output=reason,
+                )
+            ) from None
         except AuthlibBaseError as error:
-            raise Denied(f"{issuer} refused the login: {error.description or error.error}") from None
+            raise Denied(
+                msg(
+                    "oidc.login_refused",
+                    "{issuer} rejected the login: {output}",
+                    issuer=issuer,
+                    output=error.description or error.error,
+                )
+            ) from None
         except (JoseError, KeyError, ValueError) as error:
-            raise Denied(f"{issuer} sent what does not prove who you are: {error}") from None
+            raise Denied(
+                msg(
+                    "oidc.response_invalid",
+                    "cannot verify the response of {issuer}: {error}",
+                    issuer=issuer,
+                    error=error,
+                )
+            ) from None
 
     # ------------------------------------------------------------ blocking calls
     def _redeem_code(self, login: _PendingLogin, code: str) -> Mapping[str, Any]:
@@ -148,7 +183,13 @@ class OidcProvider:
             f"{self._settings.issuer.rstrip('/')}/.well-known/openid-configuration"
         )
         if metadata["issuer"].rstrip("/") != self._settings.issuer.rstrip("/"):
-            raise ValueError(f"it calls itself {metadata['issuer']}")
+            raise ValueError(
+                msg(
+                    "oidc.issuer_mismatch",
+                    "its discovery document names another issuer, {issuer}",
+                    issuer=metadata["issuer"],
+                )
+            )
         return metadata
 
     def _get_json(self, url: str) -> Any:
@@ -158,7 +199,7 @@ class OidcProvider:
         response.raise_for_status()
         document = response.json()
         if not isinstance(document, dict):
-            raise ValueError(f"{url} is no description of a provider")
+            raise ValueError(msg("oidc.document_invalid", "{url} did not return a JSON object", url=url))
         return document
 
     def _oauth_session(self, redirect_uri: str) -> OAuth2Session:

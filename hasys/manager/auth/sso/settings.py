@@ -11,6 +11,7 @@ import yaml
 
 from hasys.config.node_yaml_parser import read_yaml
 from hasys.model.errors import ConfigRefused
+from hasys.model.text import msg
 
 _Section = TypeVar("_Section", "OpenID", "Ldap")
 _LOOPBACK_HOSTS = ("localhost", "127.0.0.1", "::1")
@@ -64,30 +65,87 @@ def load_settings(path: Path) -> SignOnSettings:
     try:
         raw = read_yaml(path.read_text("utf-8"))
     except (OSError, UnicodeDecodeError, yaml.YAMLError) as error:
-        raise ConfigRefused(f"{path}: cannot be read: {str(error).splitlines()[0]}") from None
+        raise ConfigRefused(
+            msg("sso.file_unreadable", "cannot read {path}: {output}", path=path, output=str(error).splitlines()[0])
+        ) from None
     if not isinstance(raw, dict) or not raw or not raw.keys() <= {"openid", "ldap"}:
-        raise ConfigRefused(f"{path}: expected openid, ldap, or both")
+        raise ConfigRefused(msg("sso.section_missing", "{path}: expected openid, ldap, or both", path=path))
     openid = _parse_section(path, "openid", OpenID, raw["openid"]) if "openid" in raw else None
     ldap = _parse_section(path, "ldap", Ldap, raw["ldap"]) if "ldap" in raw else None
     if openid and not (openid.issuer.startswith("https://") or is_loopback(openid.issuer)):
-        raise ConfigRefused(f"{path}: openid.issuer: {openid.issuer!r}: an address that begins with https:// is needed")
+        raise ConfigRefused(
+            msg(
+                "sso.issuer_not_https",
+                "{path}: openid.issuer: {issuer!r} must begin with https://",
+                path=path,
+                issuer=openid.issuer,
+            )
+        )
     if ldap and urlsplit(ldap.server).scheme not in ("ldap", "ldaps"):
-        raise ConfigRefused(f"{path}: ldap.server: {ldap.server!r}: write ldaps://HOST, or ldap://HOST for StartTLS")
+        raise ConfigRefused(
+            msg(
+                "sso.ldap_server_invalid",
+                "{path}: ldap.server: {server!r} must be ldaps://HOST, or ldap://HOST for StartTLS",
+                path=path,
+                server=ldap.server,
+            )
+        )
     if ldap and ldap.user.count("{name}") != 1:
-        raise ConfigRefused(f"{path}: ldap.user: {ldap.user!r}: write {{name}} where the name of the person belongs")
+        raise ConfigRefused(
+            msg(
+                "sso.ldap_user_invalid",
+                "{path}: ldap.user: {user!r} must contain {marker} once, in place of the user name",
+                path=path,
+                user=ldap.user,
+                marker="{name}",
+            )
+        )
     return SignOnSettings(openid, ldap)
 
 
 def _parse_section(path: Path, section: str, section_type: type[_Section], raw: Any) -> _Section:
     is_required = {field.name: field.default is MISSING for field in fields(section_type)}
     if not isinstance(raw, dict):
-        raise ConfigRefused(f"{path}: {section}: expected {', '.join(is_required)}")
+        raise ConfigRefused(
+            msg(
+                "sso.section_invalid",
+                "{path}: {section}: expected the fields {names}",
+                path=path,
+                section=section,
+                names=", ".join(is_required),
+            )
+        )
     for key, value in raw.items():
         if key not in is_required:
-            raise ConfigRefused(f"{path}: {section}.{key}: unknown field; known are {', '.join(is_required)}")
+            raise ConfigRefused(
+                msg(
+                    "sso.field_unknown",
+                    "{path}: {section}.{key}: unknown field; valid fields are {names}",
+                    path=path,
+                    section=section,
+                    key=key,
+                    names=", ".join(is_required),
+                )
+            )
         if not isinstance(value, str) or not value:
-            raise ConfigRefused(f"{path}: {section}.{key}: expected text")
+            raise ConfigRefused(
+                msg(
+                    "sso.field_not_string",
+                    "{path}: {section}.{key}: must be a non-empty string",
+                    path=path,
+                    section=section,
+                    key=key,
+                )
+            )
     for key, required in is_required.items():
         if required and key not in raw:
-            raise ConfigRefused(f"{path}: {section}.{key}: missing")
+            raise ConfigRefused(
+                msg(
+                    "sso.field_missing",
+                    "{path}: {section}.{key}: required field is missing",
+                    path=path,
+                    section=section,
+                    key=key,
+                )
+            )
     return section_type(**raw)

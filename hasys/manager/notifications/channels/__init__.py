@@ -9,6 +9,7 @@ from hasys.manager.notifications.channels import apprise_channel, heartbeat, mai
 from hasys.manager.notifications.channels.common import SendError
 from hasys.manager.notifications.message_format import Message
 from hasys.manager.v1 import manager_pb2 as pb
+from hasys.model.text import msg
 
 __all__ = ["SendError", "send"]
 
@@ -30,9 +31,15 @@ def send(contact: pb.Contact, message: Message) -> str:
     try:
         return _CHANNELS[contact.WhichOneof("way") or ""](contact, message)
     except ssl.SSLCertVerificationError as error:
-        raise SendError(f"certificate refused: {error.verify_message}") from None
+        raise SendError(
+            msg(
+                "delivery.certificate_rejected",
+                "certificate verification failed: {output}",
+                output=error.verify_message,
+            )
+        ) from None
     except TimeoutError:
-        raise SendError("no answer in time") from None
+        raise SendError(msg("delivery.timed_out", "the server did not respond in time")) from None
     except OSError as error:
         raise SendError(error.strerror or str(error) or type(error).__name__) from None
     except ValueError as error:  # the channel cannot encode an address

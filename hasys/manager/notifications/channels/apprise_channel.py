@@ -14,6 +14,7 @@ from hasys.manager.notifications.channels.common import SendError, format_respon
 from hasys.manager.notifications.message_format import Message
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 
 logger = logging.getLogger("apprise")
 logger.setLevel(logging.INFO)
@@ -41,8 +42,10 @@ def send(contact: pb.Contact, message: Message) -> str:
         logger.removeHandler(capture)
     response = format_response(" ".join(capture.lines))
     if not sent:
-        raise SendError(response or f"{service.service_name} did not take it")
-    return response or f"{service.service_name} took it"
+        raise SendError(
+            response or msg("delivery.service_rejected", "{service} rejected the message", service=service.service_name)
+        )
+    return response or msg("delivery.service_accepted", "{service} accepted the message", service=service.service_name)
 
 
 @contextmanager
@@ -85,8 +88,18 @@ def _create_service(url: str) -> Any:
     asset = apprise.AppriseAsset(app_id="hasys", app_desc="hasys", http_redirects=False, async_mode=False)
     plugin = apprise.Apprise.instantiate(url, asset=asset)
     if plugin is None:
-        raise Refused("url: Apprise does not know such a service: see https://appriseit.com/services")
+        raise Refused(
+            msg(
+                "contact.service_unknown",
+                "url: Apprise does not support this service; see https://appriseit.com/services",
+            )
+        )
     if any(isinstance(value, apprise.AppriseAttachment) and len(value) for value in vars(plugin).values()):
-        raise Refused("url: it names a file: the manager sends no file of its machine anywhere")
+        raise Refused(
+            msg(
+                "contact.url_names_file",
+                "url: must not refer to a file, because the web manager never sends local files",
+            )
+        )
     plugin.redirects = False  # even if the URL enables them
     return plugin

@@ -6,6 +6,7 @@ import ssl
 
 from hasys.model.errors import HasysError
 from hasys.model.log_format import one_line
+from hasys.model.text import msg
 
 TIMEOUT_SECONDS = 20.0
 """The timeout for each network operation of a delivery."""
@@ -40,4 +41,10 @@ def create_tls_context(ca_pem: str) -> ssl.SSLContext:
     try:
         return ssl.create_default_context(cadata=ca_pem or None)
     except ssl.SSLError as error:
-        raise SendError(f"authority: that is no certificate in PEM form: {error.reason}") from None
+        raise SendError(
+            msg(
+                "contact.authority_invalid",
+                "authority: not a certificate in PEM format ({output})",
+                output=error.reason,
+            )
+        ) from None

@@ -8,6 +8,7 @@ from urllib.parse import urlsplit
 
 from hasys.manager.notifications.channels.common import TIMEOUT_SECONDS, SendError, create_tls_context, format_response
 from hasys.model.errors import Refused
+from hasys.model.text import msg
 
 _MAX_BODY_BYTES = 2000
 """Only this much of a response body is read."""
@@ -32,12 +33,23 @@ def send_request(
                 ": "
             )
     except http.client.HTTPException as error:
-        raise SendError(f"no answer of a web server: {error or type(error).__name__}") from None
+        raise SendError(
+            msg(
+                "delivery.http_response_invalid",
+                "invalid HTTP response: {output}",
+                output=error or type(error).__name__,
+            )
+        ) from None
     finally:
         connection.close()
     if 300 <= response.status < 400:
         raise SendError(
-            f"{text}: it refers to {format_response(response.getheader('Location', 'nothing'))}: give that address"
+            msg(
+                "delivery.redirected",
+                "{output}: redirected to {url}; use that URL instead",
+                output=text,
+                url=format_response(response.getheader("Location", "?")),
+            )
         )
     if not 200 <= response.status < 300:
         raise SendError(text)
@@ -52,9 +64,11 @@ def check_url(url: str) -> None:
     except ValueError:
         usable = False
     if not usable or not url.isprintable() or " " in url:
-        raise Refused("url: write it like https://HOST/PATH, without spaces")
+        raise Refused(msg("contact.url_invalid", "url: must have the form https://HOST/PATH, without spaces"))
     if parts.username is not None:
-        raise Refused("url: a name or password in it is not sent: leave it out")
+        raise Refused(
+            msg("contact.url_has_credentials", "url: a user name or password in the URL is not supported; remove it")
+        )
 
 
 def url_origin(url: str) -> str:

@@ -20,6 +20,7 @@ from hasys.manager.notifications.channels.common import (
 )
 from hasys.manager.notifications.message_format import Message
 from hasys.manager.v1 import manager_pb2 as pb
+from hasys.model.text import msg
 
 DEFAULT_PORTS = {"starttls": 587, "tls": 465, "none": 25}
 
@@ -51,7 +52,7 @@ def send(contact: pb.Contact, message: Message) -> str:
         if recipient.addr_spec not in message.finished_recipients
     ]
     if not recipients:
-        return "the remaining recipients were removed from the contact"
+        return msg("delivery.recipients_removed", "the remaining recipients were removed from the contact")
     port = channel.port or DEFAULT_PORTS[channel.security]
     local_host = socket.gethostname()
     local_host = local_host if local_host and local_host.isascii() else "localhost"

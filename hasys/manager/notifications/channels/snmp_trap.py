@@ -9,6 +9,7 @@ from collections.abc import Iterator
 
 from hasys.manager.notifications.message_format import Message
 from hasys.manager.v1 import manager_pb2 as pb
+from hasys.model.text import msg
 
 DEFAULT_PORT = 162
 ROOT_OID = (1, 3, 6, 1, 4, 1, 8072, 9999, 9999, 7443)
@@ -30,7 +31,7 @@ def send(contact: pb.Contact, message: Message) -> str:
     with socket.socket(family, socket.SOCK_DGRAM) as udp:
         for trap in build_traps(message, channel.community.value or "public"):
             udp.sendto(trap, address)
-    return "sent: nobody answers to a trap"
+    return msg("delivery.trap_sent", "sent; SNMP traps are not acknowledged")
 
 
 def build_traps(message: Message, community: str) -> Iterator[bytes]:

@@ -11,6 +11,7 @@ from datetime import UTC, datetime
 from hasys.manager.notifications.channels.common import TIMEOUT_SECONDS, create_tls_context
 from hasys.manager.notifications.message_format import Message
 from hasys.manager.v1 import manager_pb2 as pb
+from hasys.model.text import msg
 
 DEFAULT_PORTS = {"udp": 514, "tcp": 514, "tls": 6514}
 _FACILITY_DAEMON = 3 << 3
@@ -35,7 +36,7 @@ def send(contact: pb.Contact, message: Message) -> str:
                 udp.send(record)
             with suppress(TimeoutError):
                 udp.recv(1)
-        return "sent: nobody answers to syslog by UDP"
+        return msg("delivery.syslog_udp_sent", "sent; syslog over UDP is not acknowledged")
     with socket.create_connection(address, TIMEOUT_SECONDS) as tcp:
         stream = (
             create_tls_context(contact.authority).wrap_socket(tcp, server_hostname=channel.server)
@@ -47,7 +48,7 @@ def send(contact: pb.Contact, message: Message) -> str:
             stream.settimeout(_REJECTION_WAIT_SECONDS)
             with suppress(TimeoutError):
                 stream.recv(1)  # a server rejects the records with a connection reset
-    return "accepted the connection and the lines"
+    return msg("delivery.syslog_accepted", "the server accepted the connection and the records")
 
 
 def format_records(message: Message) -> Iterator[bytes]:

@@ -1,0 +1,47 @@
+"""Translate the manager's responses for the browser, and remove message codes from JSON output.
+
+The manager works and stores in English. Only a copy of a finished, redacted response is translated.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TypeVar
+
+from google.protobuf.message import Message
+
+from hasys.api.schema.prose_fields import replace_prose
+from hasys.util.i18n import korean_catalog
+
+LANGUAGE_HEADER = "Hasys-Language"
+"""Selects the language of a response. ``Accept-Language`` is ignored, because programs may send it unintentionally."""
+LANGUAGE_PARAMETER = "language"
+"""Selects the language of the live stream. It is a query parameter, because a browser cannot set WebSocket headers."""
+
+_Message = TypeVar("_Message", bound=Message)
+
+
+def translate_text(text: str, language: str) -> str:
+    """Return a message in Korean if ``language`` is "ko", and otherwise unchanged."""
+    return korean_catalog().translate(text) if language == "ko" else text
+
+
+def translate_response(response: _Message, language: str) -> _Message:
+    """Return a copy with Korean prose if ``language`` is "ko", and otherwise the response itself.
+
+    Labels, such as states and event reasons, are not prose. They stay in English because clients compare them.
+    """
+    return _copy_with_prose(response, korean_catalog().translate) if language == "ko" else response
+
+
+def without_codes(message: _Message) -> _Message:
+    """Return a copy without the codes of its prose, which are not part of any JSON output."""
+    return _copy_with_prose(message, str.__str__)  # Unlike ``str``, this returns a plain string.
+
+
+def _copy_with_prose(message: _Message, function: Callable[[str], str]) -> _Message:
+    """Replace the prose in a copy, because the message may be part of the state that all users share."""
+    copy = type(message)()
+    copy.CopyFrom(message)
+    replace_prose(copy, function)
+    return copy
