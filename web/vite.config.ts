@@ -2,7 +2,7 @@ import { fileURLToPath } from 'node:url'
 import react from '@vitejs/plugin-react'
 import { defineConfig } from 'vitest/config'
 import { compressed } from './plugins/compressed.ts'
-import { korean } from './plugins/korean.ts'
+import { labels } from './plugins/labels.ts'
 import { license } from './plugins/license.ts'
 import { meanings } from './plugins/meanings.ts'
 import { preloadTranslations } from './plugins/preloadTranslations.ts'
@@ -15,7 +15,7 @@ export default defineConfig({
     react(),
     preloadTranslations(),
     compressed(),
-    korean(resolvePath('../hasys/locale/ko.po')),
+    labels(resolvePath('../hasys/locale/ko.po')),
     meanings(resolvePath('../docs/reference/manifests.md')),
     reasons(resolvePath('../docs/reference/events.md')),
     license(

@@ -2,7 +2,7 @@
 // the application.
 import type { Plugin } from 'vite'
 
-const FILES = { en: ['/src/i18n/en.ts'], ko: ['/src/i18n/ko.ts', '\0virtual:korean'] }
+const FILES = { en: ['/src/i18n/en.ts'], ko: ['/src/i18n/ko.ts', '\0virtual:labels'] }
 
 export function preloadTranslations(): Plugin {
   return {

@@ -34,7 +34,7 @@ for (const href of translationFiles?.split(' ') ?? [])
   )
 
 const socket = new WebSocket(
-  `${location.protocol === 'http:' ? 'ws' : 'wss'}://${location.host}${basePath}/api/live`,
+  `${location.protocol === 'http:' ? 'ws' : 'wss'}://${location.host}${basePath}/api/live?language=${language}`,
 )
 socket.binaryType = 'arraybuffer'
 const messages = []
@@ -51,7 +51,7 @@ window.hasysFirst = {
   }),
   visitor: fetch(`${basePath}/api/hasys.manager.v1.Door/Look`, {
     method: 'POST',
-    headers: { 'Content-Type': 'application/protobuf' },
+    headers: { 'Content-Type': 'application/protobuf', 'Hasys-Language': language },
     credentials: 'same-origin',
   }),
 }

@@ -117,12 +117,12 @@ export function App({ initial }: { initial: Visitor | Error }) {
 }
 
 function StartupScreen({ errorMessage, onRetry }: { errorMessage: string; onRetry: () => void }) {
-  const { t, localize } = useI18n()
+  const { t } = useI18n()
   return (
     <Center mih="100vh" role="status">
       {errorMessage ? (
         <div className="stack" style={{ alignItems: 'center' }}>
-          <p>{localize(errorMessage)}</p>
+          <p>{errorMessage}</p>
           <Button onClick={onRetry}>{t('layout.retry')}</Button>
         </div>
       ) : (

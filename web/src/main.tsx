@@ -2,7 +2,7 @@ import '@mantine/core/styles.css'
 import 'pretendard/dist/web/variable/pretendardvariable-dynamic-subset.css'
 import './style.css'
 import { MantineProvider } from '@mantine/core'
-import { QueryClient, QueryClientProvider } from '@tanstack/react-query'
+import { type Query, QueryClient, QueryClientProvider } from '@tanstack/react-query'
 import { lazy } from 'react'
 import { createRoot } from 'react-dom/client'
 import { Router } from 'wouter'
@@ -12,7 +12,7 @@ import { ApiError, readResponse, rpc } from './api/client'
 import { getPreloadedVisitor, waitForFirstMessage } from './api/preload'
 import { Deferred } from './components/Deferred'
 import { Door } from './generated/hasys/manager/v1/manager_pb'
-import { initI18n } from './i18n'
+import { initI18n, onLanguageChange } from './i18n'
 import { ErrorBoundary } from './layout/ErrorBoundary'
 import { loadPage } from './pages'
 import { initLiveStore } from './state/liveStore'
@@ -31,6 +31,12 @@ const queryClient = new QueryClient({
   },
 })
 
+onLanguageChange(async () => {
+  const filters = { predicate: (query: Query) => !query.meta?.keepOnLanguageChange }
+  await queryClient.cancelQueries(filters) // A pending response would still be in the previous language.
+  await queryClient.invalidateQueries(filters)
+})
+
 /** Return the current visitor, or the error that occurred while fetching it. */
 async function fetchVisitor() {
   const preloaded = getPreloadedVisitor()
@@ -41,9 +47,8 @@ async function fetchVisitor() {
 // Wait for the first snapshot, because rendering the layout without it and again with it would take twice as
 // long.
 Promise.all([
-  fetchVisitor(),
+  initI18n().then(fetchVisitor), // The request is already pending, but its error needs the UI texts.
   waitForFirstMessage(),
-  initI18n(),
   loadPage(location.pathname.slice(BASE_PATH.length)),
 ]).then(([visitor, firstMessage]) => {
   if (firstMessage) initLiveStore(firstMessage)

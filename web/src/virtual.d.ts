@@ -1,10 +1,10 @@
-declare module 'virtual:korean' {
-  const texts: Record<string, string>
-  export default texts
+declare module 'virtual:labels' {
+  const translations: { labels: Record<string, string>; eventTemplates: Record<string, string> }
+  export default translations
 }
 declare module 'virtual:reasons' {
-  const failoverText: [reason: string, text: string][]
-  export default failoverText
+  const eventTemplates: [reason: string, text: string][]
+  export default eventTemplates
 }
 declare module 'virtual:meanings' {
   const meanings: Record<string, string>

@@ -9,12 +9,14 @@ import {
   type MessageShape,
   toBinary,
 } from '@bufbuild/protobuf'
+import { t } from 'i18next'
 import { type Refusal, RefusalSchema } from '../generated/hasys/manager/v1/manager_pb'
+import { getPreferredLanguage } from '../i18n'
 import { BASE_PATH } from './basePath'
 
 const CONTENT_TYPE = 'application/protobuf'
 
-/** A call that was rejected or received no response. `message` is a user-facing sentence in English. */
+/** A call that was rejected or received no response. `message` is for the user, in the page's language. */
 export class ApiError extends Error {
   constructor(
     readonly code: string,
@@ -56,7 +58,10 @@ export async function rpc<I extends DescMessage, O extends DescMessage>(
     (cluster === undefined ? `/api/${service}` : `/api/clusters/${encodeURIComponent(cluster)}/${service}`)
   const body = toBinary(method.input, create(method.input, request)) as Uint8Array<ArrayBuffer>
   const send = () => {
-    const headers: Record<string, string> = { 'Content-Type': CONTENT_TYPE }
+    const headers: Record<string, string> = {
+      'Content-Type': CONTENT_TYPE,
+      'Hasys-Language': getPreferredLanguage(),
+    }
     if (token) headers['Hasys-Token'] = token
     return readResponse(method, fetch(path, { method: 'POST', headers, body, credentials: 'same-origin' }))
   }
@@ -80,7 +85,7 @@ export async function readResponse<I extends DescMessage, O extends DescMessage>
     response = await pending
     bytes = new Uint8Array(await response.arrayBuffer())
   } catch {
-    throw new ApiError('unreached', 'the manager does not answer')
+    throw new ApiError('unreached', t('layout.managerUnreachable'))
   }
   if (response.ok) return fromBinary(method.output, bytes)
   throw toApiError(response, bytes)
@@ -91,5 +96,5 @@ function toApiError(response: Response, bytes: Uint8Array): ApiError {
     const details = fromBinary(RefusalSchema, bytes)
     return new ApiError(details.code, details.message, details)
   }
-  return new ApiError('unknown', `the manager answered with status ${response.status}`)
+  return new ApiError('unknown', t('layout.unexpectedStatus', { status: response.status }))
 }

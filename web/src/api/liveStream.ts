@@ -1,5 +1,7 @@
-// The WebSocket stream of /api/live. It reconnects whenever the connection closes or times out.
+// The WebSocket stream of /api/live. It reconnects whenever the connection closes or times out, and when
+// the language changes.
 import type { Live } from '../generated/hasys/manager/v1/manager_pb'
+import { getPreferredLanguage, onLanguageChange } from '../i18n'
 import { BASE_PATH } from './basePath'
 import { decodeLiveMessage, takePreloadedStream } from './preload'
 
@@ -17,7 +19,7 @@ export interface StreamListener {
 }
 
 /** Open the stream and return a function that closes it. */
-export function openLiveStream(listener: StreamListener, url = getLiveUrl()): () => void {
+export function openLiveStream(listener: StreamListener): () => void {
   let socket: WebSocket | undefined
   let timer: ReturnType<typeof setTimeout> | undefined
   let backoff = INITIAL_BACKOFF_MS
@@ -42,7 +44,7 @@ export function openLiveStream(listener: StreamListener, url = getLiveUrl()): ()
   const connect = () => {
     const preloaded = takePreloadedStream()
     let isFirst = !preloaded?.firstMessageConsumed
-    socket = preloaded?.socket ?? new WebSocket(url)
+    socket = preloaded?.socket ?? new WebSocket(getLiveUrl())
     socket.binaryType = 'arraybuffer'
     schedule(reconnect, IDLE_TIMEOUT_MS)
     const handleMessage = (data: ArrayBuffer) => {
@@ -68,15 +70,23 @@ export function openLiveStream(listener: StreamListener, url = getLiveUrl()): ()
     reconnect()
   }
   window.addEventListener('online', reconnectNow)
+  // The page keeps its snapshot until the new stream replaces it, so that open forms are not unmounted.
+  const stopWatchingLanguage = onLanguageChange(() => {
+    if (stopped) return
+    disconnect()
+    connect()
+  })
   connect()
   return () => {
     stopped = true
     clearTimeout(timer)
     window.removeEventListener('online', reconnectNow)
+    stopWatchingLanguage()
     disconnect()
   }
 }
 
 function getLiveUrl(): string {
-  return `${location.protocol === 'http:' ? 'ws' : 'wss'}://${location.host}${BASE_PATH}/api/live`
+  const scheme = location.protocol === 'http:' ? 'ws' : 'wss'
+  return `${scheme}://${location.host}${BASE_PATH}/api/live?language=${getPreferredLanguage()}`
 }

@@ -26,7 +26,7 @@ export function AcknowledgeButton({
   acknowledgement,
   allowed,
 }: AcknowledgeButtonProps) {
-  const { t, localize, time, fullTime } = useI18n()
+  const { t, time, fullTime } = useI18n()
   const queryClient = useQueryClient()
   const [open, setOpen] = useState(false)
   const [note, setNote] = useState('')
@@ -101,7 +101,7 @@ export function AcknowledgeButton({
         )}
         {mutation.error && (
           <p className="warn small" role="alert">
-            {localize(mutation.error.message)}
+            {mutation.error.message}
           </p>
         )}
       </Popover.Dropdown>

@@ -28,7 +28,7 @@ interface ActionFormProps {
 
 /** Ask for confirmation of an action, and show its predicted effects. */
 export function ActionForm({ cluster, action, allowed, onStarted, onClose }: ActionFormProps) {
-  const { t, localize } = useI18n()
+  const { t } = useI18n()
   const [choice, setChoice] = useState(action.choices?.[0] ?? '')
   const [reason, setReason] = useState('')
   const [confirmation, setConfirmation] = useState('')
@@ -118,7 +118,7 @@ export function ActionForm({ cluster, action, allowed, onStarted, onClose }: Act
           )}
           {startMutation.error && (
             <Alert color="red" role="alert">
-              {localize(startMutation.error.message)}
+              {startMutation.error.message}
             </Alert>
           )}
           <div className={classes.buttons}>
@@ -159,7 +159,7 @@ interface ChoiceListProps {
 
 /** Let the user choose the target of the action, and show any obstacle next to each node. */
 function ChoiceList({ action, choice, onSelect, forecast, subject }: ChoiceListProps) {
-  const { t, localize } = useI18n()
+  const { t } = useI18n()
   const groupForecast = forecast?.groups.find((group) => group.name === subject)
   return (
     <Radio.Group label={t(`action.${action.field}`)} value={choice} onChange={onSelect}>
@@ -171,7 +171,7 @@ function ChoiceList({ action, choice, onSelect, forecast, subject }: ChoiceListP
               key={option}
               value={option}
               label={option || t(`action.${action.field}Any`)}
-              description={obstacle && <span className="warn">{localize(obstacle)}</span>}
+              description={obstacle && <span className="warn">{obstacle}</span>}
             />
           )
         })}
@@ -182,23 +182,21 @@ function ChoiceList({ action, choice, onSelect, forecast, subject }: ChoiceListP
 
 /** Show the effects of the action as the cluster predicts them. */
 function Forecast({ response, error }: { response?: WhatIfResponse; error?: string }) {
-  const { t, localize } = useI18n()
+  const { t } = useI18n()
   if (!response)
     return (
-      <p className="quiet small">
-        {error ? t('action.noForecast', { why: localize(error) }) : t('layout.loading')}
-      </p>
+      <p className="quiet small">{error ? t('action.noForecast', { why: error }) : t('layout.loading')}</p>
     )
   if (response.refused)
     return (
       <Alert color="orange" title={t('action.refused')}>
-        {localize(response.message)}
+        {response.message}
       </Alert>
     )
   return (
     <div className={classes.forecast} aria-live="polite">
       <b>{t('action.effects')}</b>
-      {response.message && <p>{localize(response.message)}</p>}
+      {response.message && <p>{response.message}</p>}
       {response.groups.map((group) => (
         <GroupChange key={group.name} group={group} />
       ))}
@@ -208,7 +206,7 @@ function Forecast({ response, error }: { response?: WhatIfResponse; error?: stri
 }
 
 function GroupChange({ group }: { group: GroupForecast }) {
-  const { t, localize, duration } = useI18n()
+  const { t, duration } = useI18n()
   const moves = group.node !== group.target
   const times = [
     group.expected && t('action.expected', { time: duration(group.expected) }),
@@ -223,10 +221,8 @@ function GroupChange({ group }: { group: GroupForecast }) {
           : t('action.stays', { node: group.node || t('overview.noNode') })}
       </p>
       {moves && times.length > 0 && <p>{t('action.outage', { times: times.join(', ') })}</p>}
-      {group.reason && <p className={moves && group.target ? undefined : 'warn'}>{localize(group.reason)}</p>}
-      {group.alone && group.target && (
-        <p className="warn">{t('action.alone', { why: localize(group.alone) })}</p>
-      )}
+      {group.reason && <p className={moves && group.target ? undefined : 'warn'}>{group.reason}</p>}
+      {group.alone && group.target && <p className="warn">{t('action.alone', { why: group.alone })}</p>}
     </div>
   )
 }

@@ -10,7 +10,7 @@ import { ShellCommand } from './ShellCommand'
 
 /** Add a cluster. The user runs one command on a node and pastes its output here. */
 export function AddCluster() {
-  const { t, localize } = useI18n()
+  const { t } = useI18n()
   const [open, { open: openDialog, close }] = useDisclosure()
   const [token, setToken] = useState('')
   const addMutation = useMutation({
@@ -54,7 +54,7 @@ export function AddCluster() {
           />
           {addMutation.error && (
             <Alert color="red" role="alert">
-              {localize(addMutation.error.message)}
+              {addMutation.error.message}
             </Alert>
           )}
           <Button

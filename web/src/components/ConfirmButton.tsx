@@ -15,7 +15,7 @@ interface ConfirmButtonProps {
 
 /** Render a button for an irreversible action, with a confirmation dialog. */
 export function ConfirmButton({ title, confirmationText, onConfirm, children }: ConfirmButtonProps) {
-  const { t, localize } = useI18n()
+  const { t } = useI18n()
   const [open, setOpen] = useState(false)
   const [input, setInput] = useState('')
   const mutation = useMutation({ mutationFn: onConfirm, onSuccess: () => setOpen(false) })
@@ -47,7 +47,7 @@ export function ConfirmButton({ title, confirmationText, onConfirm, children }: 
           />
           {mutation.error && (
             <Alert color="red" role="alert">
-              {localize(mutation.error.message)}
+              {mutation.error.message}
             </Alert>
           )}
           <div className="row" style={{ justifyContent: 'flex-end' }}>

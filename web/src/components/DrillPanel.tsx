@@ -19,7 +19,7 @@ export function DrillPanel({
   view: GroupView
   permissions: UserPermissions
 }) {
-  const { t, localize, time, duration } = useI18n()
+  const { t, time, duration } = useI18n()
   const [open, setOpen] = useState(false)
   const action = getGroupActions(view).find((candidate) => candidate.name === 'drill')
   const { drill } = view
@@ -40,7 +40,7 @@ export function DrillPanel({
       {drill ? (
         <p className={drill.trouble ? 'warn' : undefined}>
           {drill.trouble
-            ? t('drill.failed', { node: drill.node, when: time(drill.began), why: localize(drill.trouble) })
+            ? t('drill.failed', { node: drill.node, when: time(drill.began), why: drill.trouble })
             : t('drill.last', { node: drill.node, when: time(drill.began), took: duration(drill.took) })}
           {!drill.trouble && age && ` ${t('drill.age', { age })}`}
         </p>

@@ -8,7 +8,7 @@ const CONDITIONS: Record<string, Condition> = { Ok: 'well', Failed: 'failed' }
 
 /** List the steps that a drill started and checked, in order. */
 export function DrillSteps({ report }: { report: DrillReport }) {
-  const { t, localize, duration } = useI18n()
+  const { t, duration } = useI18n()
   const hasMultipleGroups = report.groups.length > 1
   return (
     <ul className={classes.all}>
@@ -17,7 +17,7 @@ export function DrillSteps({ report }: { report: DrillReport }) {
           <div>
             <b>{hasMultipleGroups ? `${step.group}/${step.name}` : step.name}</b>{' '}
             <span className="quiet small">{t(`kind.${step.kind}`, { defaultValue: step.kind })}</span>
-            {step.message && <div className="small">{localize(step.message)}</div>}
+            {step.message && <div className="small">{step.message}</div>}
           </div>
           <Health condition={CONDITIONS[step.outcome] ?? 'stopped'}>
             {step.outcome === 'Ok' && step.took ? duration(step.took) : t(`drill.${step.outcome}`)}

@@ -13,7 +13,7 @@ const SEVERITIES = {
 
 /** List events, newest first. */
 export function EventList({ events, limit = 12 }: { events: readonly Event[]; limit?: number }) {
-  const { t, localize, time, fullTime } = useI18n()
+  const { t, time, fullTime } = useI18n()
   if (!events.length) return <p className={`quiet small ${classes.none}`}>{t('event.none')}</p>
   return (
     <ol className={classes.all}>
@@ -23,7 +23,7 @@ export function EventList({ events, limit = 12 }: { events: readonly Event[]; li
           <li key={event.metadata?.name} data-health={health} data-grade={event.type}>
             <Icon size={16} color="var(--health)" aria-label={t(`event.${event.type || 'Normal'}`)} />
             <time title={fullTime(event.time)}>{time(event.time)}</time>
-            <span>{localize(event.message)}</span>
+            <span>{event.message}</span>
           </li>
         )
       })}

@@ -16,7 +16,7 @@ const CONDITIONS: Record<string, Condition> = {
 
 /** List the instances of a farm with the share of clients that each one serves. */
 export function FarmInstances({ instances }: { instances: readonly SeatView[] }) {
-  const { t, localize } = useI18n()
+  const { t, translateLabel } = useI18n()
   return (
     <ul className={classes.all}>
       {instances.map((instance) => (
@@ -25,9 +25,9 @@ export function FarmInstances({ instances }: { instances: readonly SeatView[] })
             <b>{instance.node}</b>{' '}
             <span className="quiet small">{t('group.percent', { percent: instance.percent })}</span>
             {instance.relay && <div className="small quiet">{t('group.relay')}</div>}
-            {instance.why && <div className="small">{localize(instance.why)}</div>}
+            {instance.why && <div className="small">{instance.why}</div>}
           </div>
-          <Health condition={CONDITIONS[instance.phase] ?? 'silent'}>{localize(instance.phase)}</Health>
+          <Health condition={CONDITIONS[instance.phase] ?? 'silent'}>{translateLabel(instance.phase)}</Health>
         </li>
       ))}
     </ul>

@@ -4,7 +4,7 @@ import classes from './InterfaceList.module.css'
 
 /** List the network interfaces of a node with their traffic or their fault. */
 export function InterfaceList({ node }: { node: NodeView }) {
-  const { t, localize, bytes } = useI18n()
+  const { t, bytes } = useI18n()
   const traffic = node.figures?.traffic ?? {}
   const names = [...new Set([...Object.keys(traffic), ...Object.keys(node.networks)])]
     .filter((name) => name !== 'lo')
@@ -20,7 +20,7 @@ export function InterfaceList({ node }: { node: NodeView }) {
             <span className={classes.dot} aria-hidden />
             <span>{name}</span>
             {fault ? (
-              <b className="warn">{localize(fault)}</b>
+              <b className="warn">{fault}</b>
             ) : (
               rates && (
                 <span className="quiet" title={t('node.traffic')}>

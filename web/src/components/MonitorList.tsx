@@ -21,7 +21,7 @@ interface MonitorListProps {
 
 /** List the monitors with their target, their state and their action on failure. */
 export function MonitorList({ monitors, testTarget }: MonitorListProps) {
-  const { t, localize } = useI18n()
+  const { t, translateLabel } = useI18n()
   if (!monitors.length) return <p className={`quiet small ${classes.none}`}>{t('monitor.none')}</p>
   return (
     <ul className={classes.all}>
@@ -30,12 +30,12 @@ export function MonitorList({ monitors, testTarget }: MonitorListProps) {
           <div>
             <b>{monitor.name}</b>{' '}
             <span className="quiet small">
-              {[localize(monitor.watches), monitor.node].filter(Boolean).join(' · ')}
+              {[translateLabel(monitor.watches), monitor.node].filter(Boolean).join(' · ')}
             </span>
             <div className="small quiet">
-              {t('monitor.then', { action: localize(monitor.action || 'Alert') })}
+              {t('monitor.then', { action: translateLabel(monitor.action || 'Alert') })}
             </div>
-            {monitor.message && <div className="small">{localize(monitor.message)}</div>}
+            {monitor.message && <div className="small">{monitor.message}</div>}
             {testTarget && monitor.watches !== 'copy' && (
               <TryMonitor
                 cluster={testTarget.cluster}
@@ -45,7 +45,7 @@ export function MonitorList({ monitors, testTarget }: MonitorListProps) {
               />
             )}
           </div>
-          <Health condition={CONDITIONS[monitor.state] ?? 'silent'}>{localize(monitor.state)}</Health>
+          <Health condition={CONDITIONS[monitor.state] ?? 'silent'}>{translateLabel(monitor.state)}</Health>
         </li>
       ))}
     </ul>

@@ -12,7 +12,7 @@ import { Sparkline } from './Sparkline'
 
 /** Show a node in the context of one group: its role, health, load and networks. */
 export function NodeCard({ cluster, name, group }: { cluster: Cluster; name: string; group: GroupNews }) {
-  const { t, localize } = useI18n()
+  const { t } = useI18n()
   const node = cluster.nodes.get(name)
   const role = group.view?.heldBy === name ? 'Active' : (group.view?.nodes[name] ?? '')
   const obstacle = group.view?.hindered[name]
@@ -29,12 +29,10 @@ export function NodeCard({ cluster, name, group }: { cluster: Cluster; name: str
         <RoleBadge role={role || t('role.none')} />
         {role === 'Active' && <span className={classes.address}>{group.addresses.join(', ')}</span>}
       </div>
-      {(obstacle || node?.message) && (
-        <p className="warn small">{localize(obstacle || node?.message || '')}</p>
-      )}
+      {(obstacle || node?.message) && <p className="warn small">{obstacle || node?.message}</p>}
       {replicas.map(([key, state]) => (
         <p key={key} className="small">
-          {key.slice(0, -name.length - 1)}: <b>{localize(state)}</b>
+          {key.slice(0, -name.length - 1)}: <b>{state}</b>
         </p>
       ))}
       <LoadSparklines cluster={cluster.id} node={name} />

@@ -33,7 +33,7 @@ export function OperationProgress({
   afterEvent,
   onClose,
 }: OperationProgressProps) {
-  const { t, localize, time, duration } = useI18n()
+  const { t, time, duration } = useI18n()
   const operationQuery = useQuery({
     queryKey: ['operation', cluster.id, operation],
     queryFn: () => rpc(Operations.method.get, { name: operation }, cluster.id),
@@ -54,7 +54,7 @@ export function OperationProgress({
     if (planned) return t('scheduled.moveAny', { time: time(operationQuery.data?.spec?.at) })
     if (finished && drill)
       return t(succeeded ? 'drill.proven' : 'drill.notProven', { group: name, node: drill.node })
-    if (!finished || !succeeded || !view || action.name === 'drill') return localize(status?.message ?? '')
+    if (!finished || !succeeded || !view || action.name === 'drill') return status?.message ?? ''
     return view.active
       ? t('action.runningOn', { group: name, node: view.active })
       : t('action.notRunning', { group: name })
@@ -90,9 +90,7 @@ export function OperationProgress({
               durationMs(status.duration) > 0 &&
               t('action.took', { time: duration(status.duration) })}
           </p>
-          {operationQuery.error && !finished && (
-            <p className="warn">{localize(operationQuery.error.message)}</p>
-          )}
+          {operationQuery.error && !finished && <p className="warn">{operationQuery.error.message}</p>}
         </div>
       </div>
       {action.name === 'drill' && !finished && <p className="quiet">{t('drill.durationHint')}</p>}
@@ -134,13 +132,13 @@ function isAbout(event: Event, { spec, targetGroup: drillGroup }: Action): boole
 }
 
 function ProgressEvents({ events }: { events: Event[] }) {
-  const { localize, time, duration } = useI18n()
+  const { time, duration } = useI18n()
   return (
     <ol className={classes.steps}>
       {events.map((event) => (
         <li key={event.metadata?.name}>
           <time>{time(event.time)}</time>
-          <span>{localize(event.message)}</span>
+          <span>{event.message}</span>
           <span className="quiet">
             {event.duration && durationMs(event.duration) > 0 && duration(event.duration)}
           </span>

@@ -9,7 +9,7 @@ import { ShellCommand } from './ShellCommand'
  * group.
  */
 export function QuorumAlert({ cluster, group }: { cluster: Cluster; group?: string }) {
-  const { t, localize } = useI18n()
+  const { t, translateLabel } = useI18n()
   if (!cluster.view) return null
   if (cluster.view.rival) return <CompetingSiteAlert cluster={cluster} competingSite={cluster.view.rival} />
   if (cluster.view.quorum) return null
@@ -29,7 +29,7 @@ export function QuorumAlert({ cluster, group }: { cluster: Cluster; group?: stri
         </p>
       )}
       <p>
-        <b>{t('quorum.start', { names: missing.join(', ') || localize('Unknown') })}</b>
+        <b>{t('quorum.start', { names: missing.join(', ') || translateLabel('Unknown') })}</b>
       </p>
       <SiteList cluster={cluster} />
       {remoteNode && (

@@ -22,7 +22,7 @@ export function RecentOperations({
   group?: string
   unreachable: boolean
 }) {
-  const { t, localize, time, fullTime } = useI18n()
+  const { t, translateLabel, time, fullTime } = useI18n()
   const latest = cluster.events.findLast((event) => event.reason.startsWith('Operation'))?.metadata?.name
   const operations = useQuery({
     queryKey: ['requests', cluster.id, group, latest],
@@ -50,7 +50,7 @@ export function RecentOperations({
                 .join(' · ')}
               {spec?.reason && ` (${spec.reason})`}{' '}
               <span className={status?.state === 'Failed' ? 'warn' : 'quiet'}>
-                {[localize(status?.state ?? ''), localize(status?.message ?? '')].filter(Boolean).join(': ')}
+                {[translateLabel(status?.state ?? ''), status?.message].filter(Boolean).join(': ')}
               </span>
             </span>
           </li>

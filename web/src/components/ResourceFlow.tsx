@@ -29,7 +29,7 @@ interface ResourceFlowProps {
  * Show the steps of a group in start order with their current state, and the details of the selected step.
  */
 export function ResourceFlow({ view, resources, events }: ResourceFlowProps) {
-  const { t, localize } = useI18n()
+  const { t, translateLabel } = useI18n()
   const [selected, setSelected] = useState('')
   const steps = view.resources.map((resource) => {
     const stored = resources.find((other) => other.name === resource.name)
@@ -58,7 +58,7 @@ export function ResourceFlow({ view, resources, events }: ResourceFlowProps) {
                     <b>{step.name}</b>
                     <span className="quiet small">
                       {t(`kind.${step.view.kind}`, { defaultValue: step.view.kind })} ·{' '}
-                      {localize(step.view.state)}
+                      {translateLabel(step.view.state)}
                     </span>
                   </span>
                 </UnstyledButton>
@@ -81,7 +81,7 @@ function StepDetails({
   stored?: Resource
   events: readonly Event[]
 }) {
-  const { t, localize, time, duration } = useI18n()
+  const { t, time, duration } = useI18n()
   const status = stored?.status
   const started = events.find(
     (event) => event.reason === 'ResourceStarted' && event.regarding?.name === view.name,
@@ -96,7 +96,7 @@ function StepDetails({
   return (
     <div className={classes.details} aria-live="polite">
       <b>{view.name}</b> {facts.length > 0 && <span className="quiet">{facts.join(' · ')}</span>}
-      {view.message && <p>{localize(view.message)}</p>}
+      {view.message && <p>{view.message}</p>}
       {status?.output && <pre className={classes.output}>{status.output.trimEnd()}</pre>}
     </div>
   )

@@ -2,7 +2,7 @@ import { useI18n } from '../i18n/format'
 
 /** Show a role with its label: a disc for Active and a ring for Standby, as in the hasys logo. */
 export function RoleBadge({ role }: { role: string }) {
-  const { t, localize } = useI18n()
+  const { t, translateLabel } = useI18n()
   const active = role === 'Active'
   const known = active || role === 'Standby'
   return (
@@ -14,7 +14,7 @@ export function RoleBadge({ role }: { role: string }) {
         )}
         {!known && <path d="M3 7h8" stroke="currentColor" strokeWidth="2" />}
       </svg>
-      {known ? t(`role.${role}`) : localize(role)}
+      {known ? t(`role.${role}`) : translateLabel(role)}
     </span>
   )
 }

@@ -17,7 +17,7 @@ export function ScheduledOperations({
   view: GroupView
   allowed: boolean
 }) {
-  const { t, localize, time, fullTime } = useI18n()
+  const { t, time, fullTime } = useI18n()
   const cancel = useMutation({
     mutationFn: (cancels: string) =>
       rpc(
@@ -59,7 +59,7 @@ export function ScheduledOperations({
           )}
         </li>
       ))}
-      {cancel.error && <li className="warn">{localize(cancel.error.message)}</li>}
+      {cancel.error && <li className="warn">{cancel.error.message}</li>}
     </ul>
   )
 }

@@ -32,7 +32,7 @@ interface CheckResult {
 class PermissionDeniedError extends Error {}
 
 export function TryMonitor({ cluster, group, name, nodes, manifest }: TryMonitorProps) {
-  const { t, localize } = useI18n()
+  const { t } = useI18n()
   const mutation = useMutation({
     mutationFn: async (): Promise<CheckResult[]> => {
       const spec = manifest && (await parseMonitorSpec(manifest))
@@ -56,7 +56,7 @@ export function TryMonitor({ cluster, group, name, nodes, manifest }: TryMonitor
         {mutation.data?.map((result) => (
           <li key={result.node} style={{ marginTop: 4 }}>
             <Health condition={result.refused ? 'silent' : result.error ? 'failed' : 'well'}>
-              {`${result.node}: ${result.error ? localize(result.error) : t('monitorTest.passed')}${result.detail ? ` (${result.detail})` : ''}`}
+              {`${result.node}: ${result.error || t('monitorTest.passed')}${result.detail ? ` (${result.detail})` : ''}`}
             </Health>
           </li>
         ))}
@@ -66,7 +66,7 @@ export function TryMonitor({ cluster, group, name, nodes, manifest }: TryMonitor
       ) : (
         mutation.error && (
           <p className="warn small" role="alert">
-            {localize(mutation.error.message)}
+            {mutation.error.message}
           </p>
         )
       )}

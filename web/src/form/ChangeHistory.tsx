@@ -17,7 +17,7 @@ const REFETCH_INTERVAL_MS = 5000
 const CHANGE_FILTER = 'reason:ObjectChanged reason:ObjectCreated reason:ObjectDeleted'
 
 export function ChangeHistory({ draft }: { draft: Draft }) {
-  const { t, localize, time, fullTime } = useI18n()
+  const { t, time, fullTime } = useI18n()
   const { cluster, group } = draft
   const filters = group
     ? [`group:${cluster}/${group}`]
@@ -41,7 +41,7 @@ export function ChangeHistory({ draft }: { draft: Draft }) {
               <time className="quiet" title={fullTime(entry.event?.time)}>
                 {time(entry.event?.time)}
               </time>
-              <span>{localize(entry.event?.message ?? '')}</span>
+              <span>{entry.event?.message}</span>
               {items && (
                 <Button
                   size="compact-xs"

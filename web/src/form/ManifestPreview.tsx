@@ -12,7 +12,7 @@ const DEBOUNCE_MS = 400
 
 /** Show the settings as a manifest, to be kept in Git or applied manually. */
 export function ManifestPreview({ items }: { items: readonly Manifest[] }) {
-  const { t, localize } = useI18n()
+  const { t } = useI18n()
   const [text, setText] = useState(() => serializeManifests(items))
   useEffect(() => {
     const timer = setTimeout(() => setText(serializeManifests(items)), DEBOUNCE_MS)
@@ -28,10 +28,10 @@ export function ManifestPreview({ items }: { items: readonly Manifest[] }) {
   const faults = data?.faults ?? []
   return (
     <Panel title={t('settings.manifest')}>
-      {error && <p className="warn">{localize(error.message)}</p>}
+      {error && <p className="warn">{error.message}</p>}
       {faults.map(({ fault, line }) => (
         <p key={`${line} ${fault?.field}`} className="warn small">
-          {fault?.key?.name} {fault?.field}: {localize(fault?.message ?? '')}
+          {fault?.key?.name} {fault?.field}: {fault?.message}
         </p>
       ))}
       {data?.yaml && <CodeBlock description={t('settings.manifestHint')} text={data.yaml} />}

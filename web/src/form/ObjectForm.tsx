@@ -35,7 +35,7 @@ export function ObjectForm({
   inventories,
   canEditCommands,
 }: ObjectFormProps) {
-  const { t, localize } = useI18n()
+  const { t } = useI18n()
   const getSuggestions = useSuggestions(manifest, draft.items, members, inventories)
   const message = SPECS.get(manifest.kind)
   const stored = draft.original?.some((other) => getManifestKey(other) === getManifestKey(manifest)) ?? false
@@ -70,7 +70,7 @@ export function ObjectForm({
                 metadata: { ...manifest.metadata, name: event.currentTarget.value.trim().toLowerCase() },
               })
             }
-            error={objectFaults.get('metadata.name') && localize(objectFaults.get('metadata.name') ?? '')}
+            error={objectFaults.get('metadata.name')}
             withAsterisk
             autoComplete="off"
             spellCheck={false}
@@ -78,7 +78,7 @@ export function ObjectForm({
         )}
         {generalFaults.map(([path, text]) => (
           <p key={path} className="warn" role="alert">
-            {localize(text)}
+            {text}
           </p>
         ))}
         <Fields

@@ -104,7 +104,7 @@ interface ReviewProps {
 }
 
 export function Review({ draft, active, onFaults, onSaved }: ReviewProps) {
-  const { t, localize } = useI18n()
+  const { t } = useI18n()
   const validation = useMutation({
     mutationFn: () => validate(draft),
     onMutate: () => onFaults(new Map()),
@@ -144,7 +144,7 @@ export function Review({ draft, active, onFaults, onSaved }: ReviewProps) {
       {validation.error && (
         <Alert color="red" role="alert" className={classes.wide} title={t('review.invalid')}>
           {validation.error.message.split('\n').map((line) => (
-            <p key={line}>{localize(line)}</p>
+            <p key={line}>{line}</p>
           ))}
         </Alert>
       )}
@@ -181,7 +181,7 @@ export function Review({ draft, active, onFaults, onSaved }: ReviewProps) {
               <>
                 {saveMutation.error && (
                   <Alert color="red" role="alert">
-                    {hasConflict ? t('review.conflict') : localize(saveMutation.error.message)}
+                    {hasConflict ? t('review.conflict') : saveMutation.error.message}
                   </Alert>
                 )}
                 <div className="row" style={{ justifyContent: 'flex-end' }}>

@@ -16,7 +16,7 @@ export interface InputProps {
  * Return the props that all inputs share: the label, the description with limits, and the validation error.
  */
 export function useInputProps({ field, path }: Pick<InputProps, 'field' | 'path'>) {
-  const { t, localize } = useI18n()
+  const { t } = useI18n()
   const { kind, faults, stored } = useForm()
   const { getLabel, getDescription } = useFieldLabels()
   const { rule } = field
@@ -30,7 +30,7 @@ export function useInputProps({ field, path }: Pick<InputProps, 'field' | 'path'
   return {
     label: getLabel(field.name),
     description: limits.filter(Boolean).join(' · ') || undefined,
-    error: fault && localize(fault),
+    error: fault,
     withAsterisk: rule.required,
     disabled: stored && rule.immutable,
   }

@@ -25,8 +25,14 @@ export async function fetchStoredObjects(cluster: string, group: string): Promis
     .flatMap(({ objects }) => objects)
     .filter(({ kind }) => kind.case !== 'event' && kind.case !== 'operation')
   if (!settings.length) return { objects: [], manifests: [] }
-  const { json } = await rpc(Manifests.method.write, { objects: settings })
+  const { json } = await rpc(Manifests.method.write, { objects: settings.map(withoutStatus) })
   return { objects: settings, manifests: JSON.parse(json) }
+}
+
+/** Remove the status, whose messages may be translated and must not be sent back. */
+function withoutStatus(object: Object$): Object$ {
+  const { kind } = object
+  return { ...object, kind: { case: kind.case, value: { ...kind.value, status: undefined } } } as Object$
 }
 
 export interface Draft {
@@ -56,6 +62,7 @@ export function useDraft(cluster: string, group: string): Draft {
     queryKey: key,
     queryFn: () => fetchStoredObjects(cluster, group),
     staleTime: Number.POSITIVE_INFINITY, // The objects must not change while the user edits them.
+    meta: { keepOnLanguageChange: true },
     gcTime: 0,
   })
   const [{ past, future }, setHistory] = useState<{ past: UndoStack; future: UndoStack }>({

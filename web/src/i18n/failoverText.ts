@@ -6,15 +6,15 @@ import { useI18n } from './format'
 export function useFailoverText() {
   const i18n = useI18n()
   return useMemo(() => {
-    const { t, localize, duration } = i18n
+    const { t, duration } = i18n
     return {
       /** Explain why the group would not survive the loss of its node. */
       describeRisk(view: GroupView): string {
         if (view.heldBy) return t('failover.noQuorum')
-        if (view.stopped) return localize(view.reason) || t('failover.stopped')
+        if (view.stopped) return view.reason || t('failover.stopped')
         if (view.paused) return t('failover.paused')
         if (view.failoverMode === 'Manual') return t('failover.manual')
-        return localize(view.alone || view.reason) || t('failover.alone')
+        return view.alone || view.reason || t('failover.alone')
       },
       /** Describe which nodes would take over, and within what time. */
       describeFailover(view: GroupView): string {

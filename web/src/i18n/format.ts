@@ -4,7 +4,7 @@ import { durationMs, timestampMs } from '@bufbuild/protobuf/wkt'
 import { useMemo } from 'react'
 import { useTranslation } from 'react-i18next'
 import { useVisitor } from '../state/visitor'
-import { translateServerMessage } from './serverMessages'
+import { translateLabel } from './labels'
 
 type TimeValue = Timestamp | number | undefined
 const MINUTE = 60_000
@@ -75,7 +75,7 @@ function createFormatter(language: string, timeZone: string | undefined) {
   }
 }
 
-/** Return `t` for UI texts, `localize` for server messages, and the formatters for times and numbers. */
+/** Return `t` for UI texts, `translateLabel` for states and roles, and the formatters for times and numbers. */
 export function useI18n() {
   const { t, i18n } = useTranslation()
   const timeZone = useVisitor().preferences?.timeZone || undefined
@@ -84,7 +84,7 @@ export function useI18n() {
     () => ({
       t,
       language,
-      localize: (text: string) => translateServerMessage(text, language),
+      translateLabel: (label: string) => translateLabel(label, language),
       ...getFormatter(language, timeZone),
     }),
     [t, language, timeZone],

@@ -31,7 +31,7 @@ export function LiveIndicator() {
 }
 
 export function Banners({ managerUpgraded }: { managerUpgraded: boolean }) {
-  const { t, time, duration, localize } = useI18n()
+  const { t, time, duration } = useI18n()
   const snapshot = useSnapshot()
   const stale = useIsStale()
   const { administrator } = useVisitor()
@@ -62,7 +62,7 @@ export function Banners({ managerUpgraded }: { managerUpgraded: boolean }) {
       )}
       {snapshot.error && !stale && (
         <Alert color="orange" title={t('layout.writeFailed')}>
-          {localize(snapshot.error)}
+          {snapshot.error}
         </Alert>
       )}
       {outdated && !stale && (
@@ -83,7 +83,7 @@ export function Banners({ managerUpgraded }: { managerUpgraded: boolean }) {
                     for: duration(snapshot.time - cluster.lastSeen),
                   })
                 : t('layout.neverReached')}{' '}
-              <span className="quiet">{localize(cluster.error)}</span>
+              <span className="quiet">{cluster.error}</span>
             </span>
           </p>
         ))}

@@ -11,7 +11,7 @@ import { useSnapshot } from '../state/liveStore'
 import classes from './DemoControls.module.css'
 
 export function DemoControls() {
-  const { t, duration, localize } = useI18n()
+  const { t, duration } = useI18n()
   const { demo } = useSnapshot()
   const [errorMessage, setErrorMessage] = useState('')
   if (!demo) return null
@@ -48,7 +48,7 @@ export function DemoControls() {
           {demo.outage && !demo.silent && <b> {t('demo.outage', { for: duration(demo.outage) })}</b>}
         </span>
       </p>
-      {errorMessage && <p role="alert">{localize(errorMessage)}</p>}
+      {errorMessage && <p role="alert">{errorMessage}</p>}
     </section>
   )
 }

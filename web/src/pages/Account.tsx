@@ -24,7 +24,7 @@ export default function Account() {
 }
 
 function TimeZonePanel() {
-  const { t, localize, fullTime } = useI18n()
+  const { t, fullTime } = useI18n()
   const { preferences } = useVisitor()
   const updateVisitor = useUpdateVisitor()
   const mutation = useMutation({
@@ -44,14 +44,14 @@ function TimeZonePanel() {
         searchable
         clearable
         limit={80}
-        error={mutation.error && localize(mutation.error.message)}
+        error={mutation.error?.message}
       />
     </Panel>
   )
 }
 
 function PasswordPanel() {
-  const { t, localize } = useI18n()
+  const { t } = useI18n()
   const [oldPassword, setOldPassword] = useState('')
   const [newPassword, setNewPassword] = useState('')
   const mutation = useMutation({
@@ -88,7 +88,7 @@ function PasswordPanel() {
       </form>
       {mutation.error && (
         <Alert color="red" mt="sm" role="alert">
-          {localize(mutation.error.message)}
+          {mutation.error.message}
         </Alert>
       )}
       {mutation.isSuccess && (

@@ -24,7 +24,7 @@ const EVENT_MARGIN_MS = 60_000
 
 /** Render a printable report of each group's availability in a month, with every interruption. */
 export default function Availability() {
-  const { t, localize, language, fullTime } = useI18n()
+  const { t, language, fullTime } = useI18n()
   const timeZone = useTimeZone()
   const currentMonth = getMonth(new Date(), timeZone)
   const [selected, setSelected] = useUrlParam('month')
@@ -76,7 +76,7 @@ export default function Availability() {
       </header>
       {error && (
         <p role="alert" className="warn">
-          {localize(error.message)}
+          {error.message}
         </p>
       )}
       {data?.from && (
@@ -217,7 +217,7 @@ interface InterruptionRowProps {
 }
 
 function InterruptionRow({ interruption, href, t }: InterruptionRowProps) {
-  const { localize, duration, fullTime } = useI18n()
+  const { duration, fullTime } = useI18n()
   const durationText = formatPreciseDuration(toMilliseconds(interruption.lasted), duration)
   return (
     <tr className={classes.interruption}>
@@ -225,7 +225,7 @@ function InterruptionRow({ interruption, href, t }: InterruptionRowProps) {
         <Link href={href} className="link">
           <time>{fullTime(interruption.begin)}</time>
         </Link>{' '}
-        {localize(interruption.cause)}
+        {interruption.cause}
       </td>
       <td>{!interruption.planned && durationText}</td>
       <td>{interruption.planned && durationText}</td>

@@ -143,7 +143,7 @@ function AccessDenied({ cluster }: { cluster: Cluster }) {
 }
 
 function MembersPanel({ cluster, unreachable }: { cluster: Cluster; unreachable: boolean }) {
-  const { t, localize } = useI18n()
+  const { t, translateLabel } = useI18n()
   const members = useQuery({
     queryKey: ['members', cluster.id, cluster.view?.leader, cluster.nodes.size],
     queryFn: () => rpc(Maintenance.method.listMembers, {}, cluster.id),
@@ -162,7 +162,11 @@ function MembersPanel({ cluster, unreachable }: { cluster: Cluster; unreachable:
                   {node.name}
                 </Link>{' '}
                 <span className="quiet small">
-                  {[localize(node.role), isLeader && localize('Leader'), ...(member?.addresses ?? [])]
+                  {[
+                    translateLabel(node.role),
+                    isLeader && translateLabel('Leader'),
+                    ...(member?.addresses ?? []),
+                  ]
                     .filter(Boolean)
                     .join(' · ')}
                 </span>
@@ -179,7 +183,7 @@ function MembersPanel({ cluster, unreachable }: { cluster: Cluster; unreachable:
 const REFETCH_INTERVAL_MS = 3000
 
 function ConsensusPanel({ cluster, unreachable }: { cluster: Cluster; unreachable: boolean }) {
-  const { t, localize, duration } = useI18n()
+  const { t, translateLabel, duration } = useI18n()
   const firstGroup = [...cluster.groups.keys()][0] ?? '' // Only the cluster part of the response is used.
   const status = useQuery({
     queryKey: ['status', cluster.id],
@@ -200,7 +204,7 @@ function ConsensusPanel({ cluster, unreachable }: { cluster: Cluster; unreachabl
           [t('cluster.leader'), view?.leader || t('cluster.noLeader')],
           [t('cluster.quorum'), t(view?.quorum ? 'cluster.yes' : 'cluster.no')],
           [t('cluster.voters'), view?.voters],
-          [t('cluster.policy'), view?.policy && localize(view.policy)],
+          [t('cluster.policy'), view?.policy && translateLabel(view.policy)],
           [t('cluster.profile'), view?.profile],
           [t('cluster.bound'), view?.failoverBound && duration(view.failoverBound)],
           [

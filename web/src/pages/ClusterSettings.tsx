@@ -18,7 +18,7 @@ import classes from './settings/Settings.module.css'
 
 /** Render the cluster-wide settings: timing, and the fencing of lost nodes. */
 export default function ClusterSettings({ cluster: id }: { cluster: string }) {
-  const { t, localize } = useI18n()
+  const { t } = useI18n()
   const cluster = useCluster(id)
   const draft = useDraft(id, '')
   const [faults, setFaults] = useState<Faults>(new Map())
@@ -41,7 +41,7 @@ export default function ClusterSettings({ cluster: id }: { cluster: string }) {
           </Button>
         }
       />
-      {draft.error && <Alert color="red">{localize(draft.error)}</Alert>}
+      {draft.error && <Alert color="red">{draft.error}</Alert>}
       {clusterManifest && (
         <div className={classes.columns}>
           <div className="stack">

@@ -65,7 +65,7 @@ export default function Clusters() {
 }
 
 function useColumns(): Column<Row>[] {
-  const { t, localize, time, duration } = useI18n()
+  const { t, time, duration } = useI18n()
   return useMemo(
     () => [
       {
@@ -130,15 +130,15 @@ function useColumns(): Column<Row>[] {
         sortValue: (row) => row.cluster.lastSeen ?? row.time,
         cell: (row) =>
           row.condition === 'silent' ? (
-            <span title={localize(row.cluster.error)}>
-              {time(row.cluster.lastSeen)} {localize(row.cluster.error)}
+            <span title={row.cluster.error}>
+              {time(row.cluster.lastSeen)} {row.cluster.error}
             </span>
           ) : (
             time(row.time)
           ),
       },
     ],
-    [t, localize, time, duration],
+    [t, time, duration],
   )
 }
 

@@ -29,7 +29,7 @@ const NO_EVENTS: PastEvent[] = []
 
 /** Render the searchable event history. New events appear at the top. */
 export default function Events() {
-  const { t, localize } = useI18n()
+  const { t } = useI18n()
   const [searchText, setSearchText] = useUrlParam('find')
   const [range, setRange] = useUrlParam('time')
   const [highlightedKey] = useUrlParam('open')
@@ -89,7 +89,7 @@ export default function Events() {
       <EventSearch query={searchText} onSearch={setSearchText} />
       {error && (
         <p role="alert" className="warn">
-          {localize(error.message)}
+          {error.message}
         </p>
       )}
       <div className="row wrap apart">

@@ -51,7 +51,7 @@ const DEFAULT_NAMES: Record<string, string> = {
 
 /** Render a graphical editor for the steps of a group and their start order. */
 export default function FlowEditor({ cluster: id, group: name }: { cluster: string; group: string }) {
-  const { t, localize } = useI18n()
+  const { t } = useI18n()
   const cluster = useCluster(id)
   const permissions = usePermissions(id, name)
   const draft = useDraft(id, name)
@@ -138,7 +138,7 @@ export default function FlowEditor({ cluster: id, group: name }: { cluster: stri
       />
       <p className="quiet small">{t('flow.hint')}</p>
       <CriticalPathSummary steps={timedSteps} />
-      {draft.error && <Alert color="red">{localize(draft.error)}</Alert>}
+      {draft.error && <Alert color="red">{draft.error}</Alert>}
       <ReactFlowProvider>
         <Canvas
           draft={draft}

@@ -168,7 +168,7 @@ function StatusSummary({
   view: GroupView
   unreachable: boolean
 }) {
-  const { t, localize, time } = useI18n()
+  const { t, time } = useI18n()
   const failoverText = useFailoverText()
   // `view.since` is the time of the assignment, which says nothing about when the group stopped.
   const since = time(details.since ?? (view.active ? view.since : undefined))
@@ -191,7 +191,7 @@ function StatusSummary({
   return (
     <p style={{ fontSize: '1.0625rem', maxWidth: '75ch' }} aria-live="polite">
       {locationText}
-      {cause && ` ${t('group.because', { cause: localize(cause) })}`}{' '}
+      {cause && ` ${t('group.because', { cause: cause })}`}{' '}
       {outlook && (
         <>
           {t('group.ifLost', { node: view.active })}{' '}

@@ -21,7 +21,7 @@ import classes from './settings/Settings.module.css'
 
 /** Render the settings of a group and its monitors. Its resources are edited in the flow editor. */
 export default function GroupSettings({ cluster: id, group: name }: { cluster: string; group: string }) {
-  const { t, localize } = useI18n()
+  const { t } = useI18n()
   const cluster = useCluster(id)
   const permissions = usePermissions(id, name)
   const draft = useDraft(id, name)
@@ -54,7 +54,7 @@ export default function GroupSettings({ cluster: id, group: name }: { cluster: s
           </div>
         }
       />
-      {draft.error && <Alert color="red">{localize(draft.error)}</Alert>}
+      {draft.error && <Alert color="red">{draft.error}</Alert>}
       {group && (
         <div className={classes.columns}>
           <div className="stack">

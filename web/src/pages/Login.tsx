@@ -123,7 +123,6 @@ interface AuthFormProps {
 }
 
 function AuthForm({ heading, children, submitLabel, hint, ready, alternative, onSubmit }: AuthFormProps) {
-  const { localize } = useI18n()
   const [errorMessage, setErrorMessage] = useState('')
   const [busy, setBusy] = useState(false)
   const submit = async (event: FormEvent) => {
@@ -153,7 +152,7 @@ function AuthForm({ heading, children, submitLabel, hint, ready, alternative, on
         </Title>
         {errorMessage && (
           <Alert color="red" role="alert">
-            {localize(errorMessage)}
+            {errorMessage}
           </Alert>
         )}
         {children}

@@ -17,7 +17,7 @@ const FAILURE_REASONS = ['GroupFailed', 'GroupBlocked']
  * was spent.
  */
 export default function Moves() {
-  const { t, localize } = useI18n()
+  const { t } = useI18n()
   const [filter, setFilter] = useUrlParam('group')
   const [cluster = '', group = ''] = filter.includes('/') ? filter.split('/') : ['', filter]
   const pages = useInfiniteQuery({
@@ -43,7 +43,7 @@ export default function Moves() {
       </header>
       {pages.error && (
         <p role="alert" className="warn">
-          {localize(pages.error.message)}
+          {pages.error.message}
         </p>
       )}
       {moves.length > 0 && (
@@ -71,7 +71,7 @@ export default function Moves() {
 }
 
 function MoveRow({ move, onSelect }: { move: Move; onSelect: () => void }) {
-  const { t, localize, time, fullTime } = useI18n()
+  const { t, time, fullTime } = useI18n()
   const [open, setOpen] = useState(false)
   const clusters = useSnapshot().clusters
   const moved = move.source && move.source !== move.target
@@ -92,7 +92,7 @@ function MoveRow({ move, onSelect }: { move: Move; onSelect: () => void }) {
           <div className="quiet small">{t(`moves.${move.kind}`)}</div>
         </div>
         <div className={classes.cause}>
-          {localize(move.cause)}
+          {move.cause}
           {!/^(controller|)$/.test(move.actor) && <div className="quiet small">{move.actor}</div>}
         </div>
         <OutageCell move={move} />

@@ -36,7 +36,7 @@ function NodeContent({
   node: NodeView
   unreachable: boolean
 }) {
-  const { t, localize } = useI18n()
+  const { t } = useI18n()
   const permissions = usePermissions(cluster.id)
   const groups = [...cluster.groups.values()].flatMap(({ view }) =>
     view && node.name in view.nodes ? [view] : [],
@@ -45,9 +45,7 @@ function NodeContent({
   const events = mergeEvents(
     cluster.events.filter((event) => event.node === node.name || event.regarding?.name === node.name),
   )
-  const warnings = [node.message, node.guard?.message]
-    .filter(Boolean)
-    .map((message) => localize(message ?? ''))
+  const warnings = [node.message, node.guard?.message].filter(Boolean)
   return (
     <div className={`stack ${unreachable ? 'stale' : ''}`}>
       <PageHeader
@@ -109,7 +107,7 @@ function NodeContent({
 }
 
 function ProtectionPanel({ node }: { node: NodeView }) {
-  const { t, localize } = useI18n()
+  const { t } = useI18n()
   if (node.role === 'Witness') return null
   const watchdog = node.guard?.watchdog
   return (
@@ -126,7 +124,7 @@ function ProtectionPanel({ node }: { node: NodeView }) {
           ],
           [t('node.watchdog'), watchdog && watchdog !== 'none' ? watchdog : t('node.noWatchdog')],
           [t('node.networks'), <InterfaceList key="networks" node={node} />],
-          [t('node.message'), localize(node.guard?.message ?? '')],
+          [t('node.message'), node.guard?.message ?? ''],
         ]}
       />
     </Panel>
@@ -134,13 +132,13 @@ function ProtectionPanel({ node }: { node: NodeView }) {
 }
 
 function MachinePanel({ node }: { node: NodeView }) {
-  const { t, localize, number, bytes, duration } = useI18n()
+  const { t, translateLabel, number, bytes, duration } = useI18n()
   const host = node.figures?.host
   return (
     <Panel title={t('node.machine')}>
       <PropertyList
         items={[
-          [t('nodes.role'), localize(node.role)],
+          [t('nodes.role'), translateLabel(node.role)],
           [t('node.model'), host?.model],
           [t('node.system'), [host?.os, host?.kernel].filter(Boolean).join(', ')],
           [t('node.processor'), host?.processor && `${host.processors} × ${host.processor}`],

@@ -80,7 +80,7 @@ export default function Nodes() {
 }
 
 function useColumns(): Column<Row>[] {
-  const { t, localize } = useI18n()
+  const { t, translateLabel } = useI18n()
   return useMemo(
     () => [
       {
@@ -112,7 +112,7 @@ function useColumns(): Column<Row>[] {
         width: 100,
         minViewport: 900,
         sortValue: (row) => row.node.role,
-        cell: (row) => localize(row.node.role),
+        cell: (row) => translateLabel(row.node.role),
       },
       {
         id: 'runs',
@@ -128,7 +128,7 @@ function useColumns(): Column<Row>[] {
         width: '20%',
         minViewport: 1400,
         sortValue: (row) => describeFaults(row.node),
-        cell: (row) => <span className="warn">{localize(describeFaults(row.node))}</span>,
+        cell: (row) => <span className="warn">{describeFaults(row.node)}</span>,
       },
       {
         id: 'cpu',
@@ -147,7 +147,7 @@ function useColumns(): Column<Row>[] {
         cell: (row) => <NodeLoad cluster={row.cluster.id} node={row.node.name} metric="memory" />,
       },
     ],
-    [t, localize],
+    [t, translateLabel],
   )
 }
 

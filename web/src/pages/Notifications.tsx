@@ -28,13 +28,13 @@ export default function Notifications() {
 }
 
 function NotificationSettings() {
-  const { t, localize } = useI18n()
+  const { t } = useI18n()
   const { data, error } = useQuery({
     queryKey: SETTINGS_KEY,
     queryFn: () => rpc(NotificationsService.method.get, {}),
     refetchInterval: 10_000,
   })
-  if (!data) return error ? <Alert color="red">{localize(error.message)}</Alert> : <Loader m="auto" />
+  if (!data) return error ? <Alert color="red">{error.message}</Alert> : <Loader m="auto" />
   return (
     <>
       {data.contacts.length === 0 && <Alert color="yellow">{t('notifications.noContacts')}</Alert>}

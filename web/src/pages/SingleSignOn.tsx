@@ -12,7 +12,7 @@ import { useUpdateVisitor } from '../state/visitor'
 const STATE_STORAGE_KEY = 'hasys-sign-on'
 
 export function SingleSignOnButton({ title }: { title: string }) {
-  const { t, localize } = useI18n()
+  const { t } = useI18n()
   const redirect = useMutation({
     mutationFn: () => rpc(Door.method.signOn, { back: location.origin + SSO_CALLBACK_PATH }),
     onSuccess: ({ url, state }) => {
@@ -24,7 +24,7 @@ export function SingleSignOnButton({ title }: { title: string }) {
     <>
       {redirect.error && (
         <Alert color="red" role="alert">
-          {localize(redirect.error.message)}
+          {redirect.error.message}
         </Alert>
       )}
       <Button variant="default" size="md" loading={redirect.isPending} onClick={() => redirect.mutate()}>
@@ -54,7 +54,7 @@ function exchangeCode() {
 }
 
 export function SingleSignOnCallback() {
-  const { t, localize } = useI18n()
+  const { t } = useI18n()
   const updateVisitor = useUpdateVisitor()
   const { mutate, error } = useMutation({
     mutationFn: () => {
@@ -72,7 +72,7 @@ export function SingleSignOnCallback() {
       {error ? (
         <div className="stack" style={{ alignItems: 'center', maxWidth: 480 }}>
           <Alert color="red" role="alert">
-            {localize(error.message)}
+            {error.message}
           </Alert>
           <Button component="a" href={`${BASE_PATH}/`}>
             {t('login.login')}

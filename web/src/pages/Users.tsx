@@ -17,7 +17,7 @@ import { UserRow } from './users/UserRow'
  * Render the accounts, their roles in the clusters, and the audit log. The page is for administrators only.
  */
 export default function Users() {
-  const { t, localize } = useI18n()
+  const { t } = useI18n()
   const users = useQuery({
     queryKey: USERS_KEY,
     queryFn: () => rpc(PeopleService.method.list, {}),
@@ -39,8 +39,8 @@ export default function Users() {
           {t('users.add')}
         </Button>
       </div>
-      {users.error && <Alert color="red">{localize(users.error.message)}</Alert>}
-      {users.data?.trouble && <Alert color="red">{localize(users.data.trouble)}</Alert>}
+      {users.error && <Alert color="red">{users.error.message}</Alert>}
+      {users.data?.trouble && <Alert color="red">{users.data.trouble}</Alert>}
       <Panel title={t('users.accounts')}>
         <ul>
           {users.data?.people.map((user) => (
@@ -99,7 +99,7 @@ function AddUserForm({
   existingUsers: Person[]
   onAdded: (name: string) => Promise<void>
 }) {
-  const { t, localize } = useI18n()
+  const { t } = useI18n()
   const [input, setInput] = useState('')
   const [administrator, setAdministrator] = useState(false)
   const { run, busy, errorMessage } = useSave(USERS_KEY, AUDIT_LOG_KEY)
@@ -132,7 +132,7 @@ function AddUserForm({
       />
       {errorMessage && (
         <Alert color="red" role="alert">
-          {localize(errorMessage)}
+          {errorMessage}
         </Alert>
       )}
       <Button type="submit" loading={busy} disabled={!name || exists} style={{ alignSelf: 'flex-end' }}>

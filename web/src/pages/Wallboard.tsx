@@ -89,7 +89,7 @@ function Tiles({ rows }: { rows: GroupRow[] }) {
 
 /** Summarize a group in a tile: its health, node, failover outlook, load and latest event. */
 function Tile({ row }: { row: GroupRow }) {
-  const { t, localize, time } = useI18n()
+  const { t, time } = useI18n()
   const failoverText = useFailoverText()
   const { view, cluster, condition } = row
   const lastEvent = useSnapshot()
@@ -117,7 +117,7 @@ function Tile({ row }: { row: GroupRow }) {
       <p className={`small ${classes.two}`}>{condition === 'silent' ? t('overview.unknown') : outlook}</p>
       {lastEvent && (
         <p className={`small ${classes.two} ${classes.last}`}>
-          {time(lastEvent.time)} {localize(lastEvent.message)}
+          {time(lastEvent.time)} {lastEvent.message}
         </p>
       )}
     </li>

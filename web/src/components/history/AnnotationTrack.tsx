@@ -19,7 +19,7 @@ interface AnnotationTrackProps {
  * each marker.
  */
 export function AnnotationTrack({ span, markers, outages, placements }: AnnotationTrackProps) {
-  const { t, localize, fullTime } = useI18n()
+  const { t, fullTime } = useI18n()
   const toPercent = (time: number) =>
     Math.min(100, Math.max(0, (100 * (time - span.from)) / (span.until - span.from)))
   const getPosition = (range: TimeSpan) => ({
@@ -61,7 +61,7 @@ export function AnnotationTrack({ span, markers, outages, placements }: Annotati
             className={classes.mark}
             data-health={marker.condition}
             style={{ left: `${toPercent(marker.at)}%` }}
-            title={[text, localize(marker.cause)].filter(Boolean).join('\n')}
+            title={[text, marker.cause].filter(Boolean).join('\n')}
             aria-label={text}
           >
             <Icon size={14} aria-hidden />

@@ -1,9 +1,10 @@
-import failoverText from 'virtual:reasons'
+import eventTemplates from 'virtual:reasons'
 import { Autocomplete, CloseButton } from '@mantine/core'
 import { useDebouncedCallback } from '@mantine/hooks'
 import IconSearch from '@tabler/icons-react/icons/IconSearch'
 import { useEffect, useMemo, useState } from 'react'
 import { useI18n } from '../../i18n/format'
+import { translateEventTemplate } from '../../i18n/labels'
 import { splitLastTerm } from '../../state/eventHistory'
 import { useSnapshot } from '../../state/liveStore'
 
@@ -59,7 +60,7 @@ export function EventSearch({ query, onSearch }: { query: string; onSearch: (que
 }
 
 function useSearchSuggestions(term: string): Suggestion[] {
-  const { t, localize } = useI18n()
+  const { t, language } = useI18n()
   const snapshot = useSnapshot()
   const candidates = useMemo(() => {
     const clusters = [...snapshot.clusters.values()]
@@ -82,12 +83,12 @@ function useSearchSuggestions(term: string): Suggestion[] {
         t('common.cluster'),
       ),
       ...SEVERITIES.map((severity) => ({ term: `grade:${severity}`, hint: t(`event.${severity}`) })),
-      ...failoverText.map(([reason, text]) => ({
+      ...eventTemplates.map(([reason, text]) => ({
         term: `reason:${reason}`,
-        hint: localize(text).replace(/\{\w+\}/g, '…'),
+        hint: translateEventTemplate(reason, text, language).replace(/\{[^{}]+\}/g, '…'),
       })),
     ]
-  }, [snapshot, t, localize])
+  }, [snapshot, t, language])
   return useMemo(() => {
     const needle = term.replace(/^-/, '').toLowerCase()
     if (!needle) return FIELDS.map((field) => ({ term: `${field}:`, hint: t(`history.by_${field}`) }))

@@ -84,7 +84,7 @@ function EventRow({
   onFilter: FilterHandler
   children?: ReactNode
 }) {
-  const { t, localize, time, fullTime } = useI18n()
+  const { t, time, fullTime } = useI18n()
   const clusters = useSnapshot().clusters
   const event = entry.event
   if (!event) return null
@@ -109,7 +109,7 @@ function EventRow({
       </button>
       <time title={fullTime(event.time)}>{time(event.time)}</time>
       <div>
-        <span>{localize(event.message)}</span>
+        <span>{event.message}</span>
         {children}
         <span className={classes.values}>
           {values.map(
@@ -126,7 +126,7 @@ function EventRow({
               ),
           )}
         </span>
-        {entry.advice && <p className={classes.advice}>{fillAdvice(localize(entry.advice), entry)}</p>}
+        {entry.advice && <p className={classes.advice}>{fillAdvice(entry.advice, entry)}</p>}
         {(event.type !== 'Normal' || entry.acknowledged) && (
           <AcknowledgeButton
             cluster={entry.cluster}

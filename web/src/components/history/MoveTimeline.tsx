@@ -49,7 +49,7 @@ export function MoveTimelineBar({ marks }: { marks: Mark[] }) {
 
 /** Show the phases of a move, one in each row. */
 export function MoveTimeline({ marks }: { marks: Mark[] }) {
-  const { localize, duration } = useI18n()
+  const { duration } = useI18n()
   const scale = getScale(marks)
   return (
     <ol className={classes.course}>
@@ -57,7 +57,7 @@ export function MoveTimeline({ marks }: { marks: Mark[] }) {
         <li key={`${mark.reason}${mark.what}${toMilliseconds(mark.begin)}`}>
           <span className={classes.at}>+{duration(toMilliseconds(mark.begin))}</span>
           <span className="quiet">{mark.node}</span>
-          <span>{localize(mark.what)}</span>
+          <span>{mark.what}</span>
           <span className={classes.lasted}>
             {toMilliseconds(mark.end) > toMilliseconds(mark.begin) &&
               duration(toMilliseconds(mark.end) - toMilliseconds(mark.begin))}

@@ -8,7 +8,7 @@ import { useVisitor } from '../../state/visitor'
 
 /** Show the retention period of events and the disk space it takes. Administrators can change the period. */
 export function RetentionSettings() {
-  const { t, localize, bytes, number, fullTime } = useI18n()
+  const { t, bytes, number, fullTime } = useI18n()
   const { administrator } = useVisitor()
   const queryClient = useQueryClient()
   const { data } = useQuery({ queryKey: ['past', 'kept'], queryFn: () => rpc(Past.method.kept, {}) })
@@ -51,7 +51,7 @@ export function RetentionSettings() {
                 max={3650}
                 value={days || data.days}
                 onChange={setDays}
-                error={mutation.error && localize(mutation.error.message)}
+                error={mutation.error?.message}
               />
               <p className="quiet small">
                 {t('history.cost', { count: desiredDays, size: bytes(estimatedBytes) })}

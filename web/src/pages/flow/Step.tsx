@@ -58,7 +58,7 @@ export type StepNode = Node<
 
 /** Render one step with its current state. Arrows attach to its sides. */
 export function Step({ data, selected }: NodeProps<StepNode>) {
-  const { t, localize, duration } = useI18n()
+  const { t, translateLabel, duration } = useI18n()
   const Icon = getKindIcon(data.kind)
   const condition = data.state ? (CONDITIONS[data.state] ?? 'silent') : 'stopped'
   return (
@@ -79,7 +79,7 @@ export function Step({ data, selected }: NodeProps<StepNode>) {
               ? t('flow.unsaved')
               : data.state === 'Running' && data.startDuration !== undefined // The icon already shows that the step is running.
                 ? duration(data.startDuration)
-                : localize(data.state || 'Stopped')}
+                : translateLabel(data.state || 'Stopped')}
           </span>
         </span>
         <HealthIcon condition={data.invalid ? 'failed' : condition} />

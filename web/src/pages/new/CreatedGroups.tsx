@@ -16,7 +16,7 @@ export function CreatedGroups({ cluster, groups }: { cluster: Cluster; groups: r
 }
 
 function CreatedGroup({ cluster, name }: { cluster: Cluster; name: string }) {
-  const { t, localize } = useI18n()
+  const { t } = useI18n()
   const permissions = usePermissions(cluster.id, name)
   const view = cluster.groups.get(name)?.view
   const { reason = '', resources = [] } = view ?? {}
@@ -30,7 +30,7 @@ function CreatedGroup({ cluster, name }: { cluster: Cluster; name: string }) {
         <p>{view?.active ? t('new.runs', { node: view.active }) : t('new.starting')}</p>
         {[reason, ...new Set(messages)].filter(Boolean).map((text) => (
           <p key={text} className="warn">
-            {localize(text)}
+            {text}
           </p>
         ))}
         {switchoverActions.length > 0 && <p>{t('new.try')}</p>}

@@ -20,7 +20,7 @@ const MONOSPACE = { input: { fontFamily: 'var(--mantine-font-family-monospace)',
  * filled in.
  */
 export function ImportForm({ cluster }: { cluster: Cluster }) {
-  const { t, localize } = useI18n()
+  const { t } = useI18n()
   const [text, setText] = useState('')
   const [nodes, setNodes] = useState(getEligibleNodes(cluster))
   const [group, setGroup] = useState('')
@@ -83,7 +83,7 @@ export function ImportForm({ cluster }: { cluster: Cluster }) {
               onChange={(event) => setGroup(event.currentTarget.value.trim().toLowerCase())}
             />
           )}
-          {translation.error && <Alert color="red">{localize(translation.error.message)}</Alert>}
+          {translation.error && <Alert color="red">{translation.error.message}</Alert>}
           <Button
             onClick={() => translation.mutate()}
             loading={translation.isPending}
@@ -109,10 +109,10 @@ export function ImportForm({ cluster }: { cluster: Cluster }) {
               spellCheck={false}
               styles={MONOSPACE}
             />
-            {parsed.error && <p className="warn">{localize(parsed.error.message)}</p>}
+            {parsed.error && <p className="warn">{parsed.error.message}</p>}
             {parsed.data?.faults.map(({ line, fault }) => (
               <p key={`${line} ${fault?.field}`} className="warn small">
-                {t('new.line', { line })}: {fault?.field} {localize(fault?.message ?? '')}
+                {t('new.line', { line })}: {fault?.field} {fault?.message}
               </p>
             ))}
             {taken.length > 0 && <p className="warn">{t('new.takenNames', { names: taken.join(', ') })}</p>}
@@ -130,13 +130,12 @@ export function ImportForm({ cluster }: { cluster: Cluster }) {
 }
 
 function MessageList({ title, lines }: { title: string; lines: readonly string[] }) {
-  const { localize } = useI18n()
   if (!lines.length) return null
   return (
     <Panel title={title}>
       <ul className="small">
         {lines.map((line) => (
-          <li key={line}>{localize(line)}</li>
+          <li key={line}>{line}</li>
         ))}
       </ul>
     </Panel>

@@ -42,7 +42,7 @@ const getInitialAnswers = (module: Module | undefined, answers: Answers): Answer
  * finally its start.
  */
 export function ModuleForm({ cluster }: { cluster: Cluster }) {
-  const { t, localize, language } = useI18n()
+  const { t, language } = useI18n()
   const [name, setName] = useState<string | null>(null)
   const [answers, setAnswers] = useState<Answers>({})
   const [nodes, setNodes] = useState(getEligibleNodes(cluster))
@@ -124,7 +124,7 @@ export function ModuleForm({ cluster }: { cluster: Cluster }) {
                   generation.reset()
                 }}
               />
-              {generation.error && <Alert color="red">{localize(generation.error.message)}</Alert>}
+              {generation.error && <Alert color="red">{generation.error.message}</Alert>}
               <Button onClick={() => generation.mutate()} loading={generation.isPending} disabled={taken}>
                 {t('new.generate')}
               </Button>
@@ -177,7 +177,7 @@ function ModuleQuestions({
   pickLanguage: (texts: Record<string, string>) => string
   faults: Record<string, string>
 }) {
-  const { t, localize } = useI18n()
+  const { t } = useI18n()
   return module.questions
     .filter((question) => isQuestionActive(question, answers))
     .map((question) => {
@@ -185,7 +185,7 @@ function ModuleQuestions({
         label: pickLanguage(question.title),
         description: pickLanguage(question.help) || undefined,
       }
-      const error = localize(faults[question.name] ?? '') || undefined
+      const error = faults[question.name] || undefined
       const value = answers[question.name] ?? ''
       if (question.type === 'flag')
         return (

@@ -17,7 +17,7 @@ export const getEligibleNodes = (cluster: Cluster) =>
   [...cluster.nodes.values()].filter((node) => node.role !== 'Witness').map((node) => node.name)
 
 export function Wizard({ cluster }: { cluster: Cluster }) {
-  const { t, localize } = useI18n()
+  const { t } = useI18n()
   const members = getEligibleNodes(cluster)
   const [answers, setAnswers] = useState<WizardAnswers>({ ...DEFAULT_ANSWERS, nodes: members })
   const [faults, setFaults] = useState<Faults>(new Map())
@@ -31,7 +31,7 @@ export function Wizard({ cluster }: { cluster: Cluster }) {
   const items = name && !taken ? buildManifests(answers) : []
   const getFault = (kind: string, suffix: string, field: string) => {
     const fault = faults.get(`${kind}/${suffix ? `${name}-${suffix}` : name}`)?.get(field)
-    return fault && localize(fault)
+    return fault
   }
   const suggest = <T,>(pick: (inventory: (typeof inventories)[number]) => T[]) => [
     ...new Set(inventories.flatMap(pick)),

@@ -23,8 +23,8 @@ const LANGUAGES = [
  * Edit a contact. The test uses the current form values, so that a contact can be tested before it is saved.
  */
 export function ContactForm({ initial, onClose }: { initial: Contact; onClose: () => void }) {
-  const { t, localize } = useI18n()
-  const [contact, setContact] = useState(initial)
+  const { t } = useI18n()
+  const [contact, setContact] = useState<Contact>({ ...initial, trouble: '' }) // The error may be translated.
   const [testResult, setTestResult] = useState<TestResponse>()
   const [testing, setTesting] = useState(false)
   const { run, busy, errorMessage } = useSave(SETTINGS_KEY)
@@ -108,7 +108,7 @@ export function ContactForm({ initial, onClose }: { initial: Contact; onClose: (
       {testResult && <TestResult result={testResult} />}
       {errorMessage && (
         <Alert color="red" role="alert">
-          {localize(errorMessage)}
+          {errorMessage}
         </Alert>
       )}
       <div className="row apart">

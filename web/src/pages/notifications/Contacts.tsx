@@ -19,7 +19,7 @@ import { SettingRow } from './SettingRow'
 import { SETTINGS_KEY, useSave } from './useSave'
 
 export function Contacts({ contacts }: { contacts: Contact[] }) {
-  const { t, localize, language } = useI18n()
+  const { t, language } = useI18n()
   const { preferences } = useVisitor()
   const [edited, setEdited] = useState<Contact>()
   const [tested, setTested] = useState<{ contact: Contact; response?: TestResponse }>()
@@ -36,10 +36,12 @@ export function Contacts({ contacts }: { contacts: Contact[] }) {
     )
   const test = async (contact: Contact) => {
     setTested({ contact })
-    const response = await rpc(Notifications.method.test, contact).catch((error: Error) => ({
-      sent: false,
-      answer: error.message,
-    }))
+    const response = await rpc(Notifications.method.test, { ...contact, trouble: '' }).catch(
+      (error: Error) => ({
+        sent: false,
+        answer: error.message,
+      }),
+    )
     setTested({ contact, response: response as TestResponse })
   }
   return (
@@ -62,7 +64,7 @@ export function Contacts({ contacts }: { contacts: Contact[] }) {
         </Menu>
       }
     >
-      {errorMessage && <Alert color="red">{localize(errorMessage)}</Alert>}
+      {errorMessage && <Alert color="red">{errorMessage}</Alert>}
       <ul>
         {contacts.map((contact) => (
           <SettingRow
@@ -93,7 +95,7 @@ export function Contacts({ contacts }: { contacts: Contact[] }) {
               {contact.off && <Health condition="stopped">{t('notifications.off')}</Health>}
               {contact.trouble && <Health condition="failed">{t('notifications.notDelivered')}</Health>}
             </div>
-            {contact.trouble && <div className="warn small">{localize(contact.trouble)}</div>}
+            {contact.trouble && <div className="warn small">{contact.trouble}</div>}
             {tested?.contact === contact && tested.response && <TestResult result={tested.response} />}
           </SettingRow>
         ))}
@@ -114,10 +116,10 @@ export function Contacts({ contacts }: { contacts: Contact[] }) {
 
 /** Show the response of the remote service verbatim. */
 export function TestResult({ result }: { result: TestResponse }) {
-  const { t, localize } = useI18n()
+  const { t } = useI18n()
   return (
     <Alert color={result.sent ? 'green' : 'red'} mt="xs" p="xs" role="status">
-      {t(result.sent ? 'notifications.sent' : 'notifications.notSent')} {localize(result.answer)}
+      {t(result.sent ? 'notifications.sent' : 'notifications.notSent')} {result.answer}
     </Alert>
   )
 }

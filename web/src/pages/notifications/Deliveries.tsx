@@ -25,7 +25,7 @@ const PAGE_SIZE = 200
  * failure.
  */
 export function Deliveries() {
-  const { t, localize } = useI18n()
+  const { t } = useI18n()
   const [state, setState] = useUrlParam('deliveries')
   const history = useInfiniteQuery({
     queryKey: DELIVERIES_KEY,
@@ -42,7 +42,7 @@ export function Deliveries() {
   return (
     <Panel title={t('notifications.deliveries')}>
       <div className="stack">
-        {history.error && <Alert color="red">{localize(history.error.message)}</Alert>}
+        {history.error && <Alert color="red">{history.error.message}</Alert>}
         <Counters
           label={t('overview.filter')}
           total={allDeliveries.length}
@@ -78,7 +78,7 @@ export function Deliveries() {
 }
 
 function useColumns(): Column<Delivery>[] {
-  const { t, localize, time, fullTime } = useI18n()
+  const { t, time, fullTime } = useI18n()
   return useMemo(
     () => [
       {
@@ -121,11 +121,11 @@ function useColumns(): Column<Delivery>[] {
             delivery.state === 'waiting' &&
             delivery.next &&
             t('notifications.next', { time: time(delivery.next) })
-          const text = [localize(delivery.answer), next].filter(Boolean).join(' · ')
+          const text = [delivery.answer, next].filter(Boolean).join(' · ')
           return <span title={text}>{text}</span>
         },
       },
     ],
-    [t, localize, time, fullTime],
+    [t, time, fullTime],
   )
 }

@@ -36,7 +36,7 @@ interface RuleFormProps {
 
 /** Edit a notification rule. A sentence below the fields summarizes their combined effect. */
 export function RuleForm({ initial, contacts, onClose }: RuleFormProps) {
-  const { t, localize } = useI18n()
+  const { t } = useI18n()
   const { clusters } = useSnapshot()
   const [rule, setRule] = useState(initial)
   const { run, busy, errorMessage } = useSave(SETTINGS_KEY)
@@ -160,7 +160,7 @@ export function RuleForm({ initial, contacts, onClose }: RuleFormProps) {
       )}
       {errorMessage && (
         <Alert color="red" role="alert">
-          {localize(errorMessage)}
+          {errorMessage}
         </Alert>
       )}
       <Button type="submit" loading={busy} disabled={!rule.contacts.length}>

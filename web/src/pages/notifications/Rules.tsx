@@ -18,7 +18,7 @@ import { SettingRow } from './SettingRow'
 import { SETTINGS_KEY, useSave } from './useSave'
 
 export function Rules({ rules, contacts }: { rules: Rule[]; contacts: Contact[] }) {
-  const { t, localize } = useI18n()
+  const { t } = useI18n()
   const { clusters } = useSnapshot()
   const [edited, setEdited] = useState<Rule>()
   const { run, errorMessage } = useSave(SETTINGS_KEY)
@@ -40,7 +40,7 @@ export function Rules({ rules, contacts }: { rules: Rule[]; contacts: Contact[] 
         </Button>
       }
     >
-      {errorMessage && <Alert color="red">{localize(errorMessage)}</Alert>}
+      {errorMessage && <Alert color="red">{errorMessage}</Alert>}
       {unusedContacts.length > 0 && (
         <Alert color="yellow" p="xs">
           {t('notifications.unusedContacts', {

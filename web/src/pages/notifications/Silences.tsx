@@ -21,7 +21,7 @@ const OPERATOR_ROLES = ['', 'Operator', 'Editor', 'Administrator']
  * `?silence=CLUSTER/GROUP` opens the form for a group.
  */
 export function Silences() {
-  const { t, localize, time } = useI18n()
+  const { t, time } = useI18n()
   const { clusters } = useSnapshot()
   const [formScope, setFormScope] = useUrlParam('silence')
   const { run, errorMessage } = useSave(SILENCES_KEY)
@@ -45,7 +45,7 @@ export function Silences() {
         </Button>
       }
     >
-      {failure && <Alert color="red">{localize(failure)}</Alert>}
+      {failure && <Alert color="red">{failure}</Alert>}
       {formScope && <SilenceForm initialScope={formScope} onClose={() => setFormScope('')} />}
       {data?.silences.length ? (
         <ul>
@@ -69,7 +69,7 @@ export function Silences() {
 }
 
 function SilenceForm({ initialScope, onClose }: { initialScope: string; onClose: () => void }) {
-  const { t, localize, duration } = useI18n()
+  const { t, duration } = useI18n()
   const { clusters } = useSnapshot()
   const { administrator } = useVisitor()
   const [scope, setScope] = useState(initialScope === '/' ? '' : initialScope)
@@ -125,7 +125,7 @@ function SilenceForm({ initialScope, onClose }: { initialScope: string; onClose:
       <p className="quiet small">{t('notifications.silenceHint')}</p>
       {errorMessage && (
         <Alert color="red" role="alert">
-          {localize(errorMessage)}
+          {errorMessage}
         </Alert>
       )}
       <div className="row">

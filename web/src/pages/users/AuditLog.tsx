@@ -9,7 +9,7 @@ import { AUDIT_LOG_KEY } from './queryKeys'
 
 /** Show the audit log of the manager. Changes to a cluster are recorded in that cluster's own history. */
 export function AuditLog() {
-  const { t, localize, time, fullTime } = useI18n()
+  const { t, time, fullTime } = useI18n()
   const log = useInfiniteQuery({
     queryKey: AUDIT_LOG_KEY,
     queryFn: ({ pageParam }) => rpc(People.method.log, { before: pageParam }),
@@ -19,7 +19,7 @@ export function AuditLog() {
   const entries = log.data?.pages.flatMap((page) => page.deeds) ?? []
   return (
     <Panel title={t('users.log')}>
-      {log.error && <Alert color="red">{localize(log.error.message)}</Alert>}
+      {log.error && <Alert color="red">{log.error.message}</Alert>}
       <ol>
         {entries.map((entry) => (
           <li key={entry.id} className={classes.line}>
@@ -27,7 +27,7 @@ export function AuditLog() {
               {time(entry.time)}
             </span>
             <span className={classes.text}>
-              <b>{entry.person}</b> {localize(entry.what)}
+              <b>{entry.person}</b> {entry.what}
             </span>
             <span className="quiet small">{entry.address}</span>
           </li>

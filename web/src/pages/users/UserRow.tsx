@@ -12,7 +12,7 @@ import { UserAccess } from './UserAccess'
 
 /** Show a user, their roles, and the actions that an administrator can take on the account. */
 export function UserRow({ user, onInvite }: { user: Person; onInvite: () => Promise<void> }) {
-  const { t, localize, time } = useI18n()
+  const { t, time } = useI18n()
   const isSelf = useVisitor().name === user.name
   const { run, busy, errorMessage } = useSave(USERS_KEY, AUDIT_LOG_KEY)
   const { name, administrator, locked } = user
@@ -34,7 +34,7 @@ export function UserRow({ user, onInvite }: { user: Person; onInvite: () => Prom
         <UserAccess user={user} />
         {errorMessage && (
           <Alert color="red" role="alert" mt="xs" p="xs">
-            {localize(errorMessage)}
+            {errorMessage}
           </Alert>
         )}
       </div>
