@@ -43,6 +43,16 @@ def is_message(text: str, code: str, /, **arguments: object) -> bool:
     return re.fullmatch(pattern(code, **arguments), text) is not None
 
 
+def starts_with_message(text: str, code: str, /, **arguments: object) -> bool:
+    """Return whether the text begins with the message. The arguments are as for :func:`pattern`."""
+    return re.match(pattern(code, **arguments), text) is not None
+
+
+def ends_with_message(text: str, code: str, /, **arguments: object) -> bool:
+    """Return whether the text ends with the message. The arguments are as for :func:`pattern`."""
+    return re.search(pattern(code, **arguments) + r"\Z", text) is not None
+
+
 def _template(code: str, arguments: dict[str, object]) -> str:
     templates = korean_catalog().templates
     if code not in templates:
