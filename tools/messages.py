@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import ast
 import io
+import re
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -22,6 +23,8 @@ from hasys.util.i18n import CATALOG_PATH, LEGACY_CATALOG_PATH
 
 ROOT = Path(__file__).parents[1]
 SOURCE_PATH = CATALOG_PATH.with_suffix(".po")
+_UNUSED_HEADERS = re.compile(rb'^"(Report-Msgid-Bugs-To|Last-Translator|Language-Team|Generated-By):.*\n', re.MULTILINE)
+"""Matches the header lines that Babel fills with placeholders or with its own version."""
 
 
 class SourceMessage(NamedTuple):
@@ -80,8 +83,9 @@ def update_catalog(catalog: Catalog) -> None:
 def main() -> int:
     catalog = read_catalog()
     update_catalog(catalog)
-    with SOURCE_PATH.open("wb") as file:
-        write_po(file, catalog, width=0)
+    output = io.BytesIO()
+    write_po(output, catalog, width=0)
+    SOURCE_PATH.write_bytes(_UNUSED_HEADERS.sub(b"", output.getvalue()))
     CATALOG_PATH.write_bytes(compile_catalog(catalog))
     LEGACY_CATALOG_PATH.write_bytes(compile_catalog(read_catalog(LEGACY_CATALOG_PATH.with_suffix(".po"))))
     pending = [entry.context for entry in catalog if entry.context and (entry.fuzzy or not entry.string)]
