@@ -15,6 +15,7 @@ from tests.support.bind import ZONE, NameServer
 from tests.support.lab.environment import GROUP, VIP, WEB_SERVER
 from tests.support.lab.instrumented import Cluster, Lab
 from tests.support.lab.remote_site import PRIMARY_SITE_MEMBERS, REMOTE_VIP
+from tests.support.messages import has_message
 
 NAME = f"www.{ZONE}"
 MANIFEST = (
@@ -73,6 +74,6 @@ def dns_name_manifest(server: NameServer) -> str:
 def move_site(cluster: Cluster, site: str, active: str, leader: str = "") -> None:
     """Run ``hasys site move`` from the client machine, and assert that the group runs on ``active``."""
     output = cluster.hasys("site", "move", site, "--yes", timeout=120.0)
-    assert "everything has moved" in output
+    assert has_message(output, "cli_site_move.done")
     status = cluster.wait(lambda s: runs(s, GROUP, active), 10, f"the group to run on {active}")
     assert leader in ("", status["cluster"]["leader"])
