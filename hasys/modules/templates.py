@@ -126,8 +126,9 @@ class _ObjectTemplate:
                         value.start_mark.line,
                         msg(
                             "module_template.condition_format",
-                            "{name}: must be on its own line, as in {name}: {{parameter: value}}",
+                            "{name}: must be on its own line, as in {name}: {example}",
                             name=name,
+                            example="{parameter: value}",
                         ),
                     )
                 line_start = self._text.rfind("\n", 0, key.start_mark.index) + 1
