@@ -134,7 +134,7 @@ def to_status(error: HasysError) -> tuple[grpc.StatusCode, str, Trailing]:
         trailing.append((REASON, f"{Code.UNKNOWN_KIND}/{quote(error.kind)}"))
     if isinstance(error, NotAMember):
         trailing.append((REASON, Code.NOT_A_MEMBER.value))
-    return code, text, tuple(trailing)
+    return code, str.__str__(text), tuple(trailing)  # gRPC rejects a subclass of ``str`` as the status text.
 
 
 NO_ROLE = "the client certificate names no role of hasys"

@@ -143,7 +143,8 @@ class Forwarder:
             if cancellation.is_task_cancelling():
                 raise
             text = msg("api.leader_changed_during_request", "the leader changed while it was processing the request")
-            await context.abort(grpc.StatusCode.UNAVAILABLE, text, ((CODES, encode_codes(text)),))
+            # gRPC rejects a subclass of ``str`` as the status text.
+            await context.abort(grpc.StatusCode.UNAVAILABLE, str.__str__(text), ((CODES, encode_codes(text)),))
             raise AssertionError("unreachable") from None
         context.set_trailing_metadata(((LEADER_KEY, ",".join(member.api_endpoints)),))
         return response
