@@ -21,6 +21,7 @@ from tests.e2e.ansible.control_node import ControlNode, PlaybookResult
 from tests.support.lab import booted
 from tests.support.lab.environment import GROUP, VIP, lab_or_skip
 from tests.support.lab.instrumented import Lab
+from tests.support.messages import has_message
 
 pytestmark = [
     pytest.mark.lab,
@@ -150,7 +151,7 @@ def test_apply_module_supports_check_mode_concurrent_hosts_and_deletion(
         }
     invalid = {**stub, "spec": {"nodes": [{"name": "nobody"}]}}
     refused = control_node.run_playbook(make_play("n1", apply={"manifest": invalid}), check=False)
-    assert (refused.status, "node 'nobody' does not exist" in refused.output) == (2, True)
+    assert (refused.status, has_message(refused.output, "validation.unknown_node", node="'nobody'")) == (2, True)
 
 
 @pytest.mark.usefixtures("site")

@@ -10,6 +10,7 @@ from playwright.sync_api import Browser, Page, Route, expect
 from tests.e2e.browser.accessibility import AXE_SCRIPT
 from tests.e2e.browser.logins import admin_link, issuer, new_page
 from tests.proofs import proves
+from tests.support.messages import english
 
 __all__ = ["admin_link", "issuer"]
 
@@ -45,7 +46,7 @@ def test_users_log_in_by_invitation_link_or_single_sign_on(browser: Browser, adm
 
     admin.reload()
     expect(admin.get_by_text("Directory groups: operators")).to_be_visible()
-    expect(admin.get_by_text("lee set a password by a link")).to_be_visible()
+    expect(admin.get_by_text("lee " + english("audit.password_set_by_link"))).to_be_visible()
     admin.evaluate(AXE_SCRIPT.read_text())
     violations = admin.evaluate("axe.run()")["violations"]
     assert [(violation["id"], [node["html"] for node in violation["nodes"]]) for violation in violations] == []

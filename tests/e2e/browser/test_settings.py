@@ -11,6 +11,7 @@ from hasys.lab.cluster import address_manifest, group_manifest
 from tests.e2e.browser.navigation import visit
 from tests.proofs import proves
 from tests.support.lab.instrumented import Cluster
+from tests.support.messages import english
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 
@@ -23,7 +24,9 @@ def test_wizard_creates_a_service_that_runs_and_can_be_moved(page: Page, cluster
     page.get_by_label("Command").fill("sleep infinity")
     page.get_by_label("Address").fill("10.77.0.150")
     page.get_by_role("button", name="Review and save").click()
-    expect(page.get_by_text("has no prefix length").first).to_be_visible()
+    expect(
+        page.get_by_text(english("format.prefix_missing", text="'10.77.0.150'", address="10.77.0.150", length=24)).first
+    ).to_be_visible()
     page.get_by_label("Address").fill("10.77.0.150/24")
     page.get_by_role("button", name="Review and save").click()
     page.get_by_role("button", name="Save", exact=True).click()
@@ -93,7 +96,7 @@ def test_module_form_prints_an_install_command_and_shows_the_resulting_group(pag
     page.get_by_role("option", name="MariaDB or MySQL").click()
     preview = page.get_by_role("button", name="Preview")
     preview.click()
-    expect(page.get_by_text("an answer is needed")).to_be_visible()
+    expect(page.get_by_text(english("module_parameter.required"))).to_be_visible()
     page.get_by_label("A free address").fill("10.77.0.120/24")
     preview.click()
     expect(page.get_by_text("hasys module install mariadb --group mariadb --node n1 --node n2")).to_be_visible()

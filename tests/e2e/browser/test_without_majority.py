@@ -8,6 +8,7 @@ import pytest
 from playwright.sync_api import Page, expect
 
 from tests.support.lab.instrumented import Cluster
+from tests.support.messages import pattern
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 
@@ -26,7 +27,12 @@ def test_group_is_shown_as_serving_after_a_forced_failover(page: Page, cluster: 
         forced = cluster.on_node(survivor, *command.split()[1:], "--yes")
         assert forced.returncode == 0, forced.stderr
         expect(
-            main.get_by_text(re.compile(f"web has been running on {survivor} since.*after a forced failover"))
+            main.get_by_text(
+                re.compile(
+                    f"web has been running on {survivor} since.*"
+                    + pattern("alert.group_forced_without_majority", group="web", node=survivor)
+                )
+            )
         ).to_be_visible()
         expect(main.get_by_text("Down", exact=True)).to_have_count(0)
         expect(main.get_by_text(command)).to_have_count(0)

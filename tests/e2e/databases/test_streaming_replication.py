@@ -16,6 +16,7 @@ from tests.support.databases.harness import RECOVERY_SECONDS, VIP, DatabaseHarne
 from tests.support.databases.postgresql import BIN_DIR, CONNINFO
 from tests.support.lab.environment import lab_or_skip
 from tests.support.lab.instrumented import Cluster
+from tests.support.messages import has_message
 
 VERSION = BIN_DIR.parent.name
 READ_VIP = "10.77.0.101"
@@ -129,7 +130,7 @@ def test_j4_stale_replica_needs_accept_loss_and_the_newer_one_is_quarantined() -
         listed = cluster.on_node(
             active, "quarantine", "list", "-o", "json", "--config", str(cluster.folder / active / "node.yaml")
         )
-        assert f"it had commits that {standby} lacks" in listed.stdout, listed
+        assert has_message(listed.stdout, "postgresql.quarantine_visible_commits", node=standby), listed
 
 
 @proves("J4")

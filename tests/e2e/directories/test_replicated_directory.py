@@ -11,6 +11,7 @@ from hasys.lab.cluster import group_of
 from hasys.lab.shell import LabError, until
 from tests.proofs import proves
 from tests.support.lab.replicated_directory import DirectoryWorkload, directory_workload
+from tests.support.messages import english
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 
@@ -103,7 +104,7 @@ def test_d6_stale_replica_never_serves(env: DirectoryWorkload) -> None:
     until(lambda: len(env.acknowledged()) > before + 200, 30, "the client to go on without the other copy")
     lab.power_off(active)
     lab.power_on(stale)
-    reason = f"only the copy of its directories on {active} has everything"
+    reason = english("placement.directories_in_sync_only_on", names=active)
     env.cluster.wait_now(lambda s: reason in group_of(s, "shop")["reason"], 30, "the group to say what it waits for")
     assert env.missing(stale)
     lab.power_on(active)

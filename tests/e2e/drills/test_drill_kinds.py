@@ -21,6 +21,7 @@ from tests.support.lab import booted
 from tests.support.lab.environment import lab_or_skip
 from tests.support.lab.instrumented import Cluster
 from tests.support.lab.leftovers import find_directories
+from tests.support.messages import has_message
 
 pytestmark = [
     pytest.mark.lab,
@@ -197,7 +198,7 @@ def test_scheduled_drill_runs_and_status_shows_last_success(shop: ShopCluster) -
             return report.get("proven") is True and report["began"] != last_began
 
         shop.cluster.wait(has_new_drill, 240, "a drill by the schedule")
-        assert f"last proven on {standby}" in shop.cluster.hasys("status")
+        assert has_message(shop.cluster.hasys("status"), "drill_summary.passed", node=standby)
     finally:
         shutil.rmtree(drop_in_dir)
         machine.run("systemctl", "daemon-reload")

@@ -20,6 +20,7 @@ from tests.proofs import proves
 from tests.support.lab.environment import lab_or_skip
 from tests.support.lab.instrumented import Cluster
 from tests.support.lab.leftovers import find_directories
+from tests.support.messages import english, has_message
 
 pytestmark = [
     pytest.mark.lab,
@@ -227,10 +228,11 @@ def drill_process_names(cgroup_root: Path) -> list[str]:
 
 @pytest.mark.deep
 @pytest.mark.parametrize(
-    ("victim", "reason"),
-    [("hasys.drill", "its processes on {} were ended"), ("agent", "the agent of {} ended"), ("", "{} is lost")],
+    ("victim", "cause_code"),
+    [("hasys.drill", "agent.drill_killed"), ("agent", "agent.drill_agent_exited"), ("", "placement.drill_interrupted")],
+    ids=["drill killed", "agent killed", "power loss"],
 )
-def test_killed_drill_leaves_nothing_behind_and_proves_nothing(shop: ShopCluster, victim: str, reason: str) -> None:
+def test_killed_drill_leaves_nothing_behind_and_proves_nothing(shop: ShopCluster, victim: str, cause_code: str) -> None:
     """An empty ``victim`` means that the node loses power."""
     _, standby = shop.settle()
     last_report, before = shop.drill(), shop.leftovers(standby)
@@ -240,7 +242,7 @@ def test_killed_drill_leaves_nothing_behind_and_proves_nothing(shop: ShopCluster
             shop.cluster.machine(standby).kill(victim)
         else:
             shop.cluster.lab.power_off(standby)
-        expected = f"the drill of shop proves nothing: it was interrupted: {reason.format(standby)}"
+        expected = english("drill_workflow.inconclusive", names="shop", cause=english(cause_code, node=standby))
         assert expected in " ".join(drill_process.communicate(timeout=60)[0].decode().split())
         if not victim:
             shop.cluster.lab.power_on(standby)
@@ -250,7 +252,7 @@ def test_killed_drill_leaves_nothing_behind_and_proves_nothing(shop: ShopCluster
             shop.settle()
         until(lambda: shop.leftovers(standby) == before, 60, "everything to be gone")
     assert group_of(shop.cluster.status(), "shop")["drill"] == last_report
-    assert f"last proven on {standby}" in " ".join(shop.cluster.hasys("status", "shop").split())
+    assert has_message(" ".join(shop.cluster.hasys("status", "shop").split()), "drill_summary.passed", node=standby)
 
 
 @pytest.mark.deep
@@ -259,7 +261,9 @@ def test_switchover_aborts_drill_instead_of_waiting_for_it(shop: ShopCluster) ->
     with blocked_drill(shop, standby) as drill_process:
         shop.cluster.hasys("switchover", "shop", "--to", standby, timeout=90)
         assert drill_process_names(shop.cluster.machine(standby).cgroup) == []
-        assert "shop starts on" in drill_process.communicate(timeout=60)[0].decode()
+        assert has_message(
+            drill_process.communicate(timeout=60)[0].decode(), "agent.drill_preempted", group="shop", node=standby
+        )
     shop.settle()
     assert shop.leftovers(standby)["clones"] == []
 

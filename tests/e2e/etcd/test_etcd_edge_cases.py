@@ -17,6 +17,7 @@ from tests.proofs import proves
 from tests.support.lab.environment import GROUP, FailoverEnv, Scenario, create_failover_env, pause
 from tests.support.lab.etcd_cluster import PEER_PORT
 from tests.support.lab.etcd_timing import LEASE_EXPIRY_SECONDS, MAX_OUTAGE_SECONDS
+from tests.support.messages import has_message, pattern
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(300), proves("S1a")]
 MEMBERS = ("n1", "n2", "w")
@@ -107,10 +108,12 @@ def test_full_etcd_is_reported_while_group_keeps_serving(scenario: Scenario) -> 
 
     until(is_full, 90, "etcd to reach its quota")
     full_status = cluster.wait(lambda status: not group_of(status, GROUP)["redundant"], 10, "status to say so")
-    assert "etcd is full" in group_of(full_status, GROUP)["alone"]
+    assert has_message(group_of(full_status, GROUP)["alone"], "group_status.etcd_full")
     check_result = cluster.on_node(scenario.active, "check")
-    assert (check_result.returncode, "etcd is full" in check_result.stdout) == (1, True), check_result.stdout
-    with pytest.raises(CommandFailed, match="is full"):
+    assert (check_result.returncode, has_message(check_result.stdout, "group_status.etcd_full")) == (1, True), (
+        check_result.stdout
+    )
+    with pytest.raises(CommandFailed, match=f"{pattern('etcd_client.full')}|{pattern('etcd_engine.full')}"):
         cluster.hasys("pause", GROUP)
     pause(2 * LEASE_EXPIRY_SECONDS)
     revision = json.loads(etcdctl(scenario, "del", "/neighbour", "--write-out=json"))["header"]["revision"]
@@ -140,4 +143,4 @@ def test_deleting_all_keys_starts_no_empty_cluster_and_status_advises_restore(sc
     scenario.env.wait_holder(None, 3 * LEASE_EXPIRY_SECONDS)
     output = " ".join(scenario.env.cluster.on_node(scenario.active, "status").stdout.split())
     assert "hasys restore" in output
-    assert f"last recorded: Running on {scenario.active}" in output
+    assert has_message(output, "group_status.last_recorded_on", phase="Running", node=scenario.active)

@@ -13,6 +13,7 @@ import pytest
 from hasys.lab.shell import until
 from tests.proofs import proves
 from tests.support.lab.environment import lab_or_skip
+from tests.support.messages import english
 
 pytestmark = [pytest.mark.lab, pytest.mark.deep, pytest.mark.timeout(900)]
 PASSWORD = "Horse-battery1"
@@ -104,8 +105,8 @@ def test_account_error_is_reported_only_when_password_is_correct(authenticate: A
         "ldaps", "{name}@plant.example", ("lee", PASSWORD), ("park", PASSWORD), ("new", PASSWORD), ("lee", "wrong")
     )
     assert [str(result).rpartition(": ")[2] for result in results] == [
-        "the account is disabled",
-        "the account has expired",
-        "choose a new password there first",
+        english("ldap.account_disabled"),
+        english("ldap.account_expired"),
+        english("ldap.password_change_required"),
         "None",
     ]

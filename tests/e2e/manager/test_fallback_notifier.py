@@ -8,6 +8,7 @@ from hasys.lab.cluster import address_manifest, application_manifest, group_mani
 from tests.support.lab.environment import GROUP, VIP, WEB_SERVER, lab_or_skip
 from tests.support.lab.instrumented import Cluster
 from tests.support.lab.manager import Manager
+from tests.support.messages import has_message
 
 MAX_ALERT_DELAY_SECONDS = 15.0
 
@@ -29,7 +30,7 @@ def test_surviving_members_send_alerts_when_manager_dies_with_its_node() -> None
         lab.power_off("n1")
         failover = receiver.wait("FailoverStarted", first_fault_time)
         print(f"failover alert after {failover.received - first_fault_time:.1f} s: {failover.subject}")
-        assert "Sent by the fallback notifier on n2." in failover.body["text"]
+        assert has_message(failover.body["text"], "notification.sent_by_notifier", node="n2")
         receiver.wait("ManagerUnreachable", first_fault_time)
         assert [alert.sender for alert in receiver.since(first_fault_time, "FailoverStarted")] == [n2]
 

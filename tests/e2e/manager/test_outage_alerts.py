@@ -19,6 +19,7 @@ from hasys.lab.shell import until
 from tests.support.lab.environment import GROUP, PORT, VIP, WEB_SERVER, lab_or_skip
 from tests.support.lab.instrumented import Cluster
 from tests.support.lab.manager import Alert, Manager
+from tests.support.messages import has_message
 
 MAX_ALERT_DELAY_SECONDS = 15.0
 TOLERANCE_SECONDS = 2.0
@@ -94,7 +95,7 @@ def test_majority_loss_and_total_outage_are_alerted_and_counted_as_downtime() ->
         assert forced.returncode == 0, forced.stderr
         monitored.client.wait_answer(30)
         held = monitored.manager.receiver.wait("GroupWithoutMajority", fault_time)
-        assert f"runs on {survivor} without a majority after a forced failover" in held.subject
+        assert has_message(held.subject, "alert.group_forced_without_majority", node=survivor)
         monitored.recover("MajorityRestored")
         monitored.compare_downtime(fault_time, down)
 
@@ -111,7 +112,7 @@ def test_two_nodes_alert_without_counting_downtime_while_active_keeps_serving() 
         down = monitored.manager.report(GROUP).down
         fault_time = monitored.power_off(standby)
         alert = monitored.expect_critical("MajorityLost", fault_time)
-        assert "groups still running: web" in alert.subject
+        assert has_message(alert.subject, "alert.groups_still_running", names="web")
         assert "GroupDown" not in alert.reasons
         assert monitored.manager.report(GROUP).unobserved == 0
 

@@ -14,6 +14,7 @@ from hasys.lab.shell import LabError, until
 from tests.support.lab import booted
 from tests.support.lab.environment import GROUP, VIP, lab_or_skip
 from tests.support.lab.joining import JOIN_COMMAND_PATTERN, hasys
+from tests.support.messages import english, has_message, pattern
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(600)]
 
@@ -39,25 +40,29 @@ def test_bare_machines_form_cluster_whose_service_survives_leaving_member(machin
         JOIN_COMMAND_PATTERN.findall(hasys(n1, "init", "--cluster", "shop", *members, f"--witness=w={w.address()}"))
     )
     assert join_commands.keys() == {"n2", "w"}
-    with pytest.raises(LabError, match="this machine has no address of n2"):
+    with pytest.raises(LabError, match=pattern("join.wrong_machine", member="n2")):
         hasys(w, *join_commands["n2"].split())
-    assert "does not serve yet: w does not run yet" in hasys(n2, *join_commands["n2"].split())
-    assert "cluster shop serves: n1, n2, w run" in hasys(w, *join_commands["w"].split())
+    assert has_message(
+        hasys(n2, *join_commands["n2"].split()),
+        "join.cluster_not_ready",
+        reason=english("join.voter_not_running", member="w"),
+    )
+    assert has_message(hasys(w, *join_commands["w"].split()), "join.cluster_ready", cluster="shop", names="n1, n2, w")
 
     manifest = group_manifest(GROUP) + address_manifest(f"{VIP}/24")
     hasys(n2, "apply", "-f", "-", "--wait", feed=manifest)  # A node that has joined may make changes.
     for machine in (n1, n2, w):
         assert [group["phase"] for group in status(machine)["groups"]] == ["Running"]
-    with pytest.raises(LabError, match="ask for"):
+    with pytest.raises(LabError, match=pattern("authorization.own_node_only")):
         hasys(w, "drain", "n1")
 
     [(name, join_command)] = JOIN_COMMAND_PATTERN.findall(
         hasys(n1, "member", "add", "n3", "--role", "Observer", "--address", n3.address())
     )
     assert name == "n3"
-    assert "cluster shop serves" in hasys(n3, *join_command.split())
+    assert has_message(hasys(n3, *join_command.split()), "join.cluster_ready", cluster="shop")
 
-    with pytest.raises(LabError, match="n3 has no administrator's certificate: type 'hasys member remove n3'"):
+    with pytest.raises(LabError, match=pattern("leave.no_admin_certificate", node="n3")):
         hasys(n3, "leave", "--yes")
     hasys(n1, "member", "remove", "n3")
     hasys(n3, "install", "--remove", "--config", "/etc/hasys/shop/n3")
@@ -66,11 +71,11 @@ def test_bare_machines_form_cluster_whose_service_survives_leaving_member(machin
     hasys(n1, "switchover", GROUP, "--to", "n2")
     w.run("systemctl", "stop", "hasys-shop-w", "hasys-shop-w-store")
     until(lambda: "Silent" in hasys(n1, "member", "list"), 30, "the witness to be missed")
-    with pytest.raises(LabError, match="without n2 there would be no majority: w must run first"):
+    with pytest.raises(LabError, match=pattern("member_workflow.would_lose_quorum", node="n2", names="w")):
         hasys(n2, "leave", "--yes")
     w.run("systemctl", "start", "hasys-shop-w")
     until(lambda: "Silent" not in hasys(n1, "member", "list"), 30, "the witness to be back")
-    assert "nothing of the cluster is left here" in hasys(n2, "leave", "--yes")
+    assert has_message(hasys(n2, "leave", "--yes"), "leave.removed")
     assert not n2.processes("hasys")
     assert n2.run("ls", "-A", "/etc/hasys") == ""
     [group] = status(n1)["groups"]

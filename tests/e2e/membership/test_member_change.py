@@ -17,6 +17,7 @@ from hasys.guard import client as guard_client
 from hasys.lab.cluster import address_manifest, group_manifest, hasys_command
 from hasys.lab.shell import until
 from tests.support.lab.instrumented import Cluster, Lab
+from tests.support.messages import has_message
 
 pytestmark = pytest.mark.lab
 
@@ -80,7 +81,7 @@ def test_removed_node_logs_removal_once_keeps_running_and_shows_it_in_status(lab
     removed = cluster.machine("n2")
     agents = removed.processes("agent")
     cluster.hasys("member", "remove", "n2")
-    log_line = "hasys.reconciler.store_client: n2 is no member of the cluster any more: stop hasys here"
+    log_line = "hasys.reconciler.store_client: n2 is no longer a member of the cluster; stop hasys on this node"
     until(lambda: log_line in removed.log.read_text(), 15, "its agent to say so")
 
     settings = cluster.client_settings
@@ -93,7 +94,7 @@ def test_removed_node_logs_removal_once_keeps_running_and_shows_it_in_status(lab
         argv = lab.client.command(*hasys_command(), "--context", str(n2_context), "status")
         return subprocess.run(argv, capture_output=True, text=True, check=False).stdout
 
-    until(lambda: "is no member any more" in status(), 15, "its store to tell")
+    until(lambda: has_message(status(), "consensus.no_longer_member"), 15, "its store to tell")
     assert removed.processes("agent") == agents
     assert removed.log.read_text().count(log_line) == 1
     assert {node["name"] for node in cluster.status()["nodes"]} == {"n1", "w"}

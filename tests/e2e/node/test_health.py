@@ -77,14 +77,17 @@ def test_haproxy_drops_node_with_expired_lease_and_hung_agent_then_readds_it(lab
     try:
         until(lambda: http_get(lab, "http://127.0.0.1:8000") == f"200 {active}", 10, "the balancer to find the Active")
         assert http_get(lab, health[active]) == f"200 web serves on {active}"
-        assert http_get(lab, health[standby]) == f"503 web does not serve on {standby}: it does not run here"
+        assert (
+            http_get(lab, health[standby])
+            == f"503 web does not serve on {standby}: the group is not running on this node"
+        )
 
         frozen = cluster.machine(active).freeze("agent")
         lab.partition([active], [name for name in cluster.members if name != active])
         until(
             lambda: http_get(lab, "http://127.0.0.1:8000") == f"200 {standby}", 20, "the balancer to follow the group"
         )
-        assert http_get(lab, health[active]).startswith(f"503 web does not serve on {active}: this node may not")
+        assert http_get(lab, health[active]).startswith(f"503 web does not serve on {active}: this node has no permit")
 
         lab.heal()
         cluster.machine(active).thaw(frozen)

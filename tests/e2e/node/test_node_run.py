@@ -16,6 +16,7 @@ from hasys.lab.machine import Machine
 from hasys.lab.shell import until
 from tests.proofs import proves
 from tests.support.lab.instrumented import Cluster, Lab
+from tests.support.messages import has_message
 
 pytestmark = pytest.mark.lab
 
@@ -63,7 +64,7 @@ def test_group_without_standby_is_stopped_gracefully_before_node_exits(single_no
 def test_second_ctrl_c_does_not_wait_for_stuck_program(single_node: Cluster) -> None:
     machine = _start_group(single_node, IGNORES_TERM, "60s")
     machine.kill("node", signal.SIGINT)
-    until(lambda: "handing the groups over" in machine.tail(), 10, "the hand-over to begin")
+    until(lambda: "handing over the groups" in machine.tail(), 10, "the hand-over to begin")
     interrupted_at = time.monotonic()
     machine.kill("node", signal.SIGINT)
     _assert_node_stopped(machine, 15)
@@ -90,7 +91,7 @@ def test_systemd_receives_ready_and_watchdog_notifications(lab: Lab, tmp_path: P
 def test_agent_restart_by_operator_does_not_affect_resources(single_node: Cluster) -> None:
     machine = _start_group(single_node, EXITS_ON_TERM, "10s")
     program, (before,) = machine.processes(PROGRAM_MARKER), machine.processes("agent")
-    assert "took over" in single_node.hasys("node", "restart-process", "n1", "agent")
+    assert has_message(single_node.hasys("node", "restart-process", "n1", "agent"), "agent.process_replaced")
     assert machine.processes(PROGRAM_MARKER) == program
     assert before not in machine.processes("agent")
     assert VIP in machine.run("ip", "addr", "show", "eth0")

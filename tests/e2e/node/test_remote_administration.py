@@ -18,6 +18,7 @@ from tests import ROOT
 from tests.proofs import proves
 from tests.support.lab.environment import lab_or_skip
 from tests.support.lab.instrumented import Cluster
+from tests.support.messages import english
 
 pytestmark = [pytest.mark.lab, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]
 
@@ -77,7 +78,7 @@ def test_scheduled_switchover_and_timed_pause_take_effect_on_time(cluster: Clust
     cluster.wait_running("web", other)
     cluster.wait(lambda status: not status["groups"][0]["paused"], 10, "the pause to end")
     events = json.loads(cluster.hasys("events", "web", "--reason", "GroupResumed", "-o", "json"))
-    assert events[-1]["cause"] == "the time of its pause is over"
+    assert events[-1]["cause"] == english("placement.pause_expired")
     assert not json.loads(cluster.hasys("status", "web", "-o", "json"))["groups"][0]["planned"]
 
 

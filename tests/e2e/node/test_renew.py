@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -13,6 +14,7 @@ from tests.proofs import proves
 from tests.support.lab import booted
 from tests.support.lab.environment import GROUP, MANIFEST, PORT, VIP, VIP6, FailoverEnv, Scenario, lab_or_skip
 from tests.support.lab.instrumented import Cluster
+from tests.support.messages import pattern
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 
@@ -51,7 +53,8 @@ def test_simultaneous_renewals_take_turns_without_moving_groups(scenario: Scenar
     with ThreadPoolExecutor() as pool:
         outputs = list(pool.map(renew, cluster.members))
 
-    assert sum(text.count(" replaced") for text in outputs) == len(before)
+    restarted = pattern("renew.restarted", node=re.compile(r"\S+"), role=re.compile(r"\w+"))
+    assert sum(len(re.findall(restarted, text)) for text in outputs) == len(before)
     after = hasys_pids(cluster)
     assert [process for process in before if not after[process] or after[process] & before[process]] == []
     scenario.env.settle()

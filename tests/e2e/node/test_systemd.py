@@ -28,6 +28,7 @@ from tests.support.lab.environment import (
     lab_or_skip,
 )
 from tests.support.lab.instrumented import Cluster, Lab
+from tests.support.messages import english, has_message
 
 pytestmark = pytest.mark.lab
 
@@ -140,7 +141,9 @@ def test_agent_restart_by_systemd_leaves_group_processes_running(scenario: Scena
 @pytest.mark.deep
 @proves("A30")
 def test_a30_unit_enabled_on_standby_removes_redundancy_until_disabled(scenario: Scenario) -> None:
-    cluster, reason = scenario.env.cluster, f"{UNIT} would start at boot on every node: systemctl disable {UNIT}"
+    cluster = scenario.env.cluster
+    advice = english("systemd_unit.advice_disable", command=f"systemctl disable {UNIT}")
+    reason = english("systemd_unit.enabled_at_boot", unit=UNIT, advice=advice)
     systemctl(scenario, scenario.standby, "add-wants", "multi-user.target", UNIT)
     cluster.apply(
         UNIT_MANIFEST.replace("checkInterval: 100ms", "checkInterval: 200ms")
@@ -187,7 +190,9 @@ def test_unit_runs_only_on_active_and_is_restarted_only_by_hasys(scenario: Scena
     assert unit_state(scenario, scenario.active) == "active"
     assert unit_state(scenario, scenario.standby) != "active"
     systemctl(scenario, scenario.active, "kill", "--signal=SIGKILL", UNIT)
-    assert "restart 1 of 1" in scenario.wait_for_event("ResourceRestarted", "web-unit")
+    assert has_message(
+        scenario.wait_for_event("ResourceRestarted", "web-unit"), "application.restarting", attempt=1, retries=1
+    )
     scenario.env.cluster.wait_running(GROUP, active=scenario.active)
     assert systemctl(scenario, scenario.active, "show", "--property=NRestarts", "--value", UNIT) == "0"
 
@@ -262,18 +267,25 @@ def test_interactive_init_ends_with_running_service(lab: Lab, tmp_path: Path) ->
     booted.wait_booted(machine)
     directory = machine.disk / "shop"
     dialog = [
-        ("Name of the cluster", "shop"), ("How many servers", "1"), ("Name of the server", ""),
-        ("Address of n1", machine.address()), ("for heartbeats", machine.address(1)), ("[default]: ", ""),
-        ("[none]: ", f"{VIP}/24"), ("Name of the group", "web"), ("Folder to write to", str(directory)),
-        ("Write it", "y"), ("Install its service and start it now", "y"),
-    ]  # fmt: skip
+        (english("init_prompt.cluster_name"), "shop"),
+        (english("init_prompt.server_count"), "1"),
+        (english("init_prompt.server_name"), ""),
+        (english("init_prompt.address", name="n1"), machine.address()),
+        (english("init_prompt.second_address", name="n1"), machine.address(1)),
+        ("[default]: ", ""),
+        ("[none]: ", f"{VIP}/24"),
+        (english("init_prompt.group_name"), "web"),
+        (english("init_prompt.output_directory"), str(directory)),
+        (english("init_prompt.confirm_write"), "y"),
+        (english("cli_init.ask_install"), "y"),
+    ]
     with Terminal(["init"], {}, tmp_path, prefix=machine.command()) as terminal:
         for question, answer in dialog:
             terminal.expect(question)
             terminal.press(f"{answer}\r")
         output = terminal.read_to_end()
         assert terminal.process.returncode == 0, output
-    assert "hasys-shop-n1.service runs" in output
+    assert has_message(output, "install.node_started", unit="hasys-shop-n1.service")
     context = str(directory / "client" / "client.yaml")
     machine.run(*hasys_command(), "--context", context, "apply", "-f", str(directory / "web.yaml"), "--wait")
     lab.probe(VIP).wait_answer(10)
@@ -292,21 +304,21 @@ def test_c10_each_service_fault_has_its_own_action(scenario: Scenario) -> None:
     unit.apply_monitor(**actions, restarting="Alert")
     unit.wait_state("Ok")
     unit.systemctl("kill", "--signal=SIGKILL")
-    unit.wait_state("Failed", "beside.service is started again by systemd (signal)")
+    unit.wait_state("Failed", english("check.unit_restarting", unit="beside.service", result="signal"))
     unit.apply_monitor(**actions, restarting="Ignore")
     unit.wait_state("Ok")
     unit.systemctl("stop")
-    unit.wait_state("Failed", "beside.service is not started")
+    unit.wait_state("Failed", english("check.unit_not_started", unit="beside.service"))
     unit.install("Type=notify\nTimeoutStartSec=200ms")
     unit.systemctl("start", "--no-block")
-    unit.wait_state("Failed", "beside.service hung (timeout)")
+    unit.wait_state("Failed", english("check.unit_hung", unit="beside.service", result="timeout"))
     unit.install("Type=simple")
     unit.systemctl("start")
     unit.wait_state("Ok")
     assert scenario.move_events() == []
     unit.systemctl("kill", "--signal=SIGKILL")
     scenario.env.cluster.wait_running(GROUP, active=scenario.standby)
-    scenario.wait_for_event("MoveStarted", "beside.service crashed (signal)")
+    scenario.wait_for_event("MoveStarted", english("check.unit_crashed", unit="beside.service", result="signal"))
     scenario.env.cluster.hasys("delete", "monitor", "beside", "-g", GROUP)
 
 

@@ -14,6 +14,7 @@ from hasys.lab.cluster import address_manifest, group_manifest
 from hasys.lab.shell import until
 from tests.proofs import proves
 from tests.support.lab.instrumented import Cluster, Lab
+from tests.support.messages import has_message
 
 pytestmark = pytest.mark.lab
 
@@ -63,7 +64,7 @@ def test_i6_failover_has_timeline_and_is_counted_by_surviving_node(lab: Lab) -> 
         assert times["GroupGranted"] <= times[reported] <= times["GroupRunning"], timeline
     assert timeline["marks"][0]["reason"] == "Detected"
     assert (timeline["from"], timeline["to"], timeline["served"]) == (active, standby, True)
-    assert f"the lease of {active} is over" in json.dumps(timeline)
+    assert has_message(json.dumps(timeline), "placement.handover_lease_expired", node=active)
 
     def is_counted() -> bool:
         page = scrape_metrics(cluster, standby)

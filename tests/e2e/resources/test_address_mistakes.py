@@ -8,6 +8,7 @@ import pytest
 
 from hasys.lab.cluster import address_manifest, group_manifest, group_of
 from tests.support.lab.instrumented import Cluster, Lab
+from tests.support.messages import english
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
@@ -35,5 +36,5 @@ def test_status_and_apply_explain_address_misconfiguration() -> None:
         cluster.wait_running("web", timeout=30)
 
         cluster.apply(manifest.replace("eth0", "uplink"))
-        advice = "uplink is an alternative name of interface eth1"
+        advice = english("virtual_ip.alternative_name", name="uplink", interface="eth1")
         cluster.wait(lambda s: advice in group_of(s, "web")["reason"], 30, "the interface's real name in status")

@@ -15,6 +15,7 @@ from tests.proofs import proves
 from tests.support.lab.disks import TwoKernelDisk
 from tests.support.lab.environment import lab_or_skip
 from tests.support.lab.instrumented import Cluster, disk_manifest
+from tests.support.messages import english, has_message, pattern
 
 pytestmark = pytest.mark.lab
 
@@ -135,10 +136,24 @@ def test_b3_lost_active_is_replaced_within_bound_that_includes_unmount_time(env:
 @proves("B11")
 def test_b11_command_runs_on_node_and_is_recorded_in_history(env: DiskCluster) -> None:
     assert env.cluster.hasys("run", "n2", "--", "sh", "-c", "hostname; id -un") == "n2\nroot\n"
-    with pytest.raises(CommandFailed, match=r"sh -c exit 7 on n1: exit status 7"):
+    with pytest.raises(
+        CommandFailed,
+        match=pattern(
+            "placement.command_result",
+            command="sh -c exit 7",
+            node="n1",
+            message=english("application.exit_status", status=7),
+        ),
+    ):
         env.cluster.hasys("run", "n1", "--", "sh", "-c", "exit 7")
     history = env.cluster.hasys("history")
-    assert "sh -c exit 7 on n1: exit status 7" in history
+    assert has_message(
+        history,
+        "placement.command_result",
+        command="sh -c exit 7",
+        node="n1",
+        message=english("application.exit_status", status=7),
+    )
     assert "admin" in history
 
 
@@ -147,7 +162,15 @@ def test_a20_command_file_moves_groups_of_its_node_once(env: DiskCluster, tmp_pa
     active = env.active
     (tmp_path / "HA_MANUAL_FAILOVER.DAT").touch()
     watch_args = ("command-files", "--directory", str(tmp_path), "--node", active, "--once")
-    assert "switchover of web done" in env.cluster.hasys(*watch_args)
+    assert has_message(
+        env.cluster.hasys(*watch_args),
+        "command_file.operation_done",
+        operation=english("operation_name.of_group", action=english("operation_name.switchover"), group="web"),
+    )
     assert env.cluster.wait_running("web") == env.other_node(active)
-    assert "switchover of web done" in (tmp_path / "HA_MANUAL_FAILOVER.DAT.result").read_text()
+    assert has_message(
+        (tmp_path / "HA_MANUAL_FAILOVER.DAT.result").read_text(),
+        "command_file.operation_done",
+        operation=english("operation_name.of_group", action=english("operation_name.switchover"), group="web"),
+    )
     assert env.cluster.hasys(*watch_args) == ""

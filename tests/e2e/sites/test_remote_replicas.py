@@ -14,10 +14,12 @@ import pytest
 
 from hasys.lab.cluster import runs
 from hasys.lab.shell import until
+from tests.e2e.sites.data_loss import data_loss_pattern
 from tests.proofs import proves
 from tests.support.lab.instrumented import Lab
 from tests.support.lab.remote_site import PRIMARY_SITE_MEMBERS, start_shop, start_two_sites
 from tests.support.lab.replicated_directory import PATH, DirectoryWorkload
+from tests.support.messages import has_message
 
 pytestmark = [pytest.mark.lab, pytest.mark.deep, pytest.mark.timeout(420), proves("A25")]
 
@@ -38,7 +40,7 @@ def test_a25_remote_replica_takes_over_with_reported_data_loss(lab: Lab) -> None
     config = str(cluster.folder / "dr1" / "node.yaml")
     result = cluster.on_node("dr1", "site", "recover", "--config", config, "--yes", "--others-are-off")
     assert result.returncode == 0, result.stderr
-    loss_match = re.search(r"shop starts here; lost is everything after (\S+ \S+) UTC \(n1's clock\)", result.stderr)
+    loss_match = re.search(data_loss_pattern("shop", "n1"), result.stderr)
     assert loss_match, result.stderr
     assert (datetime.now(UTC) - datetime.fromisoformat(f"{loss_match[1]}+00:00")).total_seconds() < 120
     cluster.wait(lambda status: runs(status, "shop", "dr1"), 60, "the group to run at dr1")
@@ -65,7 +67,13 @@ def test_a25_site_recovered_by_mistake_yields_and_resumes_replication(lab: Lab) 
     lab.heal()
     cluster.wait(lambda status: status["cluster"]["rival"], 30, "the sites to meet")
     log_file = cluster.machine("n2").root / "run/hasys/demo-n2/output/.copies.shop/directories.log"
-    until(lambda: log_file.exists() and "dr1 may not write" in log_file.read_text(), 60, "n2 to refuse the rival")
+    until(
+        lambda: (
+            log_file.exists() and has_message(log_file.read_text(), "directory_worker.peer_not_allowed", node="dr1")
+        ),
+        60,
+        "n2 to refuse the rival",
+    )
     cluster.hasys("site", "yield", "busan", "--yes", timeout=240)
     assert [backup for node in ("n1", "n2") for backup in stage.replica_path(node).rglob("kept-*")] == []
     stage.start_client()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 import time
 
@@ -9,6 +10,7 @@ import pytest
 
 from hasys.lab.cluster import address_manifest, group_manifest, group_of, is_ready, runs
 from hasys.lab.shell import until
+from tests.e2e.sites.data_loss import data_loss_pattern
 from tests.proofs import proves
 from tests.support.lab import remote_site
 from tests.support.lab.environment import GROUP, VIP
@@ -23,6 +25,7 @@ from tests.support.lab.site_operations import (
     recover_site,
     start_two_sites,
 )
+from tests.support.messages import has_message
 
 pytestmark = [pytest.mark.lab, pytest.mark.deep, pytest.mark.timeout(420), proves("A25")]
 
@@ -65,7 +68,11 @@ def test_former_primary_site_starts_nothing_when_it_boots_isolated(lab: Lab) -> 
         lab.power_off(name)
     for name in PRIMARY_SITE_MEMBERS:
         lab.power_on(name)
-    until(lambda: "no majority" in cluster.on_node("n1", "status").stdout.lower(), 60, "n1 to know that it is alone")
+    until(
+        lambda: has_message(cluster.on_node("n1", "status").stdout, "group_status.no_quorum"),
+        60,
+        "n1 to know that it is alone",
+    )
     assert (watch.holders(VIP), watch.holders(REMOTE_VIP)) == ([], ["dr1"])
     lab.heal()
     cluster.wait(all_follow_dr1, 60, "all to follow dr1")
@@ -121,7 +128,7 @@ def test_rebooted_site_takes_over_from_destroyed_site_and_removes_its_members(la
         lab.power_off(name)
     lab.power_on("dr1")
     until(lambda: _status_advises_recover(cluster), 30, "dr1 to answer")
-    assert "shop starts here; lost is everything after" in cluster.on_node("dr1", *_recover_args(cluster)).stderr
+    assert re.search(data_loss_pattern("shop"), cluster.on_node("dr1", *_recover_args(cluster)).stderr)
     cluster.wait(lambda s: runs(s, "shop", "dr1"), 60, "the group to run at dr1")
     unrestricted_address = address_manifest(f"{VIP}/24", "shop-ip", "shop")
     cluster.apply(group_manifest("shop", {"dr1": 0}) + unrestricted_address)

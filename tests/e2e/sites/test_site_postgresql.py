@@ -11,6 +11,7 @@ import pytest
 
 from hasys.lab import database
 from hasys.lab.shell import until
+from tests.e2e.sites.data_loss import data_loss_pattern
 from tests.proofs import proves
 from tests.support.lab.environment import VIP
 from tests.support.lab.instrumented import Cluster, Lab
@@ -76,6 +77,6 @@ def test_postgresql_survives_site_switchovers_and_recovery_reports_its_data_loss
     disaster = time.time()
     recover = ("site", "recover", "--config", str(cluster.folder / "dr1/node.yaml"), "--yes", "--others-are-off")
     output = cluster.on_node("dr1", *recover).stderr
-    announced = re.search(r"db starts here; lost is everything after (.{19}) UTC", output)
+    announced = re.search(data_loss_pattern("db"), output)
     assert announced, output
     assert int(last_commit) <= datetime.fromisoformat(f"{announced[1]}Z").timestamp() <= disaster

@@ -32,6 +32,7 @@ from tests.support.lab.site_operations import (
     recover_site,
     start_two_sites,
 )
+from tests.support.messages import english, has_message, pattern
 
 pytestmark = [pytest.mark.lab, pytest.mark.deep, pytest.mark.timeout(300), proves("A25")]
 
@@ -94,12 +95,12 @@ def test_a25_rebooted_primary_site_waits_for_confirmation_while_link_is_cut(lab:
     lab.partition(PRIMARY_SITE_MEMBERS, ("dr1",))
     for name in PRIMARY_SITE_MEMBERS:
         lab.power_on(name)
-    expected_reason = "dr1 may have taken over and does not answer; if that is not so: hasys site confirm"
+    expected_reason = english("placement.remote_takeover_possible", names="dr1")
     cluster.wait(
         lambda s: s["cluster"]["quorum"] and group_of(s, GROUP)["reason"] == expected_reason, 60, "the group to wait"
     )
     assert watch.holders(VIP) == []
-    assert "confirmed in place of dr1" in cluster.hasys("site", "confirm", "--yes")
+    assert has_message(cluster.hasys("site", "confirm", "--yes"), "cli_site.confirmed", names="dr1")
     until(lambda: watch.holders(VIP) == ["n1"], 30, "n1 to hold the address")
 
 
@@ -118,7 +119,8 @@ def test_a25_two_serving_sites_continue_until_operator_makes_one_yield(
     lab.heal()
     status = cluster.wait(lambda s: s["cluster"]["rival"] == "dr1", 30, "the sites to meet")
     assert runs(status, GROUP, "n1")
-    assert "dr1 has taken over and serves" in cluster.on_node("n1", "site", "confirm", "--yes").stderr
+    refusal = cluster.on_node("n1", "site", "confirm", "--yes").stderr
+    assert has_message(refusal, "competing_site.serving", node="dr1"), refusal
     cluster.hasys("site", "yield", yielding_site, "--yes", timeout=180)
     status = cluster.wait(
         lambda s: is_ready(s) and runs(s, GROUP, active) and s["cluster"]["voters"] == voters, 90, "one cluster"
@@ -161,7 +163,12 @@ def test_a25_site_switchover_is_rolled_back_when_group_does_not_stop_in_time(lab
     ignores_term = {"run": {"command": ["sh", "-c", "trap '' TERM; while :; do sleep 1; done"], "stopTimeout": "10s"}}
     cluster.apply(application_manifest((), "deaf", extra=ignores_term))
     cluster.wait(lambda s: _resource_states(s) == ["Running"] * 4, 20, "its program to run")
-    with pytest.raises(CommandFailed, match="the groups start again where they were: web on n1 has not stopped yet"):
+    with pytest.raises(
+        CommandFailed,
+        match=pattern(
+            "site_switchover.rolled_back", reason=english("site_blocker.not_stopped", group="web", node="n1")
+        ),
+    ):
         cluster.hasys("site", "move", "busan", "--yes", "--stop-time", "2s", timeout=60.0)
     cluster.wait(lambda s: not runs(s, GROUP, "n1"), 30, "the group to stop")
     cluster.wait(lambda s: runs(s, GROUP, "n1"), 60, "the group to run on n1 again")
@@ -175,7 +182,8 @@ def test_a25_primary_site_is_recovered_when_target_is_lost_during_switchover(lab
     since = time.monotonic()
     move_process = lab.client.spawn(*cluster.command("site", "move", "busan", "--yes"))
     log = lab.machines["dr1"].log
-    until(lambda: b"begins the next history" in log.read_bytes(), 60, "home to end")
+    takeover = english("store_process.taking_over", node="dr1").encode()
+    until(lambda: takeover in log.read_bytes(), 60, "dr1 to begin the takeover")
     lab.power_off("dr1")
     move_process.kill()
     assert "--others-are-off" in recover_site(cluster, at="n1")

@@ -13,6 +13,7 @@ import ctypes
 import ipaddress
 import json
 import os
+import re
 import shutil
 import signal
 import socket
@@ -432,13 +433,17 @@ class VmEnv:
 
         until(is_active, timeout, f"group {group} on {name}", every=0.5)
 
-    def wait_for_event(self, reason: str, *fragments: str, timeout: float = 60.0) -> str:
-        """Wait for an event with this reason whose message contains all ``fragments``, and return the message."""
+    def wait_for_event(self, reason: str, *fragments: str | re.Pattern[str], timeout: float = 60.0) -> str:
+        """Wait for an event with this reason whose message contains all ``fragments``, and return the message.
+
+        A fragment is literal text or a compiled regular expression.
+        """
+        patterns = [re.compile(re.escape(item)) if isinstance(item, str) else item for item in fragments]
 
         def message() -> str:
             events = json.loads(self.hasys("events", "--limit", "200", "-o", "json"))
             texts = [e["message"] for e in events if e["reason"] == reason]
-            return next((t for t in reversed(texts) if all(fragment in t for fragment in fragments)), "")
+            return next((t for t in reversed(texts) if all(pattern.search(t) for pattern in patterns)), "")
 
         return until(message, timeout, f"an event {reason} with {fragments}", every=1.0)
 

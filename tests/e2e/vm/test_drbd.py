@@ -16,6 +16,7 @@ from tests.conformance.drbd import CHECKS
 from tests.e2e.vm.drbd_guests import DrbdEnv
 from tests.e2e.vm.guests import NODES, SLOW_TIMEOUT, missing_prerequisite
 from tests.proofs import proves
+from tests.support.messages import english, starts_with_message
 
 pytestmark = [
     pytest.mark.long,
@@ -56,17 +57,29 @@ def test_b2_volume_moves_with_its_data_and_starts_only_when_up_to_date(env: Drbd
 
     refused = env.run_driver("n2", "start")  # Its disk is empty, and it cannot reach its peer.
     assert (refused["state"], env.role("n2")) == ("Failed", "Secondary")
-    assert refused["message"].startswith("r0 is not promoted: the local disk is Inconsistent, not UpToDate")
+    assert starts_with_message(
+        refused["message"],
+        "replicated_volume.promote_timeout",
+        resource="r0",
+        error=english("drbd_status.local_disk_not_up_to_date", disk="Inconsistent", expected="UpToDate"),
+    )
 
     disconnected = env.run_driver("n1", "start")
     assert (disconnected["state"], env.role("n1")) == ("Running", "Primary and mounted")
-    assert disconnected["message"].startswith("not connected to the other node")
+    assert starts_with_message(
+        disconnected["message"], "drbd_status.peer_disconnected", peer=english("drbd_status.unnamed_peer")
+    )
     env.sh("n1", "echo first >/srv/data/said && sync /srv/data/said")
     env.restore_replication("n2")
     env.wait_disks("n1", "UpToDate/UpToDate")
 
     blocked = env.run_driver("n2", "start")  # It is in sync, but its peer is Primary.
-    assert blocked["message"].startswith("r0 is not promoted: the other node is Primary")
+    assert starts_with_message(
+        blocked["message"],
+        "replicated_volume.promote_timeout",
+        resource="r0",
+        error=english("drbd_status.peer_primary", peer=english("drbd_status.unnamed_peer"), primary="Primary"),
+    )
 
     env.run_driver("n1", "stop")
     assert env.role("n1") == "Secondary"

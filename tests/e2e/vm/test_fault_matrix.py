@@ -6,6 +6,7 @@ Run with ``make vm-test``. The tests run in this order on one cluster, so each i
 from __future__ import annotations
 
 import json
+import re
 import subprocess
 import sys
 import time
@@ -27,6 +28,7 @@ from tests.e2e.vm.guests import (
     missing_prerequisite,
 )
 from tests.proofs import proves
+from tests.support.messages import english, pattern
 
 pytestmark = [
     pytest.mark.long,
@@ -128,7 +130,10 @@ def test_row_19_frozen_node_is_blocked_by_kernel_and_reset_by_watchdog(env: VmEn
     assert first_reply_at is not None
     assert env.observer.overlaps(began) == []
     message = env.wait_for_event(
-        "NodeWentDown", active, "web (epoch", f"its watchdog (watchdog {WATCHDOG_SECONDS}s) was armed"
+        "NodeWentDown",
+        active,
+        re.compile(pattern("guard_report.group_epoch", group="web")),
+        english("guard_report.watchdog_armed", watchdog=f"watchdog {WATCHDOG_SECONDS}s"),
     )
     report(
         f"row 19: silent after {last_reply_at - fault_at:.1f} s, reset after {reset_at - fault_at:.1f} s,"
@@ -147,7 +152,11 @@ def test_row_1_group_fails_over_when_active_loses_power(env: VmEnv) -> None:
     first_reply_at = env.observer.first_reply(other, fault_at)
     assert first_reply_at is not None
     env.power_on(active)
-    env.wait_for_event("NodeWentDown", active, "lost power")
+    env.wait_for_event(
+        "NodeWentDown",
+        active,
+        re.compile(f"{pattern('guard_report.power_loss')}|{pattern('guard_report.reset_or_power_loss')}"),
+    )
     assert env.settle() == other
     assert env.observer.overlaps(began) == []
     report(f"row 1: the other node answers after {first_reply_at - fault_at:.1f} s")
@@ -253,7 +262,16 @@ def test_a18_node_reboots_once_after_application_failover_and_can_host_group_aga
     env.start_after_boot(other)
     assert guest.sh(BOOT_ID_COMMAND) != old_boot_id
     assert count_watchdog_resets(env, other) == resets_before, "a reboot, not its watchdog"
-    cause = env.wait_for_event("NodeRebooting", f"{other} is asked to reboot: shop failed over")
+    cause = env.wait_for_event(
+        "NodeRebooting",
+        re.compile(
+            pattern(
+                "event.NodeRebooting",
+                node=other,
+                cause=re.compile(pattern("placement.reboot_after_failover", group="shop")),
+            )
+        ),
+    )
     assert env.settle() == active, "the other group has not moved"
     new_boot_id = guest.sh(BOOT_ID_COMMAND)
     env.hasys("switchover", "shop", "--to", other)

@@ -16,6 +16,7 @@ from tests.conformance.ipvs import CHECKS
 from tests.e2e.vm.director import CONNECTIONS, PORT, Client, DirectorEnv, RealServer, count_by_server
 from tests.e2e.vm.guests import NET, NODES, missing_prerequisite
 from tests.proofs import proves
+from tests.support.messages import english
 
 pytestmark = [
     pytest.mark.long,
@@ -25,6 +26,9 @@ pytestmark = [
 ]
 
 SERVERS = (f"{NET}.11", f"{NET}.12")
+FIRST_SERVER_EXCLUDED = "ServerLeftOut " + english(
+    "check.connection_failed", target=english("check.tcp_target", host=SERVERS[0], port=PORT)
+)
 
 
 @pytest.fixture(scope="module")
@@ -67,7 +71,7 @@ def test_stopped_server_gets_no_clients_until_it_returns(env: DirectorEnv, serve
     s1_ports = [port for port, client in clients.items() if client.server == "s1"]
     assert s1_ports
     servers[0].stop()
-    env.wait_for_log("n1", f"ServerLeftOut {NET}.11 port {PORT} takes no connection")
+    env.wait_for_log("n1", FIRST_SERVER_EXCLUDED)
     assert set(count_by_server()) == {"s2"}
     for port in s1_ports:
         clients[port].lose_power()
@@ -90,7 +94,7 @@ def test_connections_survive_failover_while_one_server_is_down(env: DirectorEnv,
     """The new director excludes the dead server at once, without waiting for its own checks."""
     dead = servers[0]
     dead.stop()
-    env.wait_for_log("n2", f"ServerLeftOut {NET}.11 port {PORT} takes no connection")
+    env.wait_for_log("n2", FIRST_SERVER_EXCLUDED)
     clients = [Client() for _ in range(CONNECTIONS)]
     rules = "add table ip off; add chain ip off in { type filter hook input priority 0; policy drop; }"
     run("ip", "netns", "exec", dead.netns, "nft", rules)

@@ -15,6 +15,7 @@ from tests.e2e.vm.drbd_guests import DrbdEnv
 from tests.e2e.vm.guests import NODES
 from tests.e2e.vm.volume_harness import append_line, create_volume, run_volume_command, two_guests
 from tests.proofs import proves
+from tests.support.messages import english, has_message
 
 pytestmark = [
     pytest.mark.long,
@@ -58,7 +59,7 @@ def test_d1_drbd_9_tools_accept_resource_file_and_disable_auto_promote(env: Drbd
 @proves("D1")
 def test_d1_volume_grows_while_in_use(env: DrbdEnv) -> None:
     refused = run_volume_command("grow", "r0")
-    assert "make the disk larger on both nodes first" in refused.stderr, refused.output
+    assert has_message(refused.stderr, "volume_workflow.size_unchanged"), refused.output
     for name in NODES:
         env.guests[name].qmp("block_resize", device="d1", size=96 << 20)
     grown = run_volume_command("grow", "r0")
@@ -70,7 +71,11 @@ def test_d1_volume_grows_while_in_use(env: DrbdEnv) -> None:
 def test_d1_verify_finds_differing_block_and_repairs_it_from_active(env: DrbdEnv) -> None:
     env.wait_disks("n1", "UpToDate/UpToDate")
     env.sh("n2", "head -c4096 /dev/urandom | dd of=/dev/vdb bs=4096 seek=15000 conv=notrunc oflag=direct")
-    assert "r0: 4KiB differ" in run_volume_command("verify", "r0").stderr
+    assert has_message(
+        run_volume_command("verify", "r0").stderr, "volume_workflow.replicas_differ", volume="r0", amount="4KiB"
+    )
     repaired = run_volume_command("verify", "r0", "--repair")
     assert repaired.exit_code == 0, repaired.output
-    assert run_volume_command("verify", "r0").stdout == "r0: both copies are the same\n"
+    assert (
+        run_volume_command("verify", "r0").stdout == english("volume_workflow.replicas_identical", volume="r0") + "\n"
+    )

@@ -13,6 +13,7 @@ from tests.e2e.vm.drbd_guests import DrbdEnv
 from tests.e2e.vm.guests import NODES
 from tests.e2e.vm.volume_harness import create_volume, run_volume_command, two_guests
 from tests.proofs import proves
+from tests.support.messages import english, has_message
 
 pytestmark = [
     pytest.mark.long,
@@ -48,7 +49,11 @@ def test_d1_file_backed_volume_grows_with_one_command_and_erase_leaves_nothing(e
     assert size_mib(env) > before + 8
     env.run_driver("n1", "stop")
     removed = run_volume_command("remove", "r0", "--erase", "r0")
-    assert removed.stdout.splitlines() == ["n1: erased", "n2: erased", "r0 is removed"], removed.output
+    assert removed.stdout.splitlines() == [
+        english("volume_workflow.erased", node="n1"),
+        english("volume_workflow.erased", node="n2"),
+        english("volume_workflow.removed", volume="r0"),
+    ], removed.output
     for name in NODES:
         assert env.sh(name, "ls /var/lib/hasys/volumes; losetup -a") == ""
 
@@ -61,7 +66,7 @@ def test_d1_lvm_backed_volume_grows_with_one_command(env: DrbdEnv) -> None:
     create_volume(env, "--disk", "/dev/vg0/data")
     before = size_mib(env)
     too_large = run_volume_command("grow", "r0", "--size", "1G")
-    assert "the volume group of /dev/vg0/data has" in too_large.stderr, too_large.output
+    assert has_message(too_large.stderr, "volume_step.volume_group_full", disk="/dev/vg0/data"), too_large.output
     grown = run_volume_command("grow", "r0", "--size", "32M")
     assert grown.exit_code == 0, grown.output
     assert size_mib(env) > before + 8

@@ -14,6 +14,7 @@ from hasys.lab.shell import until
 from tests.e2e.vm.drbd_cluster import DrbdClusterEnv, ready_nodes, status_json, sync_standby, wait_in_sync
 from tests.e2e.vm.guests import NODES, READY_TIMEOUT, SLOW_TIMEOUT, missing_prerequisite
 from tests.proofs import proves
+from tests.support.messages import english, has_message
 
 pytestmark = [
     pytest.mark.long,
@@ -78,7 +79,10 @@ def test_d1_stale_replica_is_never_served(env: DrbdClusterEnv) -> None:
     env.guests["n1"].power_cut()
     env.power_on("n2")
     until(
-        lambda: "only the copy on n1 has everything" in status_json(env), SLOW_TIMEOUT, "the reason to wait", every=1.0
+        lambda: has_message(status_json(env), "placement.only_replica_in_sync", node="n1"),
+        SLOW_TIMEOUT,
+        "the reason to wait",
+        every=1.0,
     )
     assert env.role("n2") == "Secondary"
     env.power_on("n1")
@@ -92,7 +96,7 @@ def test_d1_stale_replica_is_never_served(env: DrbdClusterEnv) -> None:
 def test_d1_removal_keeps_data(env: DrbdClusterEnv) -> None:
     wait_in_sync(env)
     removed = env.hasys("volume", "remove", "data", timeout=SLOW_TIMEOUT)
-    assert removed.splitlines()[-1] == "data is removed"
+    assert removed.splitlines()[-1] == english("volume_workflow.removed", volume="data")
     for name in NODES:
         assert env.sh(name, "ls /etc/drbd.d/data.res 2>/dev/null || true") == ""
         assert "alone" in env.sh(name, "mkdir -p /mnt/left; mount -o ro /dev/vdb /mnt/left; cat /mnt/left/said")

@@ -19,6 +19,7 @@ from tests.e2e.vm.drbd_guests import DrbdEnv
 from tests.e2e.vm.guests import NODES, SLOW_TIMEOUT
 from tests.e2e.vm.volume_harness import speed_up_resync, two_guests
 from tests.proofs import proves
+from tests.support.messages import pattern
 
 pytestmark = [
     pytest.mark.long,
@@ -55,7 +56,7 @@ def test_d1_service_files_are_copied_to_new_volume_and_survive_power_loss(env: D
     env.wait_disks("n1", "UpToDate/UpToDate")
     assert env.run_driver("n1", "start")["state"] == "Running"
     assert env.sh("n1", DESCRIBE_DATA) == before
-    with pytest.raises(Refused, match="is in use at /srv/data"):
+    with pytest.raises(Refused, match=pattern("volume_step.device_mounted", path="/srv/data")):
         asyncio.run(module_volume_setup.copy_data(cluster, new_volume))
     env.sh("n1", f"echo new >>{DATA_DIR}/db/rows && sync {DATA_DIR}/db/rows")
     env.guests["n1"].power_cut()

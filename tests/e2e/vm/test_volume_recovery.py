@@ -14,6 +14,7 @@ from tests.e2e.vm.drbd_guests import DrbdEnv
 from tests.e2e.vm.guests import NODES, SLOW_TIMEOUT
 from tests.e2e.vm.volume_harness import append_line, boot_with_volume, run_volume_command, set_up_volume, two_guests
 from tests.proofs import proves
+from tests.support.messages import english, has_message
 
 pytestmark = [
     pytest.mark.long,
@@ -60,9 +61,9 @@ def test_d1_split_brain_resolution_saves_changes_of_victim_in_image(env: DrbdEnv
     until(lambda: any(is_standalone(env, name) for name in NODES), SLOW_TIMEOUT, "the split brain", every=1.0)
 
     split = run_volume_command("connect", "r0", "--tries", "1", "--every", "5s")
-    assert "Whose changes are set aside? hasys volume resolve r0 --victim n1|n2" in split.stderr, split.output
+    assert has_message(split.stderr, "volume_workflow.split_brain", volume="r0", names="n1|n2"), split.output
     refused = run_volume_command("resolve", "r0", "--victim", active)
-    assert f"db runs on {active}" in refused.stderr, refused.output
+    assert has_message(refused.stderr, "volume_workflow.victim_is_active", group="db", victim=active), refused.output
     resolved = run_volume_command("resolve", "r0", "--victim", victim, "--aside", "/run/aside")
     assert resolved.exit_code == 0, resolved.output
     env.sh(victim, "modprobe loop; mkdir -p /mnt/aside; mount -o loop /run/aside/r0-*.img /mnt/aside")
@@ -79,8 +80,12 @@ def test_d1_removal_without_erase_keeps_data_and_blocks_reuse_of_disk(env: DrbdE
     last = env.sh(active, "tail -1 /srv/data/said")
     env.run_driver(active, "stop")
     removed = run_volume_command("remove", "r0")
-    assert removed.stdout.splitlines()[0] == "n1: its data stay on /dev/vdb", removed.output
+    assert removed.stdout.splitlines()[0] == english("volume_workflow.data_kept", node="n1", path="/dev/vdb"), (
+        removed.output
+    )
     env.sh("n1", "mkdir -p /mnt/left; mount -o ro /dev/vdb /mnt/left")
     assert env.sh("n1", "tail -1 /mnt/left/said; umount /mnt/left") == last
     recreated = run_volume_command("create", "r0", "-g", "db", "--mount", "/srv/data", "--disk", "/dev/vdb")
-    assert "n1: /dev/vdb is not empty (ext4)" in recreated.stderr, recreated.output
+    assert "n1: " + english("volume_step.disk_not_empty", path="/dev/vdb", contents="ext4") in recreated.stderr, (
+        recreated.output
+    )

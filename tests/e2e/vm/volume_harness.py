@@ -32,6 +32,7 @@ from hasys.v1 import objects_pb2 as pb
 from tests.e2e.vm.drbd_guests import PORT, DrbdEnv
 from tests.e2e.vm.guests import NET, NODES, missing_prerequisite
 from tests.support.cli.fake_cluster import FakeCluster
+from tests.support.messages import has_message
 
 
 class GuestBackedCluster(FakeCluster):
@@ -99,7 +100,7 @@ def create_volume(env: DrbdEnv, *backing_options: str) -> None:
         "create", "r0", "-g", "db", "--mount", "/srv/data", *(backing_options or ("--disk", "/dev/vdb"))
     )
     assert result.exit_code == 0, result.output
-    assert "r0 is made, for the group db at /srv/data" in result.output
+    assert has_message(result.output, "volume_workflow.created", volume="r0", group="db", path="/srv/data")
     for name in NODES:
         speed_up_resync(env, name)
     env.wait_disks("n1", "UpToDate/UpToDate")
