@@ -7,6 +7,7 @@ from google.protobuf.timestamp_pb2 import Timestamp
 from hasys.model import event_catalog
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
+from tests.support.messages import english
 
 NODE_A, NODE_B, WITNESS = "plant-a-server-01", "plant-a-server-02", "plant-a-witness"
 DAY_START = 1766448000
@@ -47,9 +48,9 @@ def _moved_group() -> api.GroupView:
 
 def _failed_group() -> api.GroupView:
     group = _group("warehouse-management-database", "Failed", NODE_B, 31)
-    group.reason = (
-        f"wms-postgresql failed on {NODE_B}: {FAILURE_MESSAGE}; "
-        "no other node is left to try, it is tried again with back-off"
+    group.reason = english(
+        "placement.retry_backoff",
+        cause=english("placement.resource_failed", resource="wms-postgresql", node=NODE_B) + f": {FAILURE_MESSAGE}",
     )
     group.alone = f"{NODE_A}: Lost, no keep-alive"
     group.nodes[NODE_B] = "Failed"
@@ -136,7 +137,7 @@ def operations() -> list[pb.Operation]:
     """Return the operations that operators requested."""
     result = []
     rows = (
-        (-7200, "Pause", "cctv", "", "Succeeded", "cctv is paused: nothing moves by itself", "new cameras"),
+        (-7200, "Pause", "cctv", "", "Succeeded", english("placement.paused", group="cctv"), "new cameras"),
         (
             35000,
             "Switchover",

@@ -8,6 +8,7 @@ from hasys.api.server.address_conflicts import check_address_conflicts
 from hasys.store.metrics import StoreMetrics
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
+from tests.support.messages import english, has_message
 from tests.support.store.builders import CommandLog, group, vip
 
 
@@ -32,7 +33,13 @@ def test_address_owned_by_node_is_rejected_in_any_notation(metrics: StoreMetrics
     log.must_put(node("n1"), node("n2"), group("web", "n1"))
     faults = [str(fault) for fault in check_address_conflicts([vip(address=address)], log.machine, metrics)]
     assert (faults == []) == free
-    assert free or "is on eth1 of n2, and not by hasys: use a free one" in faults[0]
+    assert free or has_message(
+        faults[0],
+        "validation.address_configured_on_node",
+        interface="eth1",
+        node="n2",
+        advice=english("validation.free_address_hint"),
+    )
 
 
 def test_stored_address_is_rechecked_only_for_node_added_to_group(metrics: StoreMetrics) -> None:

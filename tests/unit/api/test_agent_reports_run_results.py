@@ -44,10 +44,10 @@ def test_run_result_is_truncated_and_does_not_change_operation_state() -> None:
 @pytest.mark.parametrize(
     ("log", "node", "name", "reason"),
     [
-        (store_with_operation("Running"), "n2", "run-x", "is nothing that n2 runs"),
-        (store_with_operation("Running", type=pb.OperationSpec.Drain), "n1", "run-x", "is nothing that n1 runs"),
-        (store_with_operation("Pending"), "n1", "run-x", "does not run"),
-        (store_with_operation("Succeeded"), "n1", "run-x", "does not run"),
+        (store_with_operation("Running"), "n2", "run-x", "is not executed by n2"),
+        (store_with_operation("Running", type=pb.OperationSpec.Drain), "n1", "run-x", "is not executed by n1"),
+        (store_with_operation("Pending"), "n1", "run-x", "is not running"),
+        (store_with_operation("Succeeded"), "n1", "run-x", "is not running"),
         (store_with_operation("Running"), "n1", "run-y", "does not exist"),
     ],
 )

@@ -14,6 +14,7 @@ from hasys.reconciler.store_client import WatchBatch
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.support.api.nodes import node
+from tests.support.messages import english
 from tests.support.store.builders import CommandLog, group, vip
 
 pytestmark = proves("A29")
@@ -40,13 +41,16 @@ def faults(log: CommandLog, *objects: pb.Object) -> list[str]:
 @pytest.mark.parametrize(
     ("spec", "expected"),
     [
-        ({"name": "shop"}, "spec.name: 'shop' is no whole name of a service in the DNS"),
+        ({"name": "shop"}, "spec.name: " + english("format.domain", text="'shop'")),
         ({"name": "shop.example.com; rm"}, "spec.name: "),
         ({"name": "192.0.2.1"}, "spec.name: "),
-        ({"servers": ["ns.example.com"]}, "spec.servers[0]: 'ns.example.com' is no IP address"),
+        ({"servers": ["ns.example.com"]}, "spec.servers[0]: " + english("format.ip_address", text="'ns.example.com'")),
         ({"servers": []}, "spec: "),
         ({"key_file": "/etc/a", "keytab": "/etc/b"}, "spec: "),
-        ({"addresses": ["ip6"]}, "spec.addresses[0]: group 'web' has no VirtualIP 'ip6': it has ip"),
+        (
+            {"addresses": ["ip6"]},
+            "spec.addresses[0]: " + english("validation.unknown_virtual_ip", group="'web'", name="'ip6'", names="ip"),
+        ),
     ],
 )
 def test_invalid_spec_is_reported_with_field_and_fix(log: CommandLog, spec: dict[str, Any], expected: str) -> None:
@@ -57,7 +61,8 @@ def test_invalid_spec_is_reported_with_field_and_fix(log: CommandLog, spec: dict
 def test_two_groups_cannot_claim_same_name(log: CommandLog) -> None:
     log.must_put(dns_name())
     assert faults(log, dns_name("other", name="Shop.example.com.")) == [
-        "spec.name: Shop.example.com. belongs to DnsName/dns of group 'web' already"
+        "spec.name: "
+        + english("validation.already_claimed", value="Shop.example.com.", other="DnsName/dns", group="'web'")
     ]
 
 

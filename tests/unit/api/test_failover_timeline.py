@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from hasys.v1 import objects_pb2 as pb
 from tests.support.api.failover_events import START_SECONDS, event, failover_timeline, lost_node_events
+from tests.support.messages import english
 
 
 def test_failover_lasts_from_last_keepalive_to_group_running() -> None:
@@ -22,9 +23,9 @@ def test_each_phase_has_its_time_and_observing_node() -> None:
         (0.7, 0.0, "n3", "decided: failover from n1 to n2"),
         (1.0, 0.0, "n3", "granted: the lease of n1 is over"),
         (1.01, 0.0, "n2", "permitted"),
-        (1.01, 0.05, "n2", "web-ip starts"),
+        (1.01, 0.05, "n2", english("failover_timeline.resource_started", name="web-ip")),
         (1.2, 0.0, "n3", "running"),
-        (1.3, 0.0, "n2", "first answer, seen by monitor web-http"),
+        (1.3, 0.0, "n2", english("failover_timeline.first_response", name="web-http")),
         (9.0, 0.0, "n1", "fenced"),
     ]
 
@@ -49,7 +50,7 @@ def test_switchover_starts_at_decision_and_shows_resource_stop() -> None:
     marks = [(round(m.begin, 6), m.label) for m in timeline.marks]
     assert marks == [
         (0.0, "decided: move from n1 to n2: switchover by admin"),
-        (0.1, "web-ip stops"),
+        (0.1, english("failover_timeline.resource_stopped", name="web-ip")),
         (0.31, "granted: n1 released it"),
     ]
     assert timeline.ended is None
@@ -66,8 +67,10 @@ def test_timeline_starts_at_resource_failure_that_caused_move() -> None:
         ]
     )
     assert [m.label for m in timeline.marks] == [
-        "app fails: exit status 1", "decided: move from n1 to n2: app failed on n1", "failed: app failed on n2",
-    ]  # fmt: skip
+        english("failover_timeline.resource_failed", name="app") + ": exit status 1",
+        "decided: move from n1 to n2: app failed on n1",
+        "failed: app failed on n2",
+    ]
     assert round(timeline.decided, 6) == 0.2
     assert timeline.ended is not None
     assert not timeline.succeeded

@@ -11,6 +11,7 @@ from hasys.api.schema.validation import check_objects
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1.store_pb2 import Mutation
 from tests.proofs import proves
+from tests.support.messages import english, has_message
 from tests.support.store.builders import CommandLog, delay, group, vip
 
 pytestmark = proves("E1")
@@ -43,7 +44,7 @@ def farm_instance() -> pb.Object:
 
 def test_generated_farm_objects_cannot_be_applied_or_deleted(log: CommandLog) -> None:
     log.must_put(farm(), farm_instance(), delay("a", "web@n1"))
-    message = "belongs to farm web: change that"
+    message = english("validation.generated_by_farm", farm="web")
     assert faults(log, farm_instance(), delay("a", "web@n1")) == [f"Group/web@n1: {message}", f"Delay/a: {message}"]
     assert [str(f) for f in check_deletion(Ref("Group", "", "web@n1"), log.machine)] == [f"Group/web@n1: {message}"]
 
@@ -64,12 +65,12 @@ def test_farm_with_all_weights_zero_is_rejected(log: CommandLog) -> None:
     for node in desired.group.spec.nodes:
         node.weight = 0
     (message,) = faults(log, desired)
-    assert "every weight is 0" in message
+    assert has_message(message, "validation.all_weights_zero")
 
 
 def test_farm_address_needs_its_network_prefix(log: CommandLog) -> None:
     (message,) = faults(log, farm(), vip(address="10.77.0.100/32"))
-    assert "write that too, as in 10.77.0.100/24" in message
+    assert has_message(message, "validation.farm_address_needs_network", example="10.77.0.100/24")
 
 
 def test_single_node_resources_are_rejected_in_farm(log: CommandLog) -> None:
@@ -81,7 +82,7 @@ def test_single_node_resources_are_rejected_in_farm(log: CommandLog) -> None:
         step.append("pg")
     messages = faults(log, farm(), disk, database)
     assert [line.partition(":")[0] for line in messages] == [str(ref_of(disk)), str(ref_of(database))]
-    assert all("put it into a group of mode Mirror" in line for line in messages)
+    assert all(has_message(line, "validation.kind_not_for_farm") for line in messages)
 
 
 def test_sticky_setting_can_change_only_while_farm_is_stopped(log: CommandLog) -> None:
@@ -90,8 +91,8 @@ def test_sticky_setting_can_change_only_while_farm_is_stopped(log: CommandLog) -
     changed = farm()
     changed.group.spec.farm.sticky = True
     (message,) = faults(log, changed)
-    assert "type 'hasys stop web' first" in message
-    assert "spec.farm.sticky cannot change" in log.put(changed).message
+    assert has_message(message, "validation.sticky_while_serving", group="web")
+    assert has_message(log.put(changed).message, "transaction.field_immutable", field="spec.farm.sticky")
 
     stopped = copy_object(log.stored(ref_of(changed)))
     stopped.group.status.phase, stopped.group.status.assignment.stopped = "Stopped", True

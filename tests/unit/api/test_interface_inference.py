@@ -8,9 +8,8 @@ from hasys.api.server.address_conflicts import infer_interfaces
 from hasys.store.metrics import StoreMetrics
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
+from tests.support.messages import english
 from tests.support.store.builders import CommandLog, group, vip
-
-ELSEWHERE = "use an address of its network, or name the interface"
 
 
 @pytest.fixture
@@ -46,9 +45,13 @@ def test_each_node_uses_its_interface_in_the_address_network(
 @pytest.mark.parametrize(
     ("address", "nodes", "message"),
     [
-        ("10.9.0.50/24", ["n2"], "n2 has eno2 and eno3 in 10.9.0.0/24: name the interface"),
-        ("10.7.0.50/24", ["n1"], f"n1 has no interface that is known in 10.7.0.0/24: {ELSEWHERE}"),
-        ("10.0.0.50/24", ["n3"], f"n3 has no interface that is known in 10.0.0.0/24: {ELSEWHERE}"),
+        (
+            "10.9.0.50/24",
+            ["n2"],
+            english("validation.interface_ambiguous", node="n2", network="10.9.0.0/24", names="eno2, eno3"),
+        ),
+        ("10.7.0.50/24", ["n1"], english("validation.no_interface_in_network", node="n1", network="10.7.0.0/24")),
+        ("10.0.0.50/24", ["n3"], english("validation.no_interface_in_network", node="n3", network="10.0.0.0/24")),
     ],
 )
 def test_ambiguous_or_missing_interface_error_names_node_and_network(

@@ -7,6 +7,7 @@ import pytest
 from hasys.api.join.token import ALPHABET, JOIN_PORT, JoinToken, create_token, parse_token
 from hasys.model.errors import ConfigRefused
 from tests.proofs import proves
+from tests.support.messages import pattern
 
 SECRET = "KX94TB2MRWQ06SEDN"
 TOKENS = [
@@ -55,13 +56,14 @@ def test_any_single_typo_is_detected_without_echoing_secret() -> None:
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        ("", "does not begin with an IP address"),
-        ("7F3KQ-M2PXA-9WTRD-HB4NC", "does not begin with an IP address"),
-        ("192.0.2.11", "too short: 20 characters are missing"),
-        ("192.0.2.11-7F3KQ-M2PXA-9WTRD-HB4N", "too short: 1 characters"),
-        ("192.0.2.11-7F3KQ-M2PXA-9WTRD-HB4NC-7F3KQ", "too long"),
-        ("192.0.2.11-7F3KQ-M2PXA-9WTRD-HB4NC", "typed wrong"),
+        ("", pattern("join_token.no_address")),
+        ("7F3KQ-M2PXA-9WTRD-HB4NC", pattern("join_token.no_address")),
+        ("192.0.2.11", pattern("join_token.too_short", count=20)),
+        ("192.0.2.11-7F3KQ-M2PXA-9WTRD-HB4N", pattern("join_token.too_short", count=1)),
+        ("192.0.2.11-7F3KQ-M2PXA-9WTRD-HB4NC-7F3KQ", pattern("join_token.too_long")),
+        ("192.0.2.11-7F3KQ-M2PXA-9WTRD-HB4NC", pattern("join_token.mistyped")),
     ],
+    ids=["empty", "no-address", "no-secret", "too-short", "too-long", "mistyped"],
 )
 def test_malformed_token_is_reported_in_one_line(text: str, message: str) -> None:
     with pytest.raises(ConfigRefused, match=message) as refused:

@@ -17,6 +17,7 @@ from hasys.store.member_list_resolution import MemberDirectory
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
+from tests.support.messages import pattern
 from tests.support.store.builders import CommandLog, group
 
 
@@ -44,9 +45,9 @@ def member(number: int, role: str) -> Member:
 @proves("bounds")
 def test_tenth_voter_is_refused_but_accepted_as_observer() -> None:
     voters = [member(i, "Voter") for i in range(1, MAX_VOTERS + 1)]
-    with pytest.raises(Refused, match="9 voters are the most: add m10 as an Observer"):
+    with pytest.raises(Refused, match=pattern("api.too_many_voters", maximum=9, node="m10")):
         validate_new_member(voters, member(10, "Voter"))
-    with pytest.raises(Refused, match="9 voters are the most"):
+    with pytest.raises(Refused, match=pattern("api.too_many_voters", maximum=9)):
         validate_new_member(voters, member(10, "Witness"))
     validate_new_member(voters, member(10, "Observer"))
     validate_new_member(voters, Member("m9", "Voter", ("10.0.0.99",)))  # new addresses for an existing voter
@@ -56,7 +57,7 @@ def test_tenth_voter_is_refused_but_accepted_as_observer() -> None:
 def test_member_beyond_limit_is_refused() -> None:
     members = [member(i, "Observer") for i in range(1, MAX_MEMBERS + 1)]
     validate_new_member(members[:-1], member(1_001, "Observer"))
-    with pytest.raises(Refused, match="1000 members: at most 1000"):
+    with pytest.raises(Refused, match=pattern("api.too_many_members", count=1000, maximum=1000)):
         validate_new_member(members, member(1_001, "Observer"))
 
 
@@ -65,18 +66,21 @@ def test_role_from_later_version_is_refused() -> None:
     maintenance._directory = cast(MemberDirectory, FakeMemberDirectory(()))
     spec = spec_of(member(1, "Voter"))
     spec.role = cast("pb.NodeSpec.Role.ValueType", 99)
-    with pytest.raises(Refused, match="m1: role 99 is unknown: use one of Voter, Witness, Observer"):
+    with pytest.raises(
+        Refused, match="m1: role " + pattern("field.unknown_value", value=99, names="Voter, Witness, Observer")
+    ):
         maintenance._validated_member(api_pb2.AddMemberRequest(name="m1", spec=spec))
 
 
 @pytest.mark.parametrize(
     ("name", "message"),
     [
-        ("n1", "group 'web' left n1, which may still have something of it: wait .* 'hasys fence-confirm n1'"),
-        ("n2", "group 'web' left n2, which may still have something of it"),
-        ("n3", "group 'web' runs on n3: 'hasys drain n3' first"),
-        ("n4", "group 'web' can run on n4: take it out of its spec.nodes first"),
+        ("n1", pattern("api.member_not_released", group="'web'", node="n1")),
+        ("n2", pattern("api.member_not_released", group="'web'", node="n2")),
+        ("n3", pattern("api.member_runs_group", group="'web'", node="n3")),
+        ("n4", pattern("api.member_in_group_spec", group="'web'", node="n4")),
     ],
+    ids=["earlier-holder", "previous-holder", "active", "candidate"],
 )
 def test_refusal_to_remove_node_says_how_group_still_uses_it(name: str, message: str) -> None:
     log = CommandLog()
@@ -97,7 +101,7 @@ async def test_membership_is_fixed_under_two_node_policy() -> None:
     maintenance._config = cast(NodeConfig, SimpleNamespace(policy="safe"))
     call = cast(CallContext, SimpleNamespace(caller=SimpleNamespace(require_admin=lambda action: None)))
     witness = member(3, "Witness")
-    with pytest.raises(Refused, match="policy safe is for two nodes"):
+    with pytest.raises(Refused, match=pattern("api.two_node_membership_fixed", policy="safe")):
         await maintenance.add_member(api_pb2.AddMemberRequest(name="m3", spec=spec_of(witness)), call)
-    with pytest.raises(Refused, match="policy safe is for two nodes"):
+    with pytest.raises(Refused, match=pattern("api.two_node_membership_fixed", policy="safe")):
         await maintenance.remove_member(api_pb2.RemoveMemberRequest(name="m2"), call)

@@ -17,6 +17,7 @@ from hasys.api.schema.manifest import load, to_json, to_yaml
 from hasys.model.errors import Refused
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
+from tests.support.messages import english, pattern
 
 EXAMPLE_MANIFEST = """\
 apiVersion: hasys/v1
@@ -136,74 +137,111 @@ def test_explicit_zero_is_not_replaced_by_default() -> None:
 
 
 RUN = "run: {command: [x]}"
+WRITABLE_KINDS = ", ".join(kind.name for kind in KINDS.values() if kind.user_writable)
+NO_OBJECTS = english("manifest.no_objects", names="m.yaml").removeprefix("m.yaml:")
 FAULTS = [
-    (group_with("mod: Mirror"), "6: spec.mod: unknown field; did you mean 'mode'?"),
-    (group_with("mode: mirror"), "6: spec.mode: 'mirror' is unknown: use one of Mirror, Farm"),
-    (group_with("failover: {stopTimeout: 5}"), "6: spec.failover.stopTimeout: '5' has no unit: write 5s or 5ms"),
+    (
+        group_with("mod: Mirror"),
+        "6: spec.mod: " + english("manifest.unknown_field", hint=english("manifest.suggestion", name="'mode'")),
+    ),
+    (
+        group_with("mode: mirror"),
+        "6: spec.mode: " + english("field.unknown_value", value="'mirror'", names="Mirror, Farm"),
+    ),
+    (
+        group_with("failover: {stopTimeout: 5}"),
+        "6: spec.failover.stopTimeout: " + english("format.duration_without_unit", quoted="'5'", text="5"),
+    ),
     (
         group_with("failover: {stopTimeout: 1 s}"),
-        "6: spec.failover.stopTimeout: '1 s' is no duration: write it like 500ms, 1.5s, 2m or 1h",
+        "6: spec.failover.stopTimeout: " + english("format.duration", text="'1 s'"),
     ),
-    (group_with("failover: {stopTimeout: 2h}"), "6: spec.failover.stopTimeout: 2h is too long: at most 1h"),
-    (group_with("failover: [1]"), "6: spec.failover: expected a mapping, got a list"),
-    (group_with("nodes: []"), "6: spec.nodes: is given twice: take one out"),
-    (app_with(f"after: ip\n  {RUN}"), "5: spec.after: expected a list, got 'ip': write [ip]"),
+    (
+        group_with("failover: {stopTimeout: 2h}"),
+        "6: spec.failover.stopTimeout: " + english("field.duration_too_long", value="2h", maximum="1h"),
+    ),
+    (
+        group_with("failover: [1]"),
+        "6: spec.failover: "
+        + english("manifest.type_mismatch", expected=english("manifest.mapping"), actual=english("manifest.list")),
+    ),
+    (group_with("nodes: []"), "6: spec.nodes: " + english("manifest.duplicate_field")),
+    (
+        app_with(f"after: ip\n  {RUN}"),
+        "5: spec.after: "
+        + english("manifest.type_mismatch", expected=english("manifest.list"), actual="'ip'")
+        + english("manifest.example", example="[ip]"),
+    ),
     (
         app_with("run: {command: [x, 80]}"),
-        '5: spec.run.command[1]: expected text, got the number 80: write "80" in quotes',
+        "5: spec.run.command[1]: "
+        + english("manifest.unquoted_text", actual=english("manifest.number_value", text=80), text=80),
     ),
     (
         app_with("run: {command: [x], env: {A: true}}"),
-        '5: spec.run.env.A: expected text, got true: write "true" in quotes',
+        "5: spec.run.env.A: " + english("manifest.unquoted_text", actual="true", text="true"),
     ),
     (
         app_with(f"{RUN}\n  restart: {{retries: many}}"),
-        "6: spec.restart.retries: expected a whole number, got 'many'",
+        "6: spec.restart.retries: "
+        + english("manifest.type_mismatch", expected=english("manifest.integer"), actual="'many'"),
     ),
-    (app_with(f"{RUN}\n  restart: {{retries: 100}}"), "6: spec.restart.retries: 100 is too large: at most 99"),
-    (app_with(f"{RUN}\n  restart: {{retries: -1}}"), "6: spec.restart.retries: -1 is out of range: 0 to 4294967295"),
+    (
+        app_with(f"{RUN}\n  restart: {{retries: 100}}"),
+        "6: spec.restart.retries: " + english("field.too_large", value=100, maximum=99),
+    ),
+    (
+        app_with(f"{RUN}\n  restart: {{retries: -1}}"),
+        "6: spec.restart.retries: " + english("manifest.out_of_range", value=-1, minimum=0, maximum=4294967295),
+    ),
     (
         EXAMPLE_MANIFEST.split("---\n")[1].replace("eth0}  ", "abcdefghijklmnopq}  "),
-        "4: spec.interface: 'abcdefghijklmnopq' is no interface name: 1 to 15 characters, no '/' and no white space",
+        "4: spec.interface: " + english("format.interface", text="'abcdefghijklmnopq'"),
     ),
     (
         EXAMPLE_MANIFEST.split("---\n")[1].replace("eth0}  ", "{n1: abcdefghijklmnopq}}  "),
-        "4: spec.interface.n1: 'abcdefghijklmnopq' is no interface name: 1 to 15 characters, no '/' and no white space",
+        "4: spec.interface.n1: " + english("format.interface", text="'abcdefghijklmnopq'"),
     ),
     (
         "apiVersion: hasys/v1\nkind: SystemdUnit\nmetadata: {name: u, group: web}\nspec: {unit: postgresql@.service}",
-        "4: spec.unit: postgresql@.service is a template: name one of its services, like postgresql@15-main.service",
+        "4: spec.unit: " + english("format.service_template", text="postgresql@.service"),
     ),
-    (app_with("run: {command: []}"), "5: spec.run.command: must have at least 1 item"),
-    (app_with("run: {command: [x], user: 'a b'}"), "5: spec.run.user: 'a b' is no user name or uid"),
+    (app_with("run: {command: []}"), "5: spec.run.command: " + english("field.too_few_items", minimum=1, en_s="")),
+    (app_with("run: {command: [x], user: 'a b'}"), "5: spec.run.user: 'a b' " + english("format.system_user")),
     (
         app_with("run: {command: [x], workingDirectory: srv}"),
-        "5: spec.run.workingDirectory: 'srv' is no absolute path: begin with '/'",
+        "5: spec.run.workingDirectory: " + english("format.absolute_path", text="'srv'"),
     ),
     (
         app_with("run: {command: [x], stopSignal: HUPP}"),
-        "5: spec.run.stopSignal: 'HUPP' is no signal: write it like SIGTERM, TERM or 15",
+        "5: spec.run.stopSignal: " + english("format.signal", text="'HUPP'"),
     ),
-    (app_with(f"{RUN}\n  start: {{command: [y]}}"), "4: spec: has both run and start: give one of them"),
-    (app_with(f"{RUN}\n  stop: {{command: [y]}}"), "4: spec: has both run and stop: give one of them"),
-    (app_with("after: []"), "4: spec: must have one of run or start"),
-    (app_with('"a\\nb": 1'), "5: spec.a\\nb: unknown field"),
-    ("a: 1", "1: apiVersion: is missing: write hasys/v1"),
+    (
+        app_with(f"{RUN}\n  start: {{command: [y]}}"),
+        "4: spec: " + english("field.conflicting_fields", names="run, start"),
+    ),
+    (
+        app_with(f"{RUN}\n  stop: {{command: [y]}}"),
+        "4: spec: " + english("field.conflicting_fields", names="run, stop"),
+    ),
+    (app_with("after: []"), "4: spec: " + english("field.one_required", names="run, start")),
+    (app_with('"a\\nb": 1'), "5: spec.a\\nb: " + english("manifest.unknown_field", hint="")),
+    ("a: 1", "1: apiVersion: " + english("manifest.api_version_missing", expected="hasys/v1")),
     (
         "apiVersion: hasys/v1\nkind: Foo",
-        "2: kind: 'Foo' is unknown: use one of "
-        + ", ".join(kind.name for kind in KINDS.values() if kind.user_writable),
+        "2: kind: "
+        + english("manifest.choose_kind", cause=english("manifest.unknown_kind", name="'Foo'"), names=WRITABLE_KINDS),
     ),
-    ("- 1", "1: expected an object with apiVersion, kind, metadata and spec"),
-    ("a: &x [1]\nb: *x", "2: aliases (*name) are not supported: write the value out"),
-    ("a: !!binary x", "1: the tag tag:yaml.org,2002:binary is not supported: take it out"),
-    ("a: [", "2: no YAML: did not find expected node content"),
-    ("? {a: b}\n: c", "1: a key must be plain text"),
-    ("", " no object in it"),
-    ("# nothing\n---\n", " no object in it"),
+    ("- 1", "1: " + english("manifest.expected_object")),
+    ("a: &x [1]\nb: *x", "2: " + english("yaml.alias")),
+    ("a: !!binary x", "1: " + english("yaml.tag", tag="tag:yaml.org,2002:binary")),
+    ("a: [", "2: " + english("yaml.invalid", output="did not find expected node content", hint="")),
+    ("? {a: b}\n: c", "1: " + english("yaml.complex_key")),
+    ("", NO_OBJECTS),
+    ("# nothing\n---\n", NO_OBJECTS),
     (
         "apiVersion: hasys/v1\nkind: Operation\nmetadata: {name: x}",
-        "1: kind: operations are written by hasys itself: they cannot be applied",
+        "1: kind: " + english("validation.kind_read_only", kinds="operations"),
     ),
 ]
 
@@ -216,10 +254,13 @@ def test_fault_is_reported_with_file_line_field_and_fix(text: str, expected: str
 @pytest.mark.parametrize(
     ("text", "fix"),
     [
-        ("kind:\u00a0Group\nspec: {}", "there is a no-break space in the text: type plain spaces instead"),
-        ("kind: Group\nspec:\u3000{}", "there is a full-width space in the text: type plain spaces instead"),
-        ("kind: Group\n\tspec: {}", "there is a tab in the text: type plain spaces instead"),
-        ("```yaml\nkind: Group\n```", "take out the line with ```"),
+        ("kind:\u00a0Group\nspec: {}", english("yaml.invisible_character", description=english("yaml.no_break_space"))),
+        (
+            "kind: Group\nspec:\u3000{}",
+            english("yaml.invisible_character", description=english("yaml.full_width_space")),
+        ),
+        ("kind: Group\n\tspec: {}", english("yaml.invisible_character", description=english("yaml.tab"))),
+        ("```yaml\nkind: Group\n```", english("yaml.markdown_fence")),
     ],
 )
 def test_error_names_invisible_characters_and_code_fences_in_pasted_text(text: str, fix: str) -> None:
@@ -253,7 +294,11 @@ def test_faults_of_all_files_are_reported_together_in_line_order() -> None:
 
 
 def test_duplicate_object_error_names_first_definition() -> None:
-    with pytest.raises(Refused, match=r"b\.yaml:3: metadata\.name: Group/web was given at a\.yaml:1 already"):
+    with pytest.raises(
+        Refused,
+        match=r"b\.yaml:3: metadata\.name: "
+        + pattern("manifest.duplicate_object", ref="Group/web", file="a.yaml", line=1),
+    ):
         load([("a.yaml", EXAMPLE_MANIFEST), ("b.yaml", group_with("mode: Mirror"))])
 
 

@@ -7,6 +7,7 @@ import yaml
 
 from hasys.api.schema.manifest_hints import suggest_list, suggest_name
 from hasys.api.schema.string_formats import check_label, check_service_unit
+from tests.support.messages import ends_with_message, english, has_message
 
 
 @pytest.mark.parametrize(
@@ -29,13 +30,13 @@ def test_string_of_names_is_suggested_as_list() -> None:
 
 
 def test_field_names_from_other_tools_and_typos_get_suggestions() -> None:
-    assert suggest_name("namespace", ["name", "group"]) == "; did you mean 'group'?"
-    assert suggest_name("namespace", ["name"]) == "; did you mean 'name'?"
-    assert suggest_name("afer", ["after", "run"]) == "; did you mean 'after'?"
+    assert suggest_name("namespace", ["name", "group"]) == english("manifest.suggestion", name="'group'")
+    assert suggest_name("namespace", ["name"]) == english("manifest.suggestion", name="'name'")
+    assert suggest_name("afer", ["after", "run"]) == english("manifest.suggestion", name="'after'")
 
 
 def test_nearly_valid_name_gets_corrected_suggestion() -> None:
-    assert check_label("Web_App").endswith(": write web-app")
-    assert check_label("웹").endswith("at either end")
-    assert check_service_unit("nginx").endswith("write nginx.service")
-    assert "write it like" in check_service_unit("nginx.socket/")
+    assert ends_with_message(check_label("Web_App"), "format.label_suggestion", suggestion="web-app")
+    assert ends_with_message(check_label("웹"), "format.dns_label", hint="")
+    assert ends_with_message(check_service_unit("nginx"), "format.service_suffix", name="nginx")
+    assert has_message(check_service_unit("nginx.socket/"), "format.service")

@@ -20,6 +20,7 @@ from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1.store_pb2 import Mutation
+from tests.support.messages import english
 from tests.support.store.builders import CommandLog, group, vip
 
 MONITOR_HEADER = "apiVersion: hasys/v1\nkind: Monitor\nmetadata: {name: m, group: web}\n"
@@ -51,67 +52,115 @@ def faults(spec: str, log: CommandLog) -> list[str]:
 @pytest.mark.parametrize(
     ("spec", "fault"),
     [
-        ("{}", "f:4: spec: must have one of process or"),
-        ("{cpu: {limit: 9}, memory: {limit: 9}}", "f:4: spec: has both cpu and memory: give one of them"),
-        ("{cpu: {limit: 101}}", "f:4: spec.cpu.limit: 101 is too large: at most 100"),
-        ("{cpu: {}}", "f:4: spec.cpu.limit: is missing"),
-        ("{cpu: {limit: 9}, failures: 0}", "f:4: spec.failures: 0 is too small: at least 1"),
-        ("{cpu: {limit: 9}, interval: 10ms}", "f:4: spec.interval: 10ms is too short: at least 200ms"),
-        ("{process: {}}", "f:4: spec.process: names nothing to watch: give names or patterns"),
-        ("{network: {need: Any}}", "f:4: spec.network: names nothing to watch: give interfaces or addresses"),
-        ("{ping: {}}", "f:4: spec.ping: names nothing to ask: give addresses, or gateway: true"),
-        ("{processCount: {name: a}}", "f:4: spec.processCount: has no limit: give minimum, maximum or both"),
+        ("{}", "f:4: spec: " + english("field.one_required", names="process, ")),
+        (
+            "{cpu: {limit: 9}, memory: {limit: 9}}",
+            "f:4: spec: " + english("field.conflicting_fields", names="cpu, memory"),
+        ),
+        ("{cpu: {limit: 101}}", "f:4: spec.cpu.limit: " + english("field.too_large", value=101, maximum=100)),
+        ("{cpu: {}}", "f:4: spec.cpu.limit: " + english("field.missing")),
+        ("{cpu: {limit: 9}, failures: 0}", "f:4: spec.failures: " + english("field.too_small", value=0, minimum=1)),
+        (
+            "{cpu: {limit: 9}, interval: 10ms}",
+            "f:4: spec.interval: " + english("field.duration_too_short", value="10ms", minimum="200ms"),
+        ),
+        (
+            "{process: {}}",
+            "f:4: spec.process: "
+            + english("validation.monitor_without_target", names=english("validation.process_targets")),
+        ),
+        (
+            "{network: {need: Any}}",
+            "f:4: spec.network: "
+            + english("validation.monitor_without_target", names=english("validation.network_targets")),
+        ),
+        ("{ping: {}}", "f:4: spec.ping: " + english("validation.ping_without_target")),
+        ("{processCount: {name: a}}", "f:4: spec.processCount: " + english("validation.no_limit")),
         (
             "{traffic: {interface: eth0, minimum: 2, maximum: 1}}",
-            "f:4: spec.traffic.minimum: 2 is more than the maximum, 1",
+            "f:4: spec.traffic.minimum: " + english("validation.minimum_above_maximum", minimum=2, maximum=1),
         ),
-        ("{volume: {device: /dev/sda, write: true}}", "f:4: spec.volume.device: a device has no files"),
-        ("{tcp: {port: 80, send: x}}", "f:4: spec.tcp.send: nothing is expected in return: give expect too"),
-        ("{http: {url: ftp://a}}", "f:4: spec.http.url: is no URL of a web server"),
-        ("{http: {url: 'http://me:secret@a'}}", "f:4: spec.http.url: must not hold a password"),
-        ("{http: {url: 'http://a', statuses: [99]}}", "f:4: spec.http.statuses[0]: 99 is no HTTP status: 100 to 599"),
-        ("{group: {name: web, phases: [Up]}}", "f:4: spec.group.phases[0]: 'Up' is unknown: use Stopped"),
-        ("{hasys: {processes: [Stare]}}", "f:4: spec.hasys.processes[0]: 'Stare' is unknown: use one of"),
-        ("{http: {url: 'http://a', statuses: [ok]}}", "f:4: spec.http.statuses[0]: expected a whole number, got"),
-        ("{group: {name: none}}", "f:4: spec.group.name: group 'none' does not exist"),
-        ("{virtualIP: {resources: [app]}}", "f:4: spec.virtualIP.resources[0]: the group has no 'app': it has ip"),
-        ("{replication: {volume: ip}}", "f:4: spec.replication.volume: the group has no 'ip': it has none"),
-        ("{copy: {group: none, database: db}}", "f:4: spec.copy.group: group 'none' does not exist"),
+        (
+            "{volume: {device: /dev/sda, write: true}}",
+            "f:4: spec.volume.device: " + english("validation.device_without_path"),
+        ),
+        ("{tcp: {port: 80, send: x}}", "f:4: spec.tcp.send: " + english("validation.send_needs_expect")),
+        ("{http: {url: ftp://a}}", "f:4: spec.http.url: " + english("validation.not_http_url")),
+        ("{http: {url: 'http://me:secret@a'}}", "f:4: spec.http.url: " + english("validation.url_password")),
+        (
+            "{http: {url: 'http://a', statuses: [99]}}",
+            "f:4: spec.http.statuses[0]: " + english("validation.invalid_http_status", status=99),
+        ),
+        (
+            "{group: {name: web, phases: [Up]}}",
+            "f:4: spec.group.phases[0]: " + english("field.unknown_value", value="'Up'", names="Stopped"),
+        ),
+        (
+            "{hasys: {processes: [Stare]}}",
+            "f:4: spec.hasys.processes[0]: " + english("field.unknown_value", value="'Stare'", names=""),
+        ),
+        (
+            "{http: {url: 'http://a', statuses: [ok]}}",
+            "f:4: spec.http.statuses[0]: "
+            + english("manifest.type_mismatch", expected=english("manifest.integer"), actual="'ok'"),
+        ),
+        ("{group: {name: none}}", "f:4: spec.group.name: " + english("api.group_not_found", group="'none'")),
+        (
+            "{virtualIP: {resources: [app]}}",
+            "f:4: spec.virtualIP.resources[0]: "
+            + english("validation.monitor_resource_unknown", name="'app'", names="ip"),
+        ),
+        (
+            "{replication: {volume: ip}}",
+            "f:4: spec.replication.volume: "
+            + english("validation.monitor_resource_unknown", name="'ip'", names="none"),
+        ),
+        (
+            "{copy: {group: none, database: db}}",
+            "f:4: spec.copy.group: " + english("api.group_not_found", group="'none'"),
+        ),
         (
             "{copy: {group: web, database: ip}}",
-            "f:4: spec.copy.database: group 'web' copies no 'ip': it copies none",
+            "f:4: spec.copy.database: "
+            + english("validation.not_replicated", group="'web'", name="'ip'", names="none"),
         ),
-        ("{copy: {group: web}}", "f:4: spec.copy.database: is missing"),
-        ("{replication: {}}", "f:4: spec.replication.volume: is missing"),
-        ("{replication: {volume: ip, inSync: 101}}", "f:4: spec.replication.inSync: 101 is too large: at most 100"),
-        ("{cpu: {limit: 9}, action: Prefer}", "f:4: spec.on: is missing: action Prefer compares the nodes"),
-        ("{cpu: {limit: 9}, on: Standby, action: Stop}", "f:4: spec.action: the group does not run on a Standby"),
-        ("{script: {command: [a], minimum: 2, maximum: 1}}", "f:4: spec.script.minimum: 2 is more than the maximum, 1"),
+        ("{copy: {group: web}}", "f:4: spec.copy.database: " + english("field.missing")),
+        ("{replication: {}}", "f:4: spec.replication.volume: " + english("field.missing")),
+        (
+            "{replication: {volume: ip, inSync: 101}}",
+            "f:4: spec.replication.inSync: " + english("field.too_large", value=101, maximum=100),
+        ),
+        ("{cpu: {limit: 9}, action: Prefer}", "f:4: spec.on: " + english("validation.prefer_needs_all")),
+        ("{cpu: {limit: 9}, on: Standby, action: Stop}", "f:4: spec.action: " + english("validation.stop_on_standby")),
+        (
+            "{script: {command: [a], minimum: 2, maximum: 1}}",
+            "f:4: spec.script.minimum: " + english("validation.minimum_above_maximum", minimum=2, maximum=1),
+        ),
         (
             "{mount: {paths: [/a], unmounted: true, readOnlyAllowed: true}}",
-            "f:4: spec.mount.unmounted: what is not mounted is not read-only either",
+            "f:4: spec.mount.unmounted: " + english("validation.unmounted_read_only"),
         ),
-        ("{virtualIP: {}, on: All}", "f:4: spec.on: a virtual IP is on the Active only: take out on: All"),
+        ("{virtualIP: {}, on: All}", "f:4: spec.on: " + english("validation.virtual_ip_not_on_active", where="All")),
         (
             "{cpu: {limit: 9}, action: Restart}",
-            "f:4: spec.restart: is missing: action Restart needs a resource or a command",
+            "f:4: spec.restart: " + english("validation.restart_missing"),
         ),
-        ("{cpu: {limit: 9}, restart: {resource: ip}}", "f:4: spec.restart: is never used: set action: Restart"),
+        ("{cpu: {limit: 9}, restart: {resource: ip}}", "f:4: spec.restart: " + english("validation.restart_unused")),
         (
             "{cpu: {limit: 9}, action: Restart, restart: {resource: x}}",
-            "f:4: spec.restart.resource: the group has no 'x': it has ip",
+            "f:4: spec.restart.resource: " + english("validation.monitor_resource_unknown", name="'x'", names="ip"),
         ),
         (
             "{cpu: {limit: 9}, action: Restart, restart: {resource: ip, retries: 100}}",
-            "f:4: spec.restart.retries: 100 is too large: at most 99",
+            "f:4: spec.restart.retries: " + english("field.too_large", value=100, maximum=99),
         ),
         (
             "{cpu: {limit: 9}, action: Restart, restart: {resource: ip, startTime: 2h}}",
-            "f:4: spec.restart.startTime: 2h is too long: at most 1h",
+            "f:4: spec.restart.startTime: " + english("field.duration_too_long", value="2h", maximum="1h"),
         ),
         (
             "{cpu: {limit: 9}, action: Restart, on: All, restart: {command: [a]}}",
-            "f:4: spec.on: a restart happens where the group runs",
+            "f:4: spec.on: " + english("validation.restart_not_on_active", where="All"),
         ),
     ],
 )
@@ -151,10 +200,10 @@ spec: {nodes: [{name: n1}, {name: n2}], failover: {gates: [m]}}
 @pytest.mark.parametrize(
     ("monitor", "fault"),
     [
-        ("", "f:4: spec.failover.gates[0]: the group has no monitor 'm': apply it together with the group"),
+        ("", "f:4: spec.failover.gates[0]: " + english("validation.precondition_unknown", name="'m'")),
         (
             "{cpu: {limit: 9}}",
-            "f:4: spec.failover.gates[0]: monitor 'm' looks on the Active alone: give it on: Standby",
+            "f:4: spec.failover.gates[0]: " + english("validation.precondition_on_active", name="'m'"),
         ),
         ("{cpu: {limit: 9}, on: Standby}", ""),
         ("{cpu: {limit: 9}, on: All}", ""),
@@ -235,9 +284,9 @@ def test_concurrent_reports_do_not_overwrite_each_other(log: CommandLog) -> None
 @pytest.mark.parametrize(
     ("node", "result", "reason"),
     [
-        ("n1", {"state": "Fine"}, "state 'Fine' is none of"),
-        ("n1", {"state": "Failed", "action": "Explode"}, "action 'Explode' is none of"),
-        ("n3", {"state": "Ok"}, "node n3 is none of the nodes of its group"),
+        ("n1", {"state": "Fine"}, "state 'Fine' is not one of"),
+        ("n1", {"state": "Failed", "action": "Explode"}, "action 'Explode' is not one of"),
+        ("n3", {"state": "Ok"}, "node n3 is not a node of its group"),
         ("n1", {"state": "Ok", "epoch": 9}, "epoch 9 was never assigned"),
     ],
 )

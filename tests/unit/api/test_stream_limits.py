@@ -12,6 +12,7 @@ from hasys.api.server.grpc_server import MAX_CONCURRENT_CALLS
 from hasys.api.server.stream_limits import MAX_AGENT_STREAMS, MAX_STREAMS, MAX_STREAMS_PER_CALLER, StreamLimiter
 from hasys.config import MAX_MEMBERS
 from tests.proofs import proves
+from tests.support.messages import pattern
 
 
 @proves("bounds")
@@ -20,7 +21,7 @@ def test_streams_are_limited_per_caller() -> None:
     with ExitStack() as stack:
         for _ in range(3):
             stack.enter_context(streams.track(Caller("admin", "alice")))
-        with pytest.raises(TooLarge, match="alice has 3 watches open"):
+        with pytest.raises(TooLarge, match=pattern("api.too_many_caller_watches", actor="alice", count=3)):
             stack.enter_context(streams.track(Caller("admin", "alice")))
         stack.enter_context(streams.track(Caller("node", "alice")))  # a different caller with the same name
 
@@ -31,7 +32,10 @@ def test_total_streams_are_limited_and_closing_one_frees_its_slot() -> None:
     with ExitStack() as others:
         for name in ("a", "b", "c"):
             others.enter_context(streams.track(Caller("node", name)))
-        with streams.track(Caller("admin", "alice")), pytest.raises(TooLarge, match="4 watches are open"):
+        with (
+            streams.track(Caller("admin", "alice")),
+            pytest.raises(TooLarge, match=pattern("api.too_many_watches", count=4)),
+        ):
             others.enter_context(streams.track(Caller("node", "d")))
         others.enter_context(streams.track(Caller("node", "d")))
     assert not streams._open, "nothing is kept of callers that left"

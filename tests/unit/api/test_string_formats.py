@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from hasys.api.schema.string_formats import check_cgroup
+from tests.support.messages import has_message
 
 
 @pytest.mark.parametrize(
@@ -19,9 +20,9 @@ def test_cgroup_of_single_program_is_accepted(text: str) -> None:
     "text", ["*", "system.slice", "/system.slice/", "user.*", "machine.slice/*", "s*slice", "machine.slice/a*"]
 )
 def test_cgroup_that_holds_several_programs_is_rejected(text: str) -> None:
-    assert "holds more than one program" in check_cgroup(text)
+    assert has_message(check_cgroup(text), "cgroup_path.shared")
 
 
 @pytest.mark.parametrize("text", ["", "a//b", "../x", "machine.slice/../system.slice", "a b", "[ab]cd"])
 def test_invalid_cgroup_path_is_rejected(text: str) -> None:
-    assert "is no control group" in check_cgroup(text)
+    assert has_message(check_cgroup(text), "cgroup_path.invalid")

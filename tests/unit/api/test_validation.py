@@ -23,6 +23,7 @@ from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1.store_pb2 import Mutation
 from tests.support.api.nodes import node
+from tests.support.messages import english, has_message, starts_with_message
 from tests.support.store.builders import CommandLog, delay, group, operation, vip
 
 
@@ -123,7 +124,7 @@ def test_pruning_a_dependency_is_rejected(log: CommandLog) -> None:
 def test_deleting_a_dependency_is_rejected_and_names_dependent(log: CommandLog) -> None:
     log.must_put(group(), delay("a"), delay("b", after=["a"]))
     (fault,) = check_deletion(Ref("Delay", "web", "a"), log.machine)
-    assert "b comes after it" in fault.message
+    assert has_message(fault.message, "validation.resource_has_dependents", names="b")
     assert check_deletion(Ref("Delay", "web", "b"), log.machine) == []
 
 
@@ -133,7 +134,7 @@ def test_inconsistent_timing_is_rejected(log: CommandLog) -> None:
     cluster.cluster.spec.timing.ttl.FromMilliseconds(300)
     (fault,) = check_objects([cluster], log.machine)
     assert fault.field == "spec.timing"
-    assert "must be below" in fault.message
+    assert has_message(fault.message, "timing.inequality_violated")
 
 
 def test_system_managed_kinds_cannot_be_applied(log: CommandLog) -> None:
@@ -500,16 +501,14 @@ def test_group_dependencies_must_exist_and_be_acyclic(log: CommandLog) -> None:
     ]
     log.must_put(group_needing("web", "app"), group_needing("app", "db"), group("db", "n1"))
     (fault,) = check_objects([group_needing("db", "web")], log.machine)
-    assert str(fault) == (
-        "Group/db: spec.needs: goes round in a circle: app -> db -> web -> app: none of them could start: take one out"
-    )
+    assert str(fault) == ("Group/db: spec.needs: " + english("validation.group_cycle", cycle="app -> db -> web -> app"))
     assert len(check_objects([group_needing("a", "b"), group_needing("b", "a")], log.machine)) == 1
 
 
 def test_needed_group_cannot_be_deleted_before_its_dependents(log: CommandLog) -> None:
     log.must_put(group_needing("web", "db"), group("db", "n1"))
     (fault,) = check_deletion(Ref("Group", "", "db"), log.machine)
-    assert fault.message.startswith("web cannot start without it")
+    assert starts_with_message(fault.message, "validation.group_has_dependents", names="web")
     assert check_deletion(Ref("Group", "", "web"), log.machine) == []
     log.apply(Mutation(delete=Ref("Group", "", "web").key()))
     assert check_deletion(Ref("Group", "", "db"), log.machine) == []

@@ -17,6 +17,7 @@ from hasys.store.leader.status import StatusBuilder
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
+from tests.support.messages import english, has_message, pattern, starts_with_message
 from tests.support.store.controller_harness import ControllerHarness, config, running_controllers
 
 pytestmark = pytest.mark.anyio
@@ -63,16 +64,16 @@ async def test_predicted_refusal_has_message_of_real_refusal() -> None:
         env.leases.alive = {"n1"}
         response = await simulate(service, type=Spec.Switchover, group="web", node="n2")
         assert response.refused
-        assert "n2 cannot take web" in response.message
+        assert has_message(response.message, "placement.node_cannot_take", node="n2", group="web")
         assert "n2" in response.groups[0].obstacles
-        with pytest.raises(Invalid, match="'shop' does not exist"):
+        with pytest.raises(Invalid, match=pattern("api.group_not_found", group="'shop'")):
             await simulate(service, type=Spec.Switchover, group="shop")
 
 
 async def test_empty_request_and_unknown_node_are_rejected() -> None:
     async with running_controllers() as env:
         service = await make_service(env)
-        with pytest.raises(Invalid, match="name an operation, or a node"):
+        with pytest.raises(Invalid, match=pattern("api.what_if_empty")):
             await service.ask(api.WhatIfRequest(), CALL)
         with pytest.raises(NotFound, match="'n9'"):
             await service.ask(api.WhatIfRequest(lost="n9"), CALL)
@@ -83,7 +84,9 @@ async def test_losing_majority_is_predicted_to_stop_every_group() -> None:
         service = await make_service(env)
         (web,) = (await service.ask(api.WhatIfRequest(lost="n1"), CALL)).groups
         assert (web.node, web.target) == ("n1", "")
-        assert web.reason == "without n1 there would be no majority: n2, w not reached"
+        assert web.reason == english("placement.quorum_depends_on_node", node="n1") + ": " + english(
+            "placement.voters_unreachable", names="n2, w"
+        )
 
 
 async def test_unplugging_needs_reported_interface_and_only_link_isolates_node() -> None:
@@ -96,10 +99,14 @@ async def test_unplugging_needs_reported_interface_and_only_link_isolates_node()
 
         addresses = {"10.0.0.1": "eth0", "192.0.2.1": "eth1"}
         service._status.metrics.put("n1", mpb.NodeFigures(addresses=addresses))
-        with pytest.raises(NotFound, match="n1 has no interface 'eth7': eth0, eth1"):
+        with pytest.raises(
+            NotFound, match=pattern("api.interface_not_found", node="n1", interface="'eth7'", names="eth0, eth1")
+        ):
             await unplugged("eth7")
         assert list((await unplugged("eth1")).groups) == [], "no address of a group is there"
-        assert (await unplugged("eth0")).groups[0].reason.startswith("without n1 there would be no majority")
+        assert starts_with_message(
+            (await unplugged("eth0")).groups[0].reason, "placement.quorum_depends_on_node", node="n1"
+        )
 
 
 def event(reason: str, epoch: int, elapsed: float, group: str = "web") -> pb.Event:

@@ -32,7 +32,7 @@ def test_healthy_cluster_is_ok(hasys: Run, view: api.StatusResponse) -> None:
     result = hasys("check")
     assert (result.exit_code, result.stdout) == (
         0,
-        "HASYS OK - 1 groups run on 2 nodes | groups=1;;;0;1 nodes=2;;;0;2\n",
+        "HASYS OK - 1 groups running on 2 nodes | groups=1;;;0;1 nodes=2;;;0;2\n",
     )
 
 
@@ -42,14 +42,22 @@ def test_healthy_cluster_is_ok(hasys: Run, view: api.StatusResponse) -> None:
         (lambda v: setattr(v.groups[0], "phase", "Failed"), 2, "web is Failed"),
         (lambda v: setattr(v.groups[0], "phase", "Degraded"), 1, "web is Degraded"),
         (lambda v: setattr(v.groups[0], "redundant", False), 1, "web would not survive"),
-        (lambda v: setattr(v.groups[0], "paused", True), 1, "automatic failover is off"),
+        (lambda v: setattr(v.groups[0], "paused", True), 1, "automatic failover is disabled"),
         (lambda v: setattr(v.cluster, "quorum", False), 2, "no majority"),
         (lambda v: setattr(v.nodes[1], "state", "Lost"), 1, "n2 is Lost"),
-        (lambda v: setattr(v.nodes[1], "message", "not reached at 10.0.1.2"), 1, "n2: not reached at 10.0.1.2"),
-        (lambda v: v.nodes[0].certificate_ends.FromSeconds(0), 1, "the certificate of n1 ends on 1970-01-01"),
-        (lambda v: _add_remote_replica(v, age=22 * 86400), 1, "the copy of web on dr1 is 528h old: its node is lost"),
+        (lambda v: setattr(v.nodes[1], "message", "unreachable at 10.0.1.2"), 1, "n2: unreachable at 10.0.1.2"),
+        (lambda v: v.nodes[0].certificate_ends.FromSeconds(0), 1, "the certificate of n1 expires on 1970-01-01"),
+        (
+            lambda v: _add_remote_replica(v, age=22 * 86400),
+            1,
+            "the replica of web on dr1 is 528h old: its node is lost",
+        ),
         (lambda v: _add_remote_replica(v, age=300), 0, "OK"),
-        (lambda v: _add_remote_replica(v, state="Broken"), 1, "the copy of web on dr1 is of no use: its node is lost"),
+        (
+            lambda v: _add_remote_replica(v, state="Broken"),
+            1,
+            "the replica of web on dr1 is unusable: its node is lost",
+        ),
         (lambda v: v.groups[0].monitors.add(name="page", node="n1", state="Failed", message="a|b\nc"), 1, "a/b c"),
     ],
 )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from pathlib import Path
 
 import pytest
@@ -21,6 +22,7 @@ from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.support.cli.fake_cluster import FakeCluster
+from tests.support.messages import english, has_message, pattern, starts_with_message
 
 pytestmark = proves("A20")
 
@@ -88,7 +90,7 @@ def test_undecodable_file_does_not_select_all_groups(tmp_path: Path) -> None:
 @proves("T7")
 def test_symlink_is_refused_as_command_file(tmp_path: Path) -> None:
     (tmp_path / "HA_MANUAL_FAILOVER.DAT").symlink_to("/etc/hostname")
-    with pytest.raises(Refused, match="remove it"):
+    with pytest.raises(Refused, match=pattern("command_file.unreadable")):
         consume_command_files(tmp_path)
 
 
@@ -96,9 +98,9 @@ def test_symlink_is_refused_as_command_file(tmp_path: Path) -> None:
 def test_world_writable_directory_is_refused(tmp_path: Path) -> None:
     check_directory(tmp_path)
     tmp_path.chmod(0o777)
-    with pytest.raises(Refused, match="chmod o-w"):
+    with pytest.raises(Refused, match=pattern("command_file.world_writable")):
         check_directory(tmp_path)
-    with pytest.raises(Refused, match="make it"):
+    with pytest.raises(Refused, match=pattern("command_file.directory_unavailable")):
         check_directory(tmp_path / "none")
 
 
@@ -109,7 +111,9 @@ def test_unreachable_cluster_is_recorded_in_result_file_without_raising(tmp_path
     lines = execute_command("HA_MANUAL_FAILOVER.DAT", (), "n1", unreachable)
     write_result(tmp_path, "HA_MANUAL_FAILOVER.DAT", lines)
     write_result(tmp_path, "HA_MANUAL_FAILOVER.DAT", lines)
-    assert (tmp_path / "HA_MANUAL_FAILOVER.DAT.result").read_text() == "failed: no server reached\n"
+    assert (tmp_path / "HA_MANUAL_FAILOVER.DAT.result").read_text() == english(
+        "command_file.failed", error="no server reached"
+    ) + "\n"
     assert trigger_file_watcher.consume_command_files(tmp_path) == []
 
 
@@ -119,7 +123,7 @@ def test_result_escapes_newlines_and_control_characters_from_file() -> None:
         raise Refused("group 'a\x1b[2J\nweb moved' is unknown")
 
     (line,) = execute_command("HA_MANUAL_FAILOVER.DAT", ("a\x1b[2J",), "n1", refuse)
-    assert line.startswith("failed: group 'a")
+    assert starts_with_message(line, "command_file.failed", error="group 'a")
     assert line.isprintable()
 
 
@@ -127,5 +131,10 @@ def test_stored_operation_with_unknown_outcome_is_not_reported_as_failed() -> No
     cluster = FakeCluster(watch_error=Unreached("no server reached"))
     lines = execute_command("HA_MANUAL_FAILOVER.DAT", ("web",), "n1", lambda work: asyncio.run(work(cluster)))
     (line,) = lines
-    assert line.startswith("switchover of web to n1 unknown: ")
-    assert "is stored as op-1, Pending; its end cannot be seen: no server reached" in line
+    assert starts_with_message(line, "command_file.operation_unknown", operation="switchover of web to n1")
+    assert has_message(
+        line,
+        "operation_wait.result_unknown",
+        stored=re.compile(pattern("operation_wait.stored", name="op-1", state="Pending")),
+        error="no server reached",
+    )

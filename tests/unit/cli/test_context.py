@@ -8,6 +8,7 @@ import pytest
 
 from hasys.node import paths as node_paths
 from tests.support.cli.fixtures import Run
+from tests.support.messages import has_message
 
 
 def write_settings(cluster: str) -> Path:
@@ -27,13 +28,16 @@ def test_root_on_member_uses_the_local_cluster(hasys: Run) -> None:
 def test_context_is_not_guessed_when_machine_has_two_clusters(hasys: Run) -> None:
     write_settings("shop"), write_settings("mill")
     stderr = hasys("status").stderr
-    assert "say which cluster: export HASYS_CONTEXT=" in stderr
+    assert has_message(stderr, "context.not_selected")
+    assert "export HASYS_CONTEXT=" in stderr
 
 
 def test_fresh_installation_suggests_init_and_join(hasys: Run, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.chdir(tmp_path)
     stderr = hasys("status").stderr
-    assert "belongs to no cluster: 'hasys init' creates one, 'hasys join TOKEN' makes it a member" in stderr
+    assert has_message(stderr, "context.no_cluster")
+    assert "hasys init" in stderr
+    assert "hasys join TOKEN" in stderr
 
 
 def test_user_settings_take_precedence(hasys: Run, tmp_path: Path) -> None:
@@ -52,4 +56,4 @@ def test_non_root_user_is_advised_to_use_sudo(hasys: Run, monkeypatch: pytest.Mo
     else:
         write_settings("shop")
     monkeypatch.setattr("hasys.cli.context.os.geteuid", lambda: 1000)
-    assert f"the settings in {node_paths.CLUSTERS_DIR} are for root: type it with sudo" in hasys("status").stderr
+    assert has_message(hasys("status").stderr, "context.needs_root", clusters_dir=node_paths.CLUSTERS_DIR)

@@ -11,6 +11,7 @@ from hasys.cli.time_arguments import parse_time_argument
 from hasys.v1 import objects_pb2 as pb
 from tests.support.cli.fake_cluster import FakeCluster
 from tests.support.cli.fixtures import Run
+from tests.support.messages import has_message
 
 NOW = datetime.fromisoformat("2026-12-24T14:00:00+09:00")
 
@@ -76,7 +77,7 @@ def test_events_are_filtered_by_options(
 def test_invalid_time_option_is_refused_with_format_hint(hasys: Run, cluster_with_events: FakeCluster) -> None:
     result = hasys("events", "--since", "yesterday")
     assert result.exit_code == 2
-    assert "write 06:00, 2h" in result.stderr
+    assert has_message(result.stderr, "cli.time_formats")
 
 
 @pytest.mark.parametrize(("severity", "expected"), [("warning", ["e2", "e3", "e4"]), ("critical", ["e4"])])

@@ -9,6 +9,7 @@ from xml.etree import ElementTree
 from tests.support.api.failover_events import lost_node_events
 from tests.support.cli.fake_cluster import FakeCluster
 from tests.support.cli.fixtures import Run
+from tests.support.messages import english, has_message
 
 SVG_NAMESPACE = "{http://www.w3.org/2000/svg}"
 
@@ -25,12 +26,12 @@ def test_text_shows_each_step_with_its_offset(hasys: Run, cluster: FakeCluster) 
     assert "web: failover from n1 to n2, epoch 2, 2023-11-14T22:13:20.000Z: done after 1.2s" in printed
     lines = [line.split() for line in printed.splitlines()]
     assert ["+700ms", "n3", "decided:", "failover", "from", "n1", "to", "n2"] in lines
-    assert ["+1.01s", "50ms", "n2", "web-ip", "starts"] in lines
+    assert ["+1.01s", "50ms", "n2", "web-ip", "started"] in lines
 
 
 def test_timelines_are_omitted_without_group(hasys: Run, cluster: FakeCluster) -> None:
     add_failover_events(cluster)
-    assert "decided" not in hasys("history").stdout
+    assert not has_message(hasys("history").stdout, "failover_timeline.decided")
 
 
 def test_json_attaches_timeline_to_row_that_started_it(hasys: Run, cluster: FakeCluster) -> None:
@@ -43,8 +44,9 @@ def test_json_attaches_timeline_to_row_that_started_it(hasys: Run, cluster: Fake
         True,
         ["n3"],
     )
+    started = english("failover_timeline.resource_started", name="web-ip")
     assert timeline["marks"][4] == {
-        "offset": "1.01s", "end": "1.06s", "node": "n2", "reason": "ResourceStarted", "what": "web-ip starts",
+        "offset": "1.01s", "end": "1.06s", "node": "n2", "reason": "ResourceStarted", "what": started,
     }  # fmt: skip
     assert "timeline" not in rows["GroupRunning"]
 
@@ -78,4 +80,4 @@ def test_svg_escapes_untrusted_text(hasys: Run, cluster: FakeCluster) -> None:
 
 def test_svg_without_group_is_refused_with_hint(hasys: Run, cluster: FakeCluster) -> None:
     result = hasys("history", "--svg", "x.svg")
-    assert (result.exit_code, "name it" in result.stderr) == (2, True)
+    assert (result.exit_code, has_message(result.stderr, "cli_history.svg_needs_group")) == (2, True)

@@ -8,6 +8,7 @@ from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.support.cli.fake_cluster import FakeCluster, contract_view, operation_ends, web_group, web_ip
 from tests.support.cli.fixtures import Run
+from tests.support.messages import english
 
 
 def add_farm(cluster: FakeCluster) -> None:
@@ -39,7 +40,7 @@ def test_status_shows_each_nodes_share_of_farm_clients(hasys: Run, cluster: Fake
     farm.seats.add(node="n3", phase="Failed", why="nginx is Failed: no config")
     cluster.view = view
     output = hasys("status").stdout
-    for text in ("2 of 3", "clients: 50 %", "answers for the others", "nginx is Failed: no config"):
+    for text in ("2 of 3", "clients: 50 %", english("status_view.relay"), "nginx is Failed: no config"):
         assert text in output
     (group,) = json.loads(hasys("status", "-o", "json").stdout)["groups"]
     assert [(instance["node"], instance["percent"]) for instance in group["seats"]] == [
@@ -58,6 +59,6 @@ def test_restart_reports_progress_and_how_to_cancel(hasys: Run, cluster: FakeClu
     result = hasys("restart", "web")
     assert cluster.operations[-1].type == pb.OperationSpec.Restart
     assert result.stdout.splitlines() == [
-        "1 of 3 nodes restarted: 'hasys cancel op-1' spares the rest",
+        english("cli_restart.progress", message="1 of 3 nodes restarted", name="op-1"),
         "restart of web done: n1, n2, n3 restarted",
     ]

@@ -17,6 +17,7 @@ from hasys.v1 import objects_pb2 as pb
 from tests.support.cli.fake_cluster import FakeCluster, contract_view, web_group, web_ip
 from tests.support.cli.fixtures import Run
 from tests.support.cli.samples import make_event
+from tests.support.messages import english, has_message
 
 Completer = Callable[[str], list[str]]
 
@@ -81,7 +82,10 @@ def test_completion_offers_files_and_no_names_when_cluster_is_unreachable(
 def test_several_objects_can_be_named_and_missing_ones_are_reported(hasys: Run, populated_cluster: FakeCluster) -> None:
     result = hasys("get", "group", "web", "no", "mail")
     assert [line.split()[0] for line in result.stdout.splitlines()] == ["NAME", "web", "mail"]
-    assert (result.exit_code, result.stderr) == (1, "hasys: Group/no: no such object\n")
+    assert (result.exit_code, result.stderr) == (
+        1,
+        "hasys: " + english("selection.not_found", kind="Group", name="no") + "\n",
+    )
     assert hasys("get", "group/web", "vip/web-ip", "-o", "name").stdout == "Group/web\nVirtualIP/web-ip\n"
     assert hasys("describe", "groups").stdout.count("kind: Group") == 2
     assert hasys("delete", "group", "web", "mail", "--wait=false").exit_code == 0
@@ -126,8 +130,10 @@ def test_target_node_can_be_positional_but_must_not_contradict_option(
 ) -> None:
     hasys("switchover", "group/web", "n2", "--timeout", "10ms")
     assert (populated_cluster.operations[-1].group, populated_cluster.operations[-1].node) == ("web", "n2")
-    assert "n2 or n1? name one" in hasys("switchover", "web", "n2", "--to", "n1").stderr
-    assert "names no group" in hasys("switchover", "node/n1").stderr
+    assert has_message(
+        hasys("switchover", "web", "n2", "--to", "n1").stderr, "cli.conflicting_names", argument="n2", option="n1"
+    )
+    assert has_message(hasys("switchover", "node/n1").stderr, "cli.wrong_kind_in_name", value="'node/n1'", kind="group")
 
 
 def test_commands_of_other_tools_suggest_the_hasys_equivalent(hasys: Run) -> None:
@@ -141,8 +147,8 @@ def test_help_and_version_work_in_conventional_forms(hasys: Run) -> None:
     assert hasys("help").stdout == hasys("--help").stdout
     assert hasys("help", "get").stdout == hasys("get", "--help").stdout
     assert hasys("--version").stdout.splitlines() == hasys("version").stdout.splitlines()[:1]
-    assert "say which KIND: groups, nodes" in hasys("get").stderr
-    assert "-f - for standard input" in hasys("apply").stderr
+    assert has_message(hasys("get").stderr, "selection.kind_required", kinds="groups, nodes")
+    assert has_message(hasys("apply").stderr, "cli_apply.no_input")
 
 
 def test_flags_accept_explicit_values(hasys: Run, populated_cluster: FakeCluster, tmp_path: Path) -> None:

@@ -15,6 +15,7 @@ from hasys.v1 import api_pb2 as api
 from tests.support.cli import degraded_cluster
 from tests.support.cli.fake_cluster import FakeCluster
 from tests.support.cli.fixtures import Run
+from tests.support.messages import has_message
 
 COMMANDS = ("status", "events", "history", "history scada-historian", "get events", "get op", "describe group web")
 
@@ -46,7 +47,7 @@ def test_no_line_exceeds_terminal_width_and_no_word_is_split(hasys: Run, command
             degraded_cluster.NODE_B,
             "warehouse-management-database",
             "[fd00:10:77::100]:5432:",
-            "back-off",
+            "backoff",
         )
     }
     words = words_by_command.get(command, (degraded_cluster.NODE_B, "Cannot") if "events" in command else ())
@@ -82,4 +83,4 @@ def test_events_and_history_show_exact_times_on_request(hasys: Run, width: int) 
 def test_disabled_automatic_failover_is_shown_on_narrow_terminal(hasys: Run, width: int) -> None:
     lines = hasys("status").stdout.splitlines()
     index = next(number for number, line in enumerate(lines) if line.startswith("cctv "))
-    assert "automatic failover is off" in f"{lines[index]}{lines[index + 1]}"
+    assert has_message(f"{lines[index]}{lines[index + 1]}", "status_view.failover_paused")

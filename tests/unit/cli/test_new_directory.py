@@ -14,6 +14,7 @@ from hasys.workflows.new_services.directory import render_manifest
 from hasys.workflows.per_site_virtual_ips import GroupAddresses, resolve_addresses
 from tests.proofs import proves
 from tests.support.cli.fake_cluster import FakeCluster
+from tests.support.messages import english, has_message, pattern
 
 
 @proves("D3")
@@ -29,7 +30,7 @@ def test_trailing_slash_relative_path_and_symlink_resolve_to_directory(
     monkeypatch.setattr(directory, "check_directory", lambda path: "" if path.startswith("/") else "no plain path")
     directory.prepare(typed, "", None, "data", tmp_path / "data.yaml")
     assert f"path: {tmp_path.resolve()}/data\n" in (tmp_path / "data.yaml").read_text()
-    assert ("leads there" in capsys.readouterr().out) == (typed == "link")
+    assert has_message(capsys.readouterr().out, "cli_new.symbolic_link") == (typed == "link")
 
 
 def test_manifest_suggests_address_and_dns_name_for_remote_site() -> None:
@@ -65,10 +66,12 @@ async def test_each_site_gets_own_address_without_dns(cluster: FakeCluster, caps
         ("198.51.100.120/24", ["dr1"]),
     ]
     addresses.report_hints(print, "f")
-    assert "at busan clients find it at 198.51.100.120: tell them both addresses" in capsys.readouterr().out
+    assert has_message(capsys.readouterr().out, "site_address.client_hint", site="busan", address="198.51.100.120")
     for argument, message in {
-        "busn=198.51.100.120/24": "no server stands at a site 'busn' with a network of its own: there is busan",
-        "busan=198.51.100.120": "the prefix of its network is needed: busan=198.51.100.120/24",
+        "busn=198.51.100.120/24": pattern(
+            "site_address.unknown_site", site="'busn'", advice=english("site_address.valid_sites", names="busan")
+        ),
+        "busan=198.51.100.120": pattern("site_address.site_prefix_required", example="busan=198.51.100.120/24"),
     }.items():
         with pytest.raises(Refused, match=message):
             await resolve_addresses(cluster, nodes, address, [argument])  # type: ignore[arg-type]

@@ -18,6 +18,7 @@ from hasys.workflows.new_services import replicated_postgresql, shared_disk_post
 from hasys.workflows.per_site_virtual_ips import parse_virtual_address
 from tests.support.cli.fake_cluster import FakeCluster, operation_ends
 from tests.support.cli.fixtures import Run
+from tests.support.messages import has_message, pattern
 
 POSTGRES_BIN_DIR = Path("/usr/lib/postgresql/15/bin")
 
@@ -33,14 +34,14 @@ def test_shared_disk_manifest_is_valid_and_has_disk_address_and_database() -> No
 
 @pytest.mark.parametrize("text", ["192.0.2.120", "database.example/24", "192.0.2.120/40", ""])
 def test_address_without_prefix_is_refused_with_example(text: str) -> None:
-    with pytest.raises(Refused, match=r"as in 192\.0\.2\.120/24"):
+    with pytest.raises(Refused, match=pattern("site_address.prefix_required")):
         parse_virtual_address(text)
 
 
 def test_regular_file_is_refused_as_disk_and_left_unchanged(tmp_path: Path) -> None:
     file = tmp_path / "letter"
     file.write_text("dear")
-    with pytest.raises(Refused, match="no block device"):
+    with pytest.raises(Refused, match=pattern("new_service.not_block_device")):
         empty_disk.check_disk(str(file))
     assert file.read_text() == "dear"
 
@@ -52,7 +53,7 @@ def test_existing_manifest_is_not_overwritten(hasys: Run, tmp_path: Path, monkey
         "new", "postgresql", "--disk", "/dev/null", "--address", "192.0.2.9/24", "--out", tmp_path / "db.yaml"
     )
     assert result.exit_code == 1
-    assert "nothing is overwritten" in result.stderr
+    assert has_message(result.stderr, "cli_new.file_exists")
     assert (tmp_path / "db.yaml").read_text() == "mine"
 
 
@@ -99,7 +100,11 @@ def test_replicated_manifest_is_valid_and_address_starts_after_database() -> Non
 
 @pytest.mark.parametrize(
     ("clusters", "message"),
-    [([], "apt install postgresql, on every server"), (["15/main", "15/old"], "--cluster: 15/main, 15/old")],
+    [
+        ([], pattern("new_service.postgresql_not_installed")),
+        (["15/main", "15/old"], pattern("new_service.several_clusters", names="15/main, 15/old")),
+    ],
+    ids=["none", "several"],
 )
 def test_server_without_exactly_one_cluster_suggests_next_step(
     clusters: list[str], message: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

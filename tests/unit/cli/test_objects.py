@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from pathlib import Path
 from typing import Any
 
@@ -19,6 +20,7 @@ from tests.conformance.golden_store import MessageFiller, filled_object
 from tests.support.cli.fake_cluster import FakeCluster, contract_view, deleted, modified, web_group, web_ip
 from tests.support.cli.fixtures import Run
 from tests.support.cli.samples import WEB_MANIFEST, make_event
+from tests.support.messages import english, has_message, pattern
 
 
 @pytest.fixture
@@ -92,7 +94,10 @@ def test_apply_json_with_wait_tolerates_group_stopped_by_operator(
 
     monkeypatch.setattr(cluster, "apply", apply_keeping_status)
     result = hasys("apply", "-f", manifest, "-o", "json", "--wait", "--timeout", "1s")
-    assert (result.exit_code, json.loads(result.stdout)["warnings"]) == (0, ["web stays stopped: 'hasys start web'"])
+    assert (result.exit_code, json.loads(result.stdout)["warnings"]) == (
+        0,
+        [english("cli_apply.group_stays_stopped", group="web")],
+    )
     assert hasys("apply", "-f", manifest, "--wait", "--timeout", "1s").exit_code == 1
 
 
@@ -108,7 +113,18 @@ def test_apply_waits_for_object_released_by_another_group(hasys: Run, cluster: F
     cluster.deferred = [Ref("VirtualIP", "web", "web-ip"), Ref("VirtualIP", "mail", "old-ip")]
     result = hasys("apply", "--prune", "-f", manifest, "--timeout", "10ms")
     assert (result.exit_code, result.stdout) == (4, "Group/web created\n")
-    assert "VirtualIP/old-ip is being deleted: Running on n1; the same command again does the rest" in result.stderr
+    assert has_message(
+        result.stderr,
+        "apply_workflow.partly_applied",
+        error=re.compile(
+            ".*"
+            + pattern(
+                "object_wait.being_deleted",
+                ref="VirtualIP/old-ip",
+                detail=": " + english("object_wait.state_on_node", state="Running", node="n1"),
+            )
+        ),
+    )
     cluster.deferred = [Ref("VirtualIP", "web", "web-ip"), Ref("VirtualIP", "mail", "old-ip")]
     cluster.changes = [deleted(other)]
     result = hasys("apply", "--prune", "-f", manifest)
@@ -136,17 +152,20 @@ def test_wait_with_unreachable_servers_exits_with_4_after_change_is_applied(
     assert "Group/web created" in result.stdout
     assert (result.exit_code, result.stderr) == (
         4,
-        "hasys: applied; whether it runs cannot be seen: no server reached\n",
+        "hasys: " + english("object_wait.applied_unconfirmed") + ": no server reached\n",
     )
 
 
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        (WEB_MANIFEST.replace("interface", "interfaces"), "spec.interfaces: unknown field"),
+        (
+            WEB_MANIFEST.replace("interface", "interfaces"),
+            "spec.interfaces: " + english("manifest.unknown_field", hint=""),
+        ),
         (WEB_MANIFEST.replace("priority: 50", "priority: low"), ":4: spec.nodes[1].priority"),
         (WEB_MANIFEST.replace("kind: Group", "kind: Pod"), ":2: kind"),
-        ("", "no object"),
+        ("", english("manifest.no_objects", names="web.yaml")),
         ("a: [", "web.yaml:"),
     ],
 )
@@ -176,10 +195,14 @@ def test_server_validation_error_is_reported_with_file_and_line(
 def test_unreadable_input_is_reported_in_one_line(hasys: Run, cluster: FakeCluster, tmp_path: Path) -> None:
     (tmp_path / "empty").mkdir()
     (tmp_path / "latin.yaml").write_bytes(b"kind: Group\nname: \xe9\n")
-    for name, message in (("missing.yaml", "No such file"), ("empty", "no manifest"), ("latin.yaml", ":2: not UTF-8")):
+    for name, message in (
+        ("missing.yaml", "No such file"),
+        ("empty", pattern("manifest_input.empty_directory")),
+        ("latin.yaml", pattern("encoding.unknown", line=2)),
+    ):
         result = hasys("apply", "-f", tmp_path / name)
         assert result.exit_code == 1
-        assert message in result.stderr
+        assert re.search(message, result.stderr)
         assert result.stderr.count("\n") == 1
 
 
@@ -209,8 +232,8 @@ def test_last_report_of_lost_node_is_not_shown_as_current(hasys: Run, cluster: F
     cluster.put(*nodes, database, monitor, address)
     assert "n1:Primary n2:Unknown" in hasys("get", "postgresqls").stdout
     assert "n2:Unknown" in hasys("get", "monitors").stdout
-    assert "Running as last reported" in hasys("get", "vip", "-o", "wide").stdout
-    assert "InStep as last reported" in hasys("describe", "postgresql", "pg").stdout
+    assert has_message(hasys("get", "vip", "-o", "wide").stdout, "object_table.last_reported", state="Running")
+    assert has_message(hasys("describe", "postgresql", "pg").stdout, "object_table.last_reported", state="InStep")
 
 
 @pytest.mark.parametrize("kind", KINDS)
@@ -258,7 +281,7 @@ def test_name_used_in_two_groups_requires_group_option(hasys: Run, cluster: Fake
     cluster.put(web_ip(), other)
     result = hasys("get", "vip", "web-ip")
     assert result.exit_code == 1
-    assert "groups mail, web: say which with -g" in result.stderr
+    assert has_message(result.stderr, "selection.ambiguous_name", groups="mail, web")
     assert hasys("get", "vip", "web-ip", "-g", "mail").exit_code == 0
 
 
@@ -298,7 +321,7 @@ def test_describe_of_a_node_shows_its_own_processes(hasys: Run, cluster: FakeClu
     output = [line.split() for line in hasys("describe", "node", "n1").stdout.splitlines()]
     assert ["PROCESS", "PID", "UPTIME", "RESTARTS", "MEMORY"] in output
     assert ["guard", "4711", "75s", "2", "30", "MiB"] in output
-    assert ["store", "does", "not", "run", "-", "-", "-"] in output
+    assert ["store", *english("status_view.process_not_running").split(), "-", "-", "-"] in output
     cluster.view.nodes[0].ClearField("figures")
     assert "PROCESS" not in hasys("describe", "node", "n1").stdout
 
@@ -355,7 +378,7 @@ def test_delete_exits_with_4_when_completion_cannot_be_observed(hasys: Run, clus
     cluster.watch_error = Unreached("no server reached")
     result = hasys("delete", "vip/web-ip")
     assert (result.exit_code, result.stdout) == (4, "VirtualIP/web-ip deleted\n")
-    assert "the deletion is stored; whether it is done cannot be seen: no server reached" in result.stderr
+    assert english("object_wait.deletion_unconfirmed") + ": no server reached" in result.stderr
 
 
 @pytest.mark.parametrize(("before", "status"), [(0, 3), (1, 4)])
@@ -378,7 +401,7 @@ def test_delete_of_several_exits_with_3_only_when_nothing_was_deleted(
     result = hasys("delete", "-f", manifest, "-f", second_manifest)
     assert result.exit_code == status, result.output
     assert len(result.stdout.splitlines()) == before
-    assert ("the same command again deletes the rest" in result.stderr) == (before > 0)
+    assert (has_message(result.stderr, "apply_workflow.repeat_to_delete")) == (before > 0)
 
 
 def test_delete_of_manifest_cascades_from_group_to_resources(hasys: Run, cluster: FakeCluster, manifest: Path) -> None:
@@ -400,7 +423,10 @@ def test_delete_reports_only_existing_objects_as_deleted(hasys: Run, cluster: Fa
     cluster.put(web_group())
     first = hasys("delete", "-f", manifest, "--no-wait")
     assert (first.exit_code, first.stdout) == (1, "Group/web deleted\n")
-    assert first.stderr == "hasys: VirtualIP/web-ip: no such object in group web\n"
+    assert (
+        first.stderr
+        == "hasys: " + english("apply_workflow.not_found_in_group", ref="VirtualIP/web-ip", group="web") + "\n"
+    )
     cluster.objects.clear()
     again = hasys("delete", "-f", manifest, "--no-wait")
     assert (again.exit_code, again.stdout) == (1, "")
@@ -435,7 +461,7 @@ def test_dependents_are_deleted_before_their_dependencies(
 
     async def delete(ref: Ref) -> api.DeleteResponse:
         if ref.name == "web-ip" and "settle" not in order:
-            raise Invalid([Fault(ref, "", "settle comes after it: change or delete that first")])
+            raise Invalid([Fault(ref, "", english("validation.resource_has_dependents", names="settle"))])
         order.append(ref.name)
         return api.DeleteResponse()
 
@@ -472,7 +498,7 @@ def test_events_are_oldest_first_and_json_carries_cause_epoch_and_duration(hasys
 def test_unknown_group_is_refused_in_one_line(hasys: Run, cluster: FakeCluster, command: tuple[str, ...]) -> None:
     result = hasys(*command, "wbe")
     assert (result.exit_code, result.stdout) == (1, "")
-    assert "Group/wbe: no such group" in result.stderr
+    assert has_message(result.stderr, "cli_status.group_not_found", group="wbe")
     assert result.stderr.count("\n") == 1
 
 

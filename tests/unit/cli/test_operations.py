@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 from hasys.api.schema.errors import Fault, Invalid
@@ -11,6 +13,7 @@ from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.support.cli.fake_cluster import FakeCluster, operation_ends
 from tests.support.cli.fixtures import Run
+from tests.support.messages import english, has_message, pattern
 
 Spec = pb.OperationSpec
 
@@ -40,7 +43,7 @@ def test_each_command_requests_its_operation(hasys: Run, cluster: FakeCluster, c
     result = hasys(*command.split())
     assert result.exit_code == 0, result.output
     assert cluster.operations == [spec]
-    assert "done in 140ms" in result.stdout
+    assert has_message(result.stdout, "cli_operation.done_in", duration="140ms")
 
 
 def test_failover_to_inconsistent_replica_needs_second_confirmation(
@@ -53,7 +56,7 @@ def test_failover_to_inconsistent_replica_needs_second_confirmation(
     assert hasys(*forced, text="n\n").exit_code == 1
     assert not cluster.operations
     confirmed = hasys(*forced, text="y\n")
-    assert "In the copy on n2 old and new files are mixed" in confirmed.stderr
+    assert has_message(confirmed.stderr, "cli_failover.confirm_inconsistent", node="n2")
     assert hasys(*forced, "--accept-mixture").exit_code == 0
     expected = Spec(type=Spec.Failover, group="web", node="n2", force=True, accept_loss=True, accept_mixture=True)
     assert cluster.operations == [expected, expected]
@@ -63,32 +66,58 @@ def test_failed_operation_exits_with_1_and_reason(hasys: Run, cluster: FakeClust
     cluster.changes = [operation_ends("Failed", "n2 is not ready")]
     result = hasys("switchover", "web", "--to", "n2")
     assert result.exit_code == 1
-    assert result.stderr == "hasys: switchover of web to n2 failed: n2 is not ready\n"
+    assert (
+        result.stderr
+        == "hasys: "
+        + english("cli_operation.failed", operation="switchover of web to n2", message="n2 is not ready")
+        + "\n"
+    )
 
 
 def test_timeout_exits_with_4_and_reports_progress(hasys: Run, cluster: FakeCluster) -> None:
     cluster.changes = [operation_ends("Running", "web-app stops on n1")]
     result = hasys("switchover", "web", "--timeout", "50ms")
     assert result.exit_code == 4
-    assert "switchover of web is still Running (web-app stops on n1); operation op-1" in result.stderr
+    assert has_message(
+        result.stderr,
+        "operation_wait.still_pending",
+        description="switchover of web",
+        state="Running (web-app stops on n1)",
+        name="op-1",
+    )
 
 
 def test_refused_operation_reports_reason(hasys: Run, cluster: FakeCluster) -> None:
     cluster.connect_error = Invalid([Fault(Ref("Operation", "", "drain-1"), "spec.node", "node 'n9' does not exist")])
-    assert hasys("drain", "n9").stderr == "hasys: drain of n9 is refused: node 'n9' does not exist\n"
+    assert (
+        hasys("drain", "n9").stderr
+        == "hasys: "
+        + english("cli_operation.refused", operation="drain of n9", reason="node 'n9' does not exist")
+        + "\n"
+    )
 
 
 def test_refusal_without_quorum_mentions_majority(hasys: Run, cluster: FakeCluster) -> None:
     cluster.connect_error = Unavailable("n1 and n2 do not answer")
     result = hasys("failover", "web", "--force", "--to", "n2")
     assert result.exit_code == 1
-    assert result.stderr == "hasys: no majority: failover of web to n2 needs one: n1 and n2 do not answer\n"
+    assert (
+        result.stderr
+        == "hasys: "
+        + english(
+            "cli_operation.no_majority",
+            en_phrase="no majority: ",
+            operation="failover of web to n2",
+            error="n1 and n2 do not answer",
+        )
+        + "\n"
+    )
 
 
 def test_failover_requires_force_flag(hasys: Run, cluster: FakeCluster) -> None:
     result = hasys("failover", "web", "--to", "n2")
     assert result.exit_code == 2
-    assert "hasys switchover web --to n2" in result.stderr
+    assert has_message(result.stderr, "cli_failover.force_required", group="web", node="n2")
     assert cluster.operations == []
 
 
@@ -96,8 +125,8 @@ def test_fence_confirm_prompts_and_does_nothing_when_declined(hasys: Run, cluste
     result = hasys("fence-confirm", "n1", text="n\n")
     assert result.exit_code == 1
     assert cluster.operations == []
-    assert "switched off" in result.stderr
-    assert result.stderr.endswith("hasys: not confirmed: nothing was done\n")
+    assert has_message(result.stderr, "cli_fence_confirm.confirm")
+    assert result.stderr.endswith("hasys: " + english("cli.not_confirmed") + "\n")
 
 
 @pytest.mark.parametrize("timeout", ["10", "soon", "-1s"])
@@ -113,19 +142,29 @@ def test_timeout_reports_blocking_resource(hasys: Run, cluster: FakeCluster) -> 
     result = hasys("switchover", "web", "--timeout", "50ms")
     assert result.exit_code == 4
     blocker = "n1 stops it, then n2 starts it; Application/web-app is Stopping on n1: ignores SIGTERM"
-    assert f"switchover of web is still Running ({blocker}); operation op-1" in result.stderr
+    assert has_message(
+        result.stderr,
+        "operation_wait.still_pending",
+        description="switchover of web",
+        state=f"Running ({blocker})",
+        name="op-1",
+    )
 
 
 def test_resolve_reports_role_of_node(hasys: Run, cluster: FakeCluster) -> None:
     cluster.changes = [operation_ends("Succeeded", "web is Running on n2", milliseconds=140)]
     result = hasys("resolve", "web", "--node", "n1", "--role", "standby")
-    assert result.stdout == "resolve of web with n1 as standby done in 140ms: web is Running on n2\n"
+    assert (
+        result.stdout
+        == english("cli_operation.done_in", operation="resolve of web with n1 as standby", duration="140ms")
+        + ": web is Running on n2\n"
+    )
 
 
 def test_fence_confirm_prints_error_on_new_line_at_end_of_input(hasys: Run, cluster: FakeCluster) -> None:
     result = hasys("fence-confirm", "n1", text="")
     assert result.exit_code == 1
-    assert result.stderr.splitlines()[-1] == "hasys: not confirmed: nothing was done"
+    assert result.stderr.splitlines()[-1] == "hasys: " + english("cli.not_confirmed")
     assert cluster.operations == []
 
 
@@ -146,13 +185,20 @@ def test_stored_operation_with_unknown_outcome_exits_with_4_and_its_name(
     result = hasys("switchover", "web", "--to", "n2")
     assert len(cluster.operations) == 1
     assert result.exit_code == 4
-    stored = "switchover of web to n2 is stored as op-1, Pending; its end cannot be seen"
-    assert result.stderr == f"hasys: {stored}: {error}; look with: hasys get operation op-1\n"
+    stored = english("operation_wait.stored", description="switchover of web to n2", name="op-1", state="Pending")
+    assert (
+        result.stderr
+        == "hasys: " + english("operation_wait.result_unknown", stored=stored, error=error, name="op-1") + "\n"
+    )
 
 
 def test_stored_operation_with_unknown_outcome_reports_last_state(hasys: Run, cluster: FakeCluster) -> None:
     cluster.changes, cluster.watch_error = [operation_ends("Running")], Unknown("connection reset")
-    assert "is stored as op-1, Running; its end cannot be seen" in hasys("drain", "n1").stderr
+    assert has_message(
+        hasys("drain", "n1").stderr,
+        "operation_wait.result_unknown",
+        stored=re.compile(pattern("operation_wait.stored", name="op-1", state="Running")),
+    )
 
 
 def test_command_suggested_for_stored_operation_works(hasys: Run, cluster: FakeCluster) -> None:
@@ -168,7 +214,12 @@ def test_stored_run_with_unknown_outcome_exits_with_4_and_its_name(hasys: Run, c
     cluster.watch_error = Unreached("no server reached")
     result = hasys("run", "n1", "--", "true")
     assert result.exit_code == 4
-    assert "run of n1 is stored as op-1, Pending; its end cannot be seen: no server reached" in result.stderr
+    assert has_message(
+        result.stderr,
+        "operation_wait.result_unknown",
+        stored=english("operation_wait.stored", description="run of n1", name="op-1", state="Pending"),
+        error="no server reached",
+    )
 
 
 def test_pause_accepts_duration_or_end_time(hasys: Run, cluster: FakeCluster) -> None:
@@ -184,8 +235,13 @@ def test_scheduled_switchover_is_stored_and_prints_how_to_cancel(hasys: Run, clu
     result = hasys("switchover", "web", "n2", "--at", "2030-01-01 02:00Z")
     assert result.exit_code == 0, result.output
     assert cluster.operations[0].at.ToJsonString() == "2030-01-01T02:00:00Z"
-    assert "switchover of web to n2 is planned for 2030-01-01 02:00:00" in result.stdout
-    assert "'hasys cancel op-1'" in result.stdout
+    assert has_message(
+        result.stdout,
+        "cli_switchover.scheduled",
+        operation="switchover of web to n2",
+        time="2030-01-01 02:00:00",
+        name="op-1",
+    )
 
 
 def test_pending_operation_is_canceled_by_name(hasys: Run, cluster: FakeCluster) -> None:
@@ -203,11 +259,11 @@ def test_interactive_stop_prompts_when_other_groups_depend_on_group(
     monkeypatch.setattr("hasys.cli.commands.operations._is_interactive", lambda: True)
     cluster.changes = [operation_ends("Succeeded")]
     assert hasys("stop", "db").exit_code == 0
-    cluster.forecasts[""] = api.WhatIfResponse(message="without db these go on for now: web")
+    cluster.forecasts[""] = api.WhatIfResponse(message="web depends on db")
     refused = hasys("stop", "db", text="n\n")
     assert refused.exit_code == 1
-    assert "without db these go on for now: web" in refused.stdout
-    assert "Stop db all the same" in refused.stderr
+    assert "web depends on db" in refused.stdout
+    assert has_message(refused.stderr, "cli_stop.confirm", group="db")
     assert len(cluster.operations) == 1
     assert hasys("stop", "db", text="y\n").exit_code == 0
     assert hasys("stop", "db", "--yes").exit_code == 0

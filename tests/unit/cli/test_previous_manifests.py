@@ -9,6 +9,7 @@ import pytest
 from hasys.v1 import objects_pb2 as pb
 from tests.support.cli.fake_cluster import FakeCluster
 from tests.support.cli.fixtures import Run
+from tests.support.messages import english, has_message
 
 PREVIOUS_VERSION = {
     "apiVersion": "hasys/v1",
@@ -46,11 +47,13 @@ def test_previous_version_is_printed_as_applicable_manifest(hasys: Run, changed_
 def test_version_older_than_recorded_history_is_refused(hasys: Run, changed_cluster: FakeCluster) -> None:
     result = hasys("get", "vip/web-ip", *["--previous"] * 3)
     assert (result.exit_code, result.stdout) == (1, "")
-    assert result.stderr == "hasys: VirtualIP/web-ip: no change so long ago is recorded\n"
+    assert (
+        result.stderr == "hasys: " + english("previous_manifest.not_recorded", kind="VirtualIP", name="web-ip") + "\n"
+    )
     assert hasys("get", "vip", "--previous").exit_code == 2
 
 
 def test_name_used_in_two_groups_requires_group_option(hasys: Run, changed_cluster: FakeCluster) -> None:
     record_change(changed_cluster, 9, PREVIOUS_VERSION, group="shop")
-    assert "say which with -g GROUP" in hasys("get", "vip/web-ip", "--previous").stderr
+    assert has_message(hasys("get", "vip/web-ip", "--previous").stderr, "selection.ambiguous_name")
     assert hasys("get", "vip/web-ip", "--previous", "-g", "web").exit_code == 0

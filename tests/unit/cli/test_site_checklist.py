@@ -12,6 +12,7 @@ from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.support.cli.fake_cluster import FakeCluster
 from tests.support.cli.fixtures import Run
+from tests.support.messages import has_message
 from tests.support.store.builders import vip
 
 pytestmark = proves("A25")
@@ -62,5 +63,5 @@ def test_checklist_fits_one_page_and_lists_commands_in_order(
 
 def test_site_must_be_named_when_there_are_several(hasys: Run, two_site_cluster: FakeCluster) -> None:
     two_site_cluster.view.nodes.append(api.NodeView(name="x1", site="jeju", role="Voter"))
-    assert "which site shall take over: busan, jeju?" in hasys("site", "checklist").stderr
+    assert has_message(hasys("site", "checklist").stderr, "cli_checklist.choose_site", sites="busan, jeju")
     assert "x1" in hasys("site", "checklist", "jeju").stdout

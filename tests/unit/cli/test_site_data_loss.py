@@ -13,6 +13,7 @@ from hasys.cli.output.site_takeover_forecast import LocalReplicaState, TakeoverF
 from hasys.config import NodeConfig
 from hasys.directories.storage.local_replica import ReplicaLag
 from tests.proofs import proves
+from tests.support.messages import english, has_message, is_message, starts_with_message
 from tests.support.store.two_sites import TwoSites
 
 pytestmark = proves("A25")
@@ -28,40 +29,53 @@ def forecast(
     return result
 
 
-@pytest.mark.parametrize(("directory_until", "loss"), [(120, "00:01:00 UTC (n1's"), (30, "00:00:30 UTC (n2's")])
+@pytest.mark.parametrize(("directory_until", "time", "node"), [(120, "00:01:00", "n1"), (30, "00:00:30", "n2")])
 def test_oldest_replica_of_group_determines_its_loss(
-    monkeypatch: pytest.MonkeyPatch, directory_until: int, loss: str
+    monkeypatch: pytest.MonkeyPatch, directory_until: int, time: str, node: str
 ) -> None:
     sites = TwoSites("n1", "n2", "dr1")
     sites.add_database("n2", dr1="Following")
     sites.add_directory("n1", "n2", dr1=20)
     result = forecast(sites, monkeypatch, LocalReplicaState(60, "n1"), ReplicaLag(directory_until, "n2"))
-    assert result.text == f"starts here; lost is everything after 1970-01-01 {loss} clock)"
+    assert is_message(
+        result.text,
+        "takeover_forecast.loses_writes",
+        starts=english("takeover_forecast.starts_here"),
+        time=f"1970-01-01 {time}",
+        node=node,
+    )
 
 
 def test_loss_of_unknown_size_is_reported_as_unknown(monkeypatch: pytest.MonkeyPatch) -> None:
     sites = TwoSites("n1", "n2", "dr1")
     sites.add_database("n2", dr1="Following")
-    assert "an unknown amount of data is lost" in forecast(sites, monkeypatch, LocalReplicaState()).text
+    assert has_message(forecast(sites, monkeypatch, LocalReplicaState()).text, "takeover_forecast.unknown_loss")
 
 
 def test_local_replica_time_is_not_reported_for_start_on_another_node(monkeypatch: pytest.MonkeyPatch) -> None:
     sites = TwoSites("n1", "dr1", "dr2")
     sites.add_database("dr2", dr1="Following", dr2="InStep")
     result = forecast(sites, monkeypatch, LocalReplicaState(60, "n1"))
-    assert result.text == "starts on dr2; its replicas were in sync at the last contact"
+    assert result.text == english(
+        "takeover_forecast.was_in_sync", starts=english("takeover_forecast.starts_on", node="dr2")
+    )
 
 
 def test_group_does_not_start_on_directory_that_was_never_replicated(monkeypatch: pytest.MonkeyPatch) -> None:
     sites = TwoSites("n1", "n2", "dr1")
     sites.add_directory("n1", "n2")
     result = forecast(sites, monkeypatch, LocalReplicaState())
-    assert (result.text.startswith("does not start"), result.local_is_usable) == (True, False)
+    assert (starts_with_message(result.text, "takeover_forecast.does_not_start"), result.local_is_usable) == (
+        True,
+        False,
+    )
 
 
 def test_group_does_not_start_on_directory_modified_outside_hasys(monkeypatch: pytest.MonkeyPatch) -> None:
     sites = TwoSites("n1", "n2", "dr1")
     sites.add_directory("n1", "n2", dr1=20)
     result = forecast(sites, monkeypatch, LocalReplicaState(), ReplicaLag(60, "n1", mixed=True, modified=True))
-    assert result.text == "does not start: its replica here was modified while hasys was not running"
+    assert result.text == english(
+        "takeover_forecast.does_not_start", cause=english("takeover_forecast.replica_modified")
+    )
     assert not result.local_is_usable

@@ -14,6 +14,7 @@ from hasys.v1 import objects_pb2 as pb
 from hasys.workflows import site_switchover
 from tests.proofs import proves
 from tests.support.cli import virtual_time
+from tests.support.messages import pattern
 
 pytestmark = proves("A25")
 REPLICA_BEHIND = "db: dr1: its replica is behind"
@@ -70,13 +71,13 @@ def test_running_groups_stop_only_after_their_replicas_are_in_sync() -> None:
 
 def test_nothing_is_stopped_if_a_replica_never_gets_in_sync() -> None:
     leader = FakeLeader(in_sync_at=math.inf)
-    with pytest.raises(Refused, match=f"nothing was stopped: {REPLICA_BEHIND}"):
+    with pytest.raises(Refused, match=pattern("site_switchover.not_ready", reason=REPLICA_BEHIND)):
         run_site_move(leader)
     assert leader.operations == []
 
 
 def test_groups_restart_before_stop_timeout_when_stop_leaves_replica_behind() -> None:
     leader = FakeLeader(in_sync_at=0.0, stop_leaves_it_behind=True)
-    with pytest.raises(Refused, match="start again where they were"):
+    with pytest.raises(Refused, match=pattern("site_switchover.rolled_back")):
         run_site_move(leader)
     assert leader.operations == [("Stop", "db", 0.0), ("Start", "db", pytest.approx(10.0, abs=0.5))]

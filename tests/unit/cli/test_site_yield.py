@@ -15,6 +15,7 @@ from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.site_recovery import find_yielding_site
 from hasys.workflows.site_switchover import stop_and_yield
+from tests.support.messages import pattern
 
 pytestmark = pytest.mark.anyio
 
@@ -70,7 +71,7 @@ async def test_named_site_yields_regardless_of_which_server_responds_first(
     ):
         servers, view = await find_yielding_site(tmp_path / "client.yaml", target)
         assert (servers, view.cluster.home) == ((f"{server}:7411",), primary_site)
-    with pytest.raises(Refused, match="names no server of a site 'pusan'"):
+    with pytest.raises(Refused, match=pattern("site_recovery.no_server_at_site", site="'pusan'")):
         await find_yielding_site(tmp_path / "client.yaml", "pusan")
 
 

@@ -17,6 +17,7 @@ from tests import ROOT
 from tests.proofs import proves
 from tests.support.cli.fake_cluster import FakeCluster, contract_view
 from tests.support.cli.fixtures import Run
+from tests.support.messages import english, has_message
 
 JSON_REFERENCE = (ROOT / "docs/reference/json.md").read_text("utf-8")
 CONTRACT = JSON_REFERENCE[
@@ -53,8 +54,9 @@ def test_json_reference_lists_every_state(field: str, states: type[StrEnum]) -> 
 def test_piped_output_has_key_facts_and_no_control_characters(hasys: Run, cluster: FakeCluster) -> None:
     cluster.view = contract_view()
     output = hasys("status").stdout
-    for text in ("cluster demo", "leader n1 (term 4)", "quorum", "failover within 1.4s", "n1", "Ready", "armed",
-                 "web", "Running", "VirtualIP/web-ip"):  # fmt: skip
+    leader = english("status_view.leader", leader="n1", term=4)
+    bound = english("status_view.failover_bound", bound="1.4s")
+    for text in ("cluster demo", leader, "quorum", bound, "n1", "Ready", "armed", "web", "Running", "VirtualIP/web-ip"):
         assert text in output
     assert "\x1b" not in output
     assert all(line == line.rstrip() for line in output.splitlines())
@@ -64,9 +66,9 @@ def test_two_node_policy_is_shown(hasys: Run, cluster: FakeCluster) -> None:
     cluster.view = contract_view()
     cluster.view.cluster.policy = "safe"
     assert json.loads(hasys("status", "-o", "json").stdout)["cluster"]["policy"] == "safe"
-    assert "policy safe" in hasys("status").stdout
+    assert has_message(hasys("status").stdout, "status_view.policy", policy="safe")
     cluster.view.cluster.quorum = False
-    assert "nodes keep what they hold" in hasys("status").stdout
+    assert has_message(hasys("status").stdout, "status_view.no_quorum_groups_kept")
 
 
 @proves("A30")
@@ -77,7 +79,12 @@ def test_lost_safety_and_redundancy_are_spelled_out(hasys: Run, cluster: FakeClu
     cluster.view.groups[0].redundant = False
     cluster.view.groups[0].reason = "n2 is lost"
     output = hasys("status").stdout
-    for text in ("no quorum", "guard must run", "not redundant", "n2 is lost"):
+    for text in (
+        english("status_view.no_quorum_leases_expire"),
+        english("status_view.guard_not_running"),
+        english("status_view.not_redundant"),
+        "n2 is lost",
+    ):
         assert text in output
 
 
@@ -86,10 +93,11 @@ def test_reason_for_missing_standby_is_shown_exactly_once(hasys: Run, cluster: F
     group = cluster.view.groups[0]
     group.nodes["n2"], group.hindered["n2"] = "Failed", "web-app failed on n2: exit code 7"
     assert hasys("status").stdout.count("n2: web-app failed on n2: exit code 7") == 1
+    not_redundant = english("status_view.not_redundant")
     group.redundant, group.alone, group.hindered["n2"] = False, "n2: Lost, no keep-alive", "Lost, no keep-alive"
-    assert "  not redundant: n2: Lost, no keep-alive\n" in hasys("status").stdout
+    assert f"  {not_redundant}: n2: Lost, no keep-alive\n" in hasys("status").stdout
     group.reason = "n1 is full; no node is better: n2: Lost, no keep-alive"
-    assert f"  {group.reason}; not redundant\n" in hasys("status").stdout
+    assert f"  {group.reason}; {not_redundant}\n" in hasys("status").stdout
     parsed = json.loads(hasys("status", "-o", "json").stdout)["groups"][0]
     assert (parsed["alone"], parsed["hindered"]) == ("n2: Lost, no keep-alive", {"n2": "Lost, no keep-alive"})
 
@@ -97,7 +105,12 @@ def test_reason_for_missing_standby_is_shown_exactly_once(hasys: Run, cluster: F
 def test_stopped_group_shows_user_time_and_start_command(hasys: Run, cluster: FakeCluster) -> None:
     group = cluster.view.groups.add(name="web", phase="Stopped", reason="stop by kim: new disk", stopped=True)
     group.since.FromJsonString("2026-12-23T22:10:00Z")
-    assert "  stop by kim: new disk; since 2026-12-23T22:10:00.000Z: hasys start web\n" in hasys("status").stdout
+    assert (
+        "  stop by kim: new disk; "
+        + english("status_view.stopped_since", time="2026-12-23T22:10:00.000Z", group="web")
+        + "\n"
+        in hasys("status").stdout
+    )
     parsed = json.loads(hasys("status", "-o", "json").stdout)["groups"][0]
     assert (parsed["stopped"], parsed["since"]) == (True, "2026-12-23T22:10:00.000Z")
 
@@ -106,7 +119,7 @@ def test_unknown_group_is_refused(hasys: Run, cluster: FakeCluster) -> None:
     cluster.view = contract_view()
     result = hasys("status", "mail")
     assert result.exit_code == 1
-    assert result.stderr == "hasys: Group/mail: no such group\n"
+    assert result.stderr == "hasys: " + english("cli_status.group_not_found", group="mail") + "\n"
 
 
 @pytest.mark.parametrize(
@@ -162,7 +175,7 @@ def test_repeat_is_accepted_only_for_json_watch(cluster: FakeCluster, hasys: Run
     cluster.view, cluster.later_views = contract_view(), [contract_view()]
     assert len(hasys("status", "-w", "-o", "json", "--repeat").stdout.splitlines()) == 2
     refused = hasys("status", "--repeat")
-    assert (refused.exit_code, "--repeat is for -w -o json" in refused.stderr) == (2, True)
+    assert (refused.exit_code, has_message(refused.stderr, "cli_status.repeat_needs_watch")) == (2, True)
 
 
 def test_status_without_leader_omits_facts_that_member_cannot_know(hasys: Run, cluster: FakeCluster) -> None:
@@ -173,8 +186,8 @@ def test_status_without_leader_omits_facts_that_member_cannot_know(hasys: Run, c
     cluster.view.groups[0].ClearField("failover_bound")
     cluster.view.nodes[0].guard.armed = False
     output = hasys("status").stdout
-    assert "no quorum" in output
-    assert "guard must run" not in output
+    assert has_message(output, "status_view.no_quorum_leases_expire")
+    assert not has_message(output, "status_view.guard_not_running")
     assert "0s" not in output
     parsed = json.loads(hasys("status", "-o", "json").stdout)
     assert (parsed["cluster"]["failoverBound"], parsed["groups"][0]["failoverBound"]) == ("", "")
@@ -182,6 +195,6 @@ def test_status_without_leader_omits_facts_that_member_cannot_know(hasys: Run, c
 
 def test_empty_cluster_suggests_apply_only_when_it_has_quorum(hasys: Run, cluster: FakeCluster) -> None:
     cluster.view.Clear()
-    assert "no groups are known here" in hasys("status").stdout
+    assert has_message(hasys("status").stdout, "status_view.no_groups_known")
     cluster.view.cluster.quorum = True
-    assert "no groups yet: hasys apply" in hasys("status").stdout
+    assert has_message(hasys("status").stdout, "status_view.no_groups_yet")

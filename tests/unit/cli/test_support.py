@@ -15,6 +15,7 @@ from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.support.cli.fake_cluster import FakeCluster, contract_view, web_group
 from tests.support.cli.fixtures import Run
+from tests.support.messages import has_message
 
 
 @pytest.mark.parametrize(
@@ -74,4 +75,4 @@ def test_bundle_has_available_data_lists_missing_parts_and_is_private(
     assert json.loads(contents["it/n1/inventory.json"])["users"] == ["root"]
     assert "hunter2" not in str(contents)
     again = hasys("support", str(file))
-    assert (again.exit_code, "is there already" in again.stderr) == (1, True)
+    assert (again.exit_code, has_message(again.stderr, "cli_support.file_exists")) == (1, True)

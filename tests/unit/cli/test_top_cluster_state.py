@@ -14,6 +14,7 @@ from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.support.cli.fake_cluster import web_group, web_ip
 from tests.support.cli.top_support import example_cluster, example_view, make_event, web_app
+from tests.support.messages import english, has_message, starts_with_message
 
 pytestmark = proves("A21")
 
@@ -52,13 +53,13 @@ def test_group_row_shows_failing_monitor_and_lost_redundancy() -> None:
     status.groups[0].redundant = False
     status.groups[0].reason = "n2 is lost"
     [row] = build_rows(ClusterSnapshot(status), "groups")
-    assert row.cells[-1] == "n2 is lost; web-app Failed; page Failed; not redundant"
+    assert row.cells[-1] == "n2 is lost; web-app Failed; page Failed; " + english("status_view.not_redundant")
 
 
 def test_missing_guard_is_reported_only_when_there_is_a_leader() -> None:
     status = example_view()
     status.nodes[1].guard.armed = False
-    assert build_rows(ClusterSnapshot(status), "nodes")[1].cells[-1] == "guard must run"
+    assert build_rows(ClusterSnapshot(status), "nodes")[1].cells[-1] == english("status_view.guard_not_running")
     status.cluster.leader = ""
     assert build_rows(ClusterSnapshot(status), "nodes")[1].cells[-1] == ""
 
@@ -82,27 +83,21 @@ def test_deleted_objects_and_old_events_are_dropped() -> None:
 def test_headline_shows_leader_lost_quorum_and_time_since_last_response() -> None:
     snapshot = example_snapshot()
     assert format_headline(snapshot, 1.0) == "demo  leader n1 (term 4)  quorum  3 voters  profile default"
-    assert format_headline(snapshot, 10.0).startswith("demo: no server has answered for 10 s; trying on")
+    assert starts_with_message(format_headline(snapshot, 10.0), "top.no_response", cluster="demo", seconds=10)
     status = example_view()
     status.cluster.quorum = False
-    assert (
-        format_headline(ClusterSnapshot(status), 1.0)
-        == "demo: no quorum: nothing can be changed, leases are not renewed"
-    )
+    assert format_headline(ClusterSnapshot(status), 1.0) == "demo: " + english("status_view.no_quorum_leases_expire")
     status.cluster.policy = "safe"
-    assert (
-        format_headline(ClusterSnapshot(status), 1.0)
-        == "demo: no quorum: nothing can be changed, nodes keep what they hold"
-    )
+    assert format_headline(ClusterSnapshot(status), 1.0) == "demo: " + english("status_view.no_quorum_groups_kept")
 
 
 def test_group_details_show_flow_exit_codes_output_and_reason() -> None:
     status = example_view()
     status.groups[0].phase, status.groups[0].reason = "Degraded", "web-app failed"
     page = render_details(example_snapshot().with_status(status), WEB).splitlines()
-    assert page[0] == "group web: Degraded on n1 (epoch 2)"
-    assert "why: web-app failed" in page
-    assert any(line.startswith("last move: preferred node") for line in page)
+    assert page[0] == english("top.group_state", name="web", phase="Degraded", node="n1", epoch=2)
+    assert english("top.group_reason", reason="web-app failed") in page
+    assert any(starts_with_message(line, "top.last_move", cause="preferred node") for line in page)
     assert "  VirtualIP/web-ip     Running  n1    -       -" in page
     assert "  Application/web-app  Failed   n1    web-ip  3     it ended" in page
     assert page[page.index("  Application/web-app  Failed   n1    web-ip  3     it ended") + 2] == "    | no such page"
@@ -115,7 +110,16 @@ def test_group_details_list_nodes_on_which_it_failed() -> None:
     group.status.failures["n2"].count, group.status.failures["n2"].message = 2, "web-app failed: no such file"
     group.status.failures["n2"].time.seconds = 1_800_000_000
     page = render_details(example_snapshot().with_changes(_changes(group)), WEB)
-    assert "  n2 could not run it (2x, 2027-01-15T08:00:00.000Z): web-app failed: no such file" in page
+    assert (
+        english(
+            "top.start_failure",
+            node="n2",
+            count=2,
+            time="2027-01-15T08:00:00.000Z",
+            message="web-app failed: no such file",
+        )
+        in page
+    )
 
 
 def test_partially_received_flow_is_still_shown() -> None:
@@ -131,12 +135,19 @@ def test_partially_received_flow_is_still_shown() -> None:
             Subject("nodes", "n1"),
             ["node n1: Voter, Ready", "lease valid, epoch 3; guard", "groups: web (Active)"],
         ),
-        (Subject("monitors", "web/page"), ["monitor web/page: Ok on n1", "when it fails: Failover", "says: 200"]),
+        (
+            Subject("monitors", "web/page"),
+            [
+                "monitor web/page: Ok on n1",
+                english("top.monitor_settings", check="http", action="Failover"),
+                english("top.monitor_message", message=200),
+            ],
+        ),
         (Subject("events", "e2"), ["GroupRunning (Normal) at 2027-01-15T08:00:02.000Z", "web runs on n1"]),
-        (Subject("groups", "mail"), ["group mail is gone"]),
-        (Subject("nodes", "n9"), ["node n9 is gone"]),
-        (Subject("monitors", "web/none"), ["monitor web/none is gone"]),
-        (Subject("events", "e9"), ["no longer kept"]),
+        (Subject("groups", "mail"), [english("top.group_gone", name="mail")]),
+        (Subject("nodes", "n9"), [english("top.node_gone", name="n9")]),
+        (Subject("monitors", "web/none"), [english("top.monitor_gone", name="web/none")]),
+        (Subject("events", "e9"), [english("top.event_gone")]),
     ],
 )
 def test_every_row_has_a_details_page(subject: Subject, words: list[str]) -> None:
@@ -202,8 +213,8 @@ def test_destructive_actions_warn_and_require_typed_name() -> None:
     assert isinstance(forced, ActionPrompt)
     assert isinstance(fence_confirm, ActionPrompt)
     assert (forced.confirmation_text, fence_confirm.confirmation_text) == ("web", "n2")
-    assert "conditions are skipped" in forced.warning
-    assert "two nodes serve the same address" in fence_confirm.warning
+    assert has_message(forced.warning, "top.force_warning")
+    assert has_message(fence_confirm.warning, "top.fence_confirm_warning")
 
 
 def test_node_that_is_not_ready_is_offered_last() -> None:

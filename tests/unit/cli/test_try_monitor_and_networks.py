@@ -12,6 +12,7 @@ from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 from tests.support.cli.fake_cluster import FakeCluster, web_group
 from tests.support.cli.fixtures import Run
+from tests.support.messages import english, has_message
 
 MONITOR = """\
 apiVersion: hasys/v1
@@ -35,7 +36,11 @@ def monitored_cluster(cluster: FakeCluster) -> FakeCluster:
 def test_stored_monitor_runs_on_its_usual_node_by_default(hasys: Run, monitored_cluster: FakeCluster) -> None:
     result = hasys("try", "port")
     assert result.exit_code == 0, result.output
-    assert result.stdout.splitlines()[1].split(maxsplit=2) == ["port", "n1", "all is well (12 ms)  20ms"]
+    assert result.stdout.splitlines()[1].split(maxsplit=2) == [
+        "port",
+        "n1",
+        english("cli_try.passed") + " (12 ms)  20ms",
+    ]
     assert monitored_cluster.tried_monitors == [("n1", "web", "port", None)]
     hasys("try", "monitor/port", "--node", "n2")
     assert monitored_cluster.tried_monitors[-1][0] == "n2"
@@ -87,8 +92,8 @@ def test_networks_reports_each_node_pair_per_network(hasys: Run, cluster: FakeCl
         ("n3", "w", "10.77.0.3", "Unknown"),
     ]
     assert rows[1]["since"].startswith("2023-11-14T22:13:20")
-    assert "n1 - n2  10.78.0.1 - 10.78.0.2  no heartbeat is answered" in hasys("networks").stdout
+    assert "n1 - n2  10.78.0.1 - 10.78.0.2  " + english("cli_networks.no_response") in hasys("networks").stdout
 
 
 def test_networks_reports_nothing_without_leader(hasys: Run, cluster: FakeCluster) -> None:
-    assert "no leader" in hasys("networks").stderr
+    assert has_message(hasys("networks").stderr, "cli_networks.no_leader")

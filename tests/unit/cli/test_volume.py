@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -27,6 +28,7 @@ from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.support.cli.fake_volumes import PLAN, FakeVolumeCluster, respond_ready, use_cluster
 from tests.support.cli.fixtures import Run
+from tests.support.messages import has_message, pattern
 from tests.support.store.builders import CommandLog
 
 CREATE_ARGS = ("volume", "create", "data", "-g", "db", "--mount", "/srv/db")
@@ -108,7 +110,8 @@ def test_interrupted_create_resumes_with_existing_plan(hasys: Run, monkeypatch: 
     assert hasys(*CREATE_ARGS, "--disk", "n1=/dev/sdb1", "--disk", "n2=/dev/vg0/data").exit_code == 0
     assert plans == [PLAN, PLAN]
     other = hasys(*CREATE_ARGS[:2], "data", "-g", "new", "--mount", "/srv/db", "--disk", "/dev/sdc")
-    assert "was begun as another volume: on n1 it is on /dev/sdb1" in other.stderr
+    first_conflict = pattern("volume_plan.other_disk", node="n1", path="/dev/sdb1")
+    assert has_message(other.stderr, "volume_workflow.partly_created", conflicts=re.compile(f"{first_conflict}.*"))
 
 
 def test_interrupted_create_identifies_disk_by_stable_name(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -123,17 +126,18 @@ def test_interrupted_create_identifies_disk_by_stable_name(monkeypatch: pytest.M
 @pytest.mark.parametrize(
     ("args", "message"),
     [
-        ([], "name the disks"),
-        (["--disk", "/dev/sdb", "--size", "10G"], "name the disks"),
-        (["--size", "10"], "write a size like"),
-        (["--disk", "/dev/sdb", "--disk", "/dev/sdc"], "once for both nodes"),
-        (["--disk", "/dev/sdb", "--address", "192.0.2.1"], "one for each node"),
-        (["--disk", "/dev/sdb", "--reconnect", "1h"], "between 1s and 2m"),
+        ([], pattern("cli_volume.disk_or_size")),
+        (["--disk", "/dev/sdb", "--size", "10G"], pattern("cli_volume.disk_or_size")),
+        (["--size", "10"], pattern("cli_volume.invalid_size")),
+        (["--disk", "/dev/sdb", "--disk", "/dev/sdc"], pattern("cli_volume.invalid_per_node_option")),
+        (["--disk", "/dev/sdb", "--address", "192.0.2.1"], pattern("cli_volume.address_per_node")),
+        (["--disk", "/dev/sdb", "--reconnect", "1h"], pattern("cli_volume.invalid_reconnect")),
     ],
+    ids=["neither", "disk-and-size", "size", "disk", "address", "reconnect"],
 )
 def test_invalid_options_are_refused_before_contacting_nodes(hasys: Run, args: list[str], message: str) -> None:
     result = hasys(*CREATE_ARGS, *args)
-    assert (result.exit_code, message in result.stderr) == (2, True), result.stderr
+    assert (result.exit_code, bool(re.search(message, result.stderr))) == (2, True), result.stderr
 
 
 def test_resource_file_embeds_plan_and_disables_automatic_drbd_decisions() -> None:
@@ -145,7 +149,7 @@ def test_resource_file_embeds_plan_and_disables_automatic_drbd_decisions() -> No
         assert "address ipv6 [fd00::2]:7789;" in text
         assert ("auto-promote no;" in text) is (version == 9)
     assert drbd_volume_config.from_resource_file("resource data { }") is None
-    with pytest.raises(Refused, match="somebody changed it"):
+    with pytest.raises(Refused, match=pattern("volume_plan.unreadable")):
         drbd_volume_config.from_resource_file("# plan: {}")
 
 
@@ -166,18 +170,18 @@ def test_unit_attaches_image_before_drbd_and_stops_after_hasys() -> None:
 
 def test_allocation_fails_when_no_minor_is_free() -> None:
     assert drbd_volume_config.allocate_numbers([0, 1, 3], [7788]) == (2, 7789)
-    with pytest.raises(Refused, match="no number is free"):
+    with pytest.raises(Refused, match=pattern("volume_plan.no_free_number")):
         drbd_volume_config.allocate_numbers(range(1000), [])
 
 
 def test_unsuitable_disk_or_image_is_refused_and_left_unchanged(tmp_path: Path) -> None:
     file = tmp_path / "letter"
     file.write_text("dear")
-    with pytest.raises(Refused, match="no block device"):
+    with pytest.raises(Refused, match=pattern("volume_step.not_block_device")):
         volumes_host.check_free_disk(str(file))
-    with pytest.raises(Refused, match="remove it"):
+    with pytest.raises(Refused, match=pattern("volume_step.image_exists")):
         provisioning.check_new_image(str(file), 1)
-    with pytest.raises(Refused, match="has room for"):
+    with pytest.raises(Refused, match=pattern("volume_step.no_space")):
         provisioning.check_new_image(str(tmp_path / "new"), 1 << 60)
     assert file.read_text() == "dear"
 
@@ -185,7 +189,7 @@ def test_unsuitable_disk_or_image_is_refused_and_left_unchanged(tmp_path: Path) 
 def test_status_has_one_row_per_node_and_fits_terminal(hasys: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     def respond(step: str, node: str, arguments: dict[str, Any]) -> dict[str, Any] | str:
         if node == "n2":
-            return "is not there to run it"
+            return "is not available to run the command"
         peer = {"name": "", "state": "SyncSource", "role": "Secondary", "disk": "Inconsistent"}
         return {
             "role": "Primary", "disk": "UpToDate", "size": 1 << 30, "peers": [{**peer, "behind": 1 << 22, "left": 4000}]
@@ -199,10 +203,10 @@ def test_status_has_one_row_per_node_and_fits_terminal(hasys: Run, monkeypatch: 
     volume = pb.ReplicatedVolume(metadata=pb.Metadata(name="data", group="db"))
     nodes.put(group, volume)  # type: ignore[arg-type]
     heading, first, second, *notes = hasys("volume", "status").output.splitlines()
-    assert heading.split() == ["VOLUME", "NODE", "ROLE", "DISK", "CONNECTION", "DIFFERS", "LEFT"]
+    assert re.split(" {2,}", heading) == ["VOLUME", "NODE", "ROLE", "DISK", "CONNECTION", "OUT OF SYNC", "TIME LEFT"]
     assert first.split() == ["data", "n1", "Primary", "UpToDate", "SyncSource", "4GiB", "1h6m"]
     assert second.split()[:3] == ["data", "n2", "-"]
-    assert notes == ["data on n2: is not there to run it"]
+    assert notes == ["data on n2: is not available to run the command"]
     assert max(map(len, (heading, first, second))) <= 80
     (listed_volume,) = json.loads(hasys("volume", "status", "data", "-o", "json").output)
     assert listed_volume["nodes"][0]["outOfSync"] == 1 << 32
@@ -233,7 +237,7 @@ def test_interrupted_copy_restarts_but_volume_in_use_is_not_overwritten(tmp_path
 
 
 def test_directory_that_is_a_mount_point_is_refused() -> None:
-    with pytest.raises(Refused, match=r"/proc is a disk of its own \(proc\)"):
+    with pytest.raises(Refused, match=pattern("volume_step.directory_is_mount", path="/proc", source="proc")):
         data_import.disk_usage("/proc")
 
 
@@ -241,7 +245,7 @@ def test_interrupted_copy_is_not_cleared_when_files_exist_only_on_volume(tmp_pat
     """The user has finished the copy with mv, which leaves the hidden marker behind."""
     (tmp_path / data_import.COPY_MARKER).touch()
     (tmp_path / "rows").write_text("the only copy")
-    with pytest.raises(Refused, match="rows is on the volume but not in"):
+    with pytest.raises(Refused, match=pattern("volume_step.unexpected_file", name="rows")):
         data_import.copy_unless_used(tmp_path, str(tmp_path / "emptied"))
     assert (tmp_path / "rows").exists()
 
@@ -264,7 +268,7 @@ def test_volume_is_formatted_only_when_empty_or_formatting_was_interrupted(
     monkeypatch.setattr(volumes_host, "DRBD_CONFIG_DIR", tmp_path)
     monkeypatch.setattr(volumes_host, "detect_contents", lambda _: detected[0])
     monkeypatch.setattr(volumes_host, "run", mkfs)
-    with pytest.raises(Refused, match=f"contains {contents}"):
+    with pytest.raises(Refused, match=pattern("volume_step.unexpected_contents", contents=contents)):
         provisioning.initialize_first_replica(PLAN)
     assert formats == []
     detected[0] = ""

@@ -21,6 +21,7 @@ from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.support.cli.fake_volumes import PLAN, FakeVolumeCluster, use_cluster
 from tests.support.cli.fixtures import Run
+from tests.support.messages import english, has_message, pattern
 
 Responses = dict[str, Any]
 
@@ -65,7 +66,7 @@ def test_split_brain_is_reported_with_command_to_resolve_it(
     make_cluster(connect_n1={"why": "split brain"}, connect_n2={"why": ""}, state=replica_state())
     result = hasys("volume", "connect", "data")
     assert result.exit_code == 1
-    assert result.stderr.endswith("Whose changes are set aside? hasys volume resolve data --victim n1|n2\n")
+    assert result.stderr.endswith(english("volume_workflow.split_brain", volume="data", names="n1|n2") + "\n")
 
 
 @proves("D1")
@@ -84,15 +85,25 @@ def test_victims_data_is_backed_up_before_it_is_discarded(
     result = hasys("volume", "resolve", "data", "--victim", "n1")
     assert result.exit_code == 0, result.output
     assert executed_steps(fake)[:5] == ["let_go n1", "set_aside n1", "set_aside n1", "quarantine n1", "discard n1"]
-    assert "quarantine entry q1" in result.output
-    assert "what n1 had is in /var/lib/hasys/set-aside/data-1.img on n1" in result.output
+    assert has_message(result.output, "volume_workflow.image_quarantined", entry="q1")
+    assert has_message(
+        result.output, "volume_workflow.victim_backed_up", victim="n1", image="/var/lib/hasys/set-aside/data-1.img"
+    )
 
 
 @pytest.mark.parametrize(
     ("responses", "message", "expected_steps"),
     [
-        ({"state": replica_state(connection="Connected")}, "has no split brain", []),
-        ({"state": replica_state(connection="WFConnection")}, "has no split brain", []),
+        (
+            {"state": replica_state(connection="Connected")},
+            english("volume_workflow.no_split_brain", volume="data"),
+            [],
+        ),
+        (
+            {"state": replica_state(connection="WFConnection")},
+            english("volume_workflow.no_split_brain", volume="data"),
+            [],
+        ),
         ({"state_n1": replica_state(), "state_n2": "is not there"}, "n2: is not there", []),
         ({"state": replica_state(), "set_aside": "no room"}, "n1: no room", ["let_go n1", "set_aside n1"]),
         (
@@ -102,7 +113,7 @@ def test_victims_data_is_backed_up_before_it_is_discarded(
                 "let_go": "held open",
                 "connect": {"why": ""},
             },
-            "hasys failover db --force --accept-loss --to n2, then the same again",
+            english("volume_workflow.victim_is_active", group="db", victim="n1", survivor="n2"),
             ["let_go n1", "connect n2"],
         ),
     ],
@@ -123,7 +134,13 @@ def test_nothing_is_discarded_when_a_precondition_fails(
 
 def test_victim_must_be_a_node_of_the_group(hasys: Run, make_cluster: Callable[..., FakeVolumeCluster]) -> None:
     fake = make_cluster(state=replica_state())
-    assert "w is no node of db: use n1, n2" in hasys("volume", "resolve", "data", "--victim", "w").stderr
+    assert has_message(
+        hasys("volume", "resolve", "data", "--victim", "w").stderr,
+        "volume_workflow.unknown_victim",
+        node="w",
+        group="db",
+        names="n1, n2",
+    )
     assert fake.steps == []
 
 
@@ -137,8 +154,11 @@ def test_verify_fails_on_differing_blocks_and_repair_copies_from_active(
         renew=replica_state(),
     )
     result = hasys("volume", "verify", "data")
-    assert (result.exit_code, "data: 4KiB differ" in result.stderr) == (1, True)
-    assert "were taken from n2" in hasys("volume", "verify", "data", "--repair").stdout
+    assert (
+        result.exit_code,
+        has_message(result.stderr, "volume_workflow.replicas_differ", volume="data", amount="4KiB"),
+    ) == (1, True)
+    assert has_message(hasys("volume", "verify", "data", "--repair").stdout, "volume_workflow.repaired", node="n2")
 
 
 def test_free_space_is_checked_on_both_nodes_before_either_grows(
@@ -150,7 +170,8 @@ def test_free_space_is_checked_on_both_nodes_before_either_grows(
     assert "n2: the volume group" in result.stderr
     assert {step.split()[0] for step in executed_steps(fake)} == {"may_extend"}
     fake = make_cluster(**connected, grow={"before": 1 << 30, "after": 1 << 31})
-    assert hasys("volume", "grow", "data", "--size", "2G").stdout == "data has 2GiB now, 1GiB before\n"
+    grown = english("volume_workflow.grown", volume="data", old_size="1GiB", size="2GiB")
+    assert hasys("volume", "grow", "data", "--size", "2G").stdout == f"{grown}\n"
     assert executed_steps(fake)[-1] == "grow n1"
 
 
@@ -162,7 +183,7 @@ def test_remove_keeps_data_unless_volume_name_is_repeated(
     fake.ends_watch = True
     result = hasys("volume", "remove", "data")
     assert fake.deleted == [Ref("ReplicatedVolume", "db", "data")]
-    assert "n1: its data stay on /dev/sdb1" in result.stdout, result.output
+    assert has_message(result.stdout, "volume_workflow.data_kept", node="n1", path="/dev/sdb1"), result.output
 
 
 VOLUME_BYTES = (3 << 20) + 8192
@@ -190,7 +211,7 @@ def test_backup_image_is_byte_identical_and_resumable(
     assert Path(image).read_bytes() == backing_disk.read_bytes()[:VOLUME_BYTES]
     assert list(backup_dir.iterdir()) == [Path(image)]
     monkeypatch.setattr(volumes_host, "read_status", lambda *_: Volume("Primary", "UpToDate", 4, ()))
-    with pytest.raises(Refused, match="in use"):
+    with pytest.raises(Refused, match=pattern("volume_step.backup_while_active")):
         volumes_repair.back_up_replica("data", "/dev/drbd0", str(backup_dir), 0, 60.0)
 
 
@@ -200,10 +221,10 @@ def test_concurrent_backup_neither_uses_nor_damages_partial_image(tmp_path: Path
     part.write_bytes(b"half of it")
     with part.open() as first:
         fcntl.flock(first, fcntl.LOCK_EX)
-        with pytest.raises(Refused, match="set aside already"):
+        with pytest.raises(Refused, match=pattern("volume_step.backup_in_progress")):
             volumes_repair.back_up_replica("data", "/dev/drbd0", str(tmp_path), 0, 60.0)
     assert part.read_bytes() == b"half of it"
-    with pytest.raises(Refused, match="begun anew"):
+    with pytest.raises(Refused, match=pattern("volume_step.backup_restarted")):
         volumes_repair.back_up_replica("data", "/dev/drbd0", str(tmp_path), 1 << 20, 60.0)
     image = volumes_repair.back_up_replica("data", "/dev/drbd0", str(tmp_path), 0, 60.0)[2]
     assert Path(image).read_bytes() == backing_disk.read_bytes()[:VOLUME_BYTES]
@@ -213,9 +234,9 @@ def test_volume_cannot_shrink_or_outgrow_free_space(tmp_path: Path) -> None:
     image = tmp_path / "data.img"
     image.write_bytes(bytes(4096))
     side = PLAN.sides[0].__class__("n1", "alpha", "192.0.2.1", "/dev/loop1003", str(image))
-    with pytest.raises(Refused, match="cannot shrink"):
+    with pytest.raises(Refused, match=pattern("volume_step.cannot_shrink")):
         resize_remove.check_can_extend(side, 1024)
-    with pytest.raises(Refused, match="has room for"):
+    with pytest.raises(Refused, match=pattern("volume_step.no_space")):
         resize_remove.check_can_extend(side, 1 << 60)
 
 

@@ -12,6 +12,7 @@ from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.support.cli.fake_cluster import FakeCluster, contract_view
 from tests.support.cli.fixtures import Run
+from tests.support.messages import english, starts_with_message
 
 
 def move_forecast() -> api.WhatIfResponse:
@@ -31,9 +32,9 @@ def test_what_if_simulates_loss_of_each_node(hasys: Run, cluster: FakeCluster) -
     assert result.exit_code == 0, result.output
     assert result.stdout.splitlines() == [
         "LOST  GROUP  NOW  THEN  EXPECTED  AT MOST  REASON",
-        "n1    web    n1   n2    900ms     1.4s     n3: gate replica: 87 is less than 95;"
-        " not redundant then: n1: Lost, no keep-alive",
-        "w     -      -    -     -         -        nothing would change",
+        "n1    web    n1   n2    900ms     1.4s     n3: gate replica: 87 is less than 95; "
+        + english("cli_what_if.not_redundant", cause="n1: Lost, no keep-alive"),
+        "w     -      -    -     -         -        " + english("cli_what_if.no_change"),
     ]
 
 
@@ -64,7 +65,7 @@ def test_dry_run_creates_no_operation_and_needs_no_confirmation(hasys: Run, clus
     cluster.forecasts[""] = move_forecast()
     result = hasys(*command.split(), "--dry-run")
     assert result.exit_code == 0, result.output
-    assert result.stdout.startswith("dry run, nothing was changed: ")
+    assert starts_with_message(result.stdout, "cli_operation.dry_run")
     assert "web    n1   n2" in result.stdout
     assert (len(cluster.what_if_requests), cluster.operations) == (1, [])
 
@@ -80,7 +81,12 @@ def test_dry_run_of_refused_operation_exits_with_1_and_reason(hasys: Run, cluste
     cluster.forecasts[""] = api.WhatIfResponse(refused=True, message="web is already on n1")
     result = hasys("switchover", "web", "--to", "n1", "--dry-run")
     assert result.exit_code == 1
-    assert result.stderr == "hasys: switchover of web to n1 is refused: web is already on n1\n"
+    assert (
+        result.stderr
+        == "hasys: "
+        + english("cli_operation.refused", operation="switchover of web to n1", reason="web is already on n1")
+        + "\n"
+    )
     assert cluster.what_if_requests[0].operation == pb.OperationSpec(
         type=pb.OperationSpec.Switchover, group="web", node="n1"
     )
@@ -90,4 +96,7 @@ def test_dry_run_without_quorum_never_starts_override(hasys: Run, cluster: FakeC
     cluster.connect_error = NoMajority("no majority: n2 is alone")
     result = hasys("failover", "web", "--force", "--to", "n2", "--yes", "--dry-run")
     assert result.exit_code == 1
-    assert result.stderr.startswith("hasys: no majority: failover of web to n2 needs one")
+    assert result.stderr.startswith(
+        "hasys: "
+        + english("cli_operation.no_majority", en_phrase="no majority: ", operation="failover of web to n2", error="")
+    )
