@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -21,6 +22,7 @@ from hasys.lab.shell import until
 from hasys.node.supervisor import PROCESS_ENDED
 from tests.support.lab.etcd_cluster import EtcdCluster, EtcdLab
 from tests.support.lab.instrumented import Cluster, Lab
+from tests.support.messages import pattern
 
 VIP, VIP6, PORT = "10.77.0.100", "fd77::100", 8080
 GROUP = "web"
@@ -133,14 +135,22 @@ class Scenario:
         events = json.loads(self.env.cluster.hasys("events", "--limit", "300", "-o", "json"))
         return [e for e in events if datetime.fromisoformat(e["time"]) >= self.began]
 
-    def wait_for_event(self, reason: str, *fragments: str, timeout: float = 10.0) -> str:
-        """Wait for an event with this reason whose message contains all ``fragments``, and return the message."""
+    def wait_for_event(
+        self, reason: str, *fragments: str | re.Pattern[str], timeout: float = 10.0, **arguments: object
+    ) -> str:
+        """Wait for an event with this reason whose message contains all ``fragments``, and return the message.
+
+        ``arguments`` pin placeholders of the event's template, as for :func:`tests.support.messages.pattern`.
+        """
+        expected = [re.escape(part) if isinstance(part, str) else part.pattern for part in fragments]
+        if arguments:
+            expected.append(pattern(f"event.{reason}", **arguments))
 
         def message() -> str:
             texts = [e["message"] for e in self.events() if e["reason"] == reason]
-            return next((text for text in texts if all(fragment in text for fragment in fragments)), "")
+            return next((text for text in texts if all(re.search(part, text) for part in expected)), "")
 
-        return until(message, timeout, f"an event {reason} that says {', '.join(fragments)}", every=0.2)
+        return until(message, timeout, f"an event {reason} that matches {', '.join(expected)}", every=0.2)
 
     def move_events(self, *groups: str) -> list[str]:
         """Return the messages of the events that indicate a new epoch for these groups, by default for ``web``."""
