@@ -1,19 +1,19 @@
 ---
 # ansible-playbook -i inventory.yaml hasys.cluster.upgrade -e hasys_package=hasys_0.2.0_amd64.deb
-- name: Another version, one node after the other
+- name: Upgrade hasys one node at a time
   hosts: "{{ hasys_group | default('hasys') }}"
   become: true
   gather_facts: false
   serial: 1
   any_errors_fatal: true
   tasks:
-    - name: The cluster could lose this machine
+    - name: Wait until the cluster can tolerate the loss of this host
       hasys.cluster.status_info:
         wait: true
         timeout: "{{ hasys_patience | default(300) }}"
         context: "/etc/hasys/{{ hasys_cluster }}/client"
 
-    - name: Install the package, which replaces what runs
+    - name: Install the package, which restarts the hasys processes
       ansible.builtin.include_role:
         name: hasys.cluster.member
         tasks_from: package
@@ -21,10 +21,10 @@
         hasys_package_state: latest
       when: hasys_package | default('') | length > 0
 
-    - name: What runs is what is installed
+    - name: Run the installed version
       hasys.cluster.renew:
 
-    - name: All is well before the next one
+    - name: Wait until the cluster is healthy again
       hasys.cluster.status_info:
         wait: true
         timeout: "{{ hasys_patience | default(300) }}"

@@ -47,7 +47,8 @@ def _build_member(host: Mapping[str, Any]) -> dict[str, Any]:
             ipaddress.ip_address(address)
         except ValueError:
             raise AnsibleFilterError(
-                f"{name}: {address} is no IP address, and DNS may fail: set hasys_addresses, one for each network"
+                f"{name}: {address} is not an IP address, and hasys does not rely on DNS; "
+                "set hasys_addresses to one IP address for each network"
             ) from None
     return {
         "name": host.get("hasys_name") or name.partition(".")[0],

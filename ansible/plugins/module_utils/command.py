@@ -21,7 +21,7 @@ class Hasys:
         self.path: str | None = module.get_bin_path("hasys")
         """None if hasys is not installed. Only check mode allows that, because it skips the installation."""
         if self.path is None and not module.check_mode:
-            module.fail_json(msg="hasys is not installed here: the role hasys.cluster.member installs it")
+            module.fail_json(msg="hasys is not installed on this host; install it with the role hasys.cluster.member")
 
     @property
     def is_cluster_missing(self) -> bool:

@@ -86,7 +86,9 @@ def main() -> None:
     )
     hasys, params = Hasys(module), module.params
     if hasys.is_cluster_missing:
-        module.exit_json(changed=True, objects=[], msg="the cluster is not there yet: all of it would be new")
+        module.exit_json(
+            changed=True, objects=[], msg="the cluster does not exist yet, so all objects would be created"
+        )
     text = _format_manifests(params["manifest"])
     if params["state"] == "present":
         args = ["apply", *(["--prune"] if params["prune"] else []), *(["--wait"] if params["wait"] else [])]

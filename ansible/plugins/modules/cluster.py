@@ -135,18 +135,21 @@ def _list_members(module: AnsibleModule, hasys: Hasys) -> list[dict[str, Any]] |
         "--context", _get_cluster_dir(module) + "/client", "member", "list", "-o", "json"
     )
     if status:
-        module.warn(f"nobody can say who belongs to {module.params['name']}: {error}")
+        module.warn(f"cannot list the members of {module.params['name']}: {error}")
         return None
     existing: list[dict[str, Any]] = json.loads(output)["members"]
     desired_addresses = {member["name"]: member["addresses"] for member in module.params["members"]}
     for current in existing:
         address = ",".join(desired_addresses.get(current["name"], []))
         if not address:
-            module.warn(f"{current['name']} is a member and was not named: 'hasys leave' there takes it out")
+            module.warn(
+                f"{current['name']} is a member but is not listed; to remove it, run 'hasys leave' on that host"
+            )
         elif desired_addresses[current["name"]] != current["addresses"]:
             module.warn(
-                f"{current['name']} has other addresses in the cluster ({','.join(current['addresses'])}): "
-                f"'hasys member add {current['name']} --role {current['role']} --address {address}' changes them"
+                f"{current['name']} has different addresses in the cluster ({','.join(current['addresses'])}); "
+                "to change them, run "
+                f"'hasys member add {current['name']} --role {current['role']} --address {address}'"
             )
     return existing
 

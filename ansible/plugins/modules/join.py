@@ -60,7 +60,7 @@ def main() -> None:
     elif token:
         output = hasys.run("join", stdin=f"{token}\n")  # On stdin, the token stays out of the process list.
     else:
-        module.fail_json(msg=f"this machine is no member of {cluster}: give the token of hasys.cluster.invite")
+        module.fail_json(msg=f"this host is not a member of {cluster}; pass a token from hasys.cluster.invite")
     module.exit_json(changed=True, said=output)
 
 

@@ -85,7 +85,7 @@ def main() -> None:
         if not reason:
             module.exit_json(changed=False, status=status)
         if time.monotonic() >= deadline:
-            module.fail_json(msg=f"after {params['timeout']} s: {reason}", status=status)
+            module.fail_json(msg=f"timed out after {params['timeout']} s: {reason}", status=status)
         time.sleep(_POLL_SECONDS)
 
 
@@ -97,7 +97,7 @@ def find_obstacles(status: dict[str, Any], groups: list[str] | None) -> list[str
     by_name = {group["name"]: group for group in status["groups"]}
     if groups is None:
         groups = [name for name, group in by_name.items() if not group.get("stopped") and len(group["nodes"]) > 1]
-    problems += [f"{name} is no group" for name in groups if name not in by_name]
+    problems += [f"group {name} does not exist" for name in groups if name not in by_name]
     not_redundant = [by_name[name] for name in groups if name in by_name and not by_name[name]["redundant"]]
     return problems + [
         f"{group['name']} is not redundant: {group['alone'] or group['reason'] or group['phase']}"

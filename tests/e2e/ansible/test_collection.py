@@ -118,7 +118,7 @@ def test_reinstalled_first_host_does_not_create_a_second_cluster(
     control_node.hosts["n3"] = host_vars(machines["n3"])
     result = control_node.run_playbook("site.yaml", "-e", "hasys_first=n3", "--limit", "n3", check=False)
     del control_node.hosts["n3"]
-    assert (result.status, "n1 is a member of shop, and the first host, n3, is not" in result.output) == (2, True)
+    assert (result.status, "n1 is a member of shop, but the first host, n3, is not" in result.output) == (2, True)
     assert machines["n3"].run("ls", "-A", "/etc/hasys") == ""
 
 
