@@ -15,8 +15,8 @@ from rich.text import Text
 COLUMNS = 136
 """The width of the terminal. Longer lines are wrapped."""
 HIGHLIGHTS = (
-    (re.compile(r"pulling the plug.*"), "bold red"),
-    (re.compile(r"took over;.*|switchover:.*|never did two.*"), "bold green"),
+    (re.compile(r"powering off.*"), "bold red"),
+    (re.compile(r"took over;.*|switchover:.*|no two machines.*"), "bold green"),
     (re.compile(r"^ *\d+\.\d s"), "dim"),
 )
 
