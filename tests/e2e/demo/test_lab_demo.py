@@ -85,10 +85,10 @@ def test_demo_shows_failover_and_succeeds_in_time() -> None:
     result = run_demo()
     assert result.status == 0, result.output
     assert result.duration < MAX_DURATION_SECONDS
-    assert re.search(r"lost its power, n\d took over; the client missed the address for", result.output)
+    assert re.search(r"lost power, n\d took over; outage seen by the client: the address", result.output)
     assert re.findall(r"https?://([^:/\s]+)", result.output) == ["127.0.0.1"], "a lab address may be another machine"
     assert result.page in ("n1\n", "n2\n")
-    assert "never did two machines hold the address" in result.output
+    assert "no two machines ever held the address at the same time" in result.output
     assert labs_left_by(result.pid) == []
 
 

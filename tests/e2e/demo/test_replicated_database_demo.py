@@ -18,5 +18,5 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(240), proves("J4")]
 def test_data_demo_loses_no_acknowledged_row_when_primary_loses_power():
     result = subprocess.run([*hasys_command(), "demo", "--data"], capture_output=True, text=True, check=False)
     assert result.returncode == 0, result.stdout + result.stderr
-    assert re.search(r"n1 lost its power, n2 took over", result.stdout)
-    assert re.search(r"(\d{3,}) rows were confirmed, and all of them are there", result.stdout)
+    assert re.search(r"n1 lost power, n2 took over", result.stdout)
+    assert re.search(r"(\d{3,}) rows were acknowledged, and none is missing", result.stdout)

@@ -5,6 +5,7 @@ The fixture ``scenario`` asserts that two nodes never serve at the same time.
 
 from __future__ import annotations
 
+import re
 import time
 
 import pytest
@@ -22,6 +23,7 @@ from tests.support.lab.environment import (
     Scenario,
     pause,
 )
+from tests.support.messages import english, pattern
 
 pytestmark = [pytest.mark.lab, proves("S1a")]
 
@@ -47,7 +49,10 @@ def test_power_loss_of_active_fails_over_to_standby(scenario: Scenario) -> None:
     scenario.env.lab.power_off(scenario.active)
     assert_failed_over(scenario, fault_time)
     scenario.wait_for_event(
-        "FailoverStarted", f"from {scenario.active} to {scenario.standby}", f"{scenario.active} is lost: no keep-alive"
+        "FailoverStarted",
+        english("placement.node_lost", node=scenario.active, reason=english("node_condition.no_keep_alive")),
+        previous=scenario.active,
+        node=scenario.standby,
     )
 
 
@@ -151,9 +156,7 @@ def test_unplugged_heartbeat_network_causes_no_failover(scenario: Scenario) -> N
     )
     assert [n["message"] for n in status["nodes"]] == [f"not reached at {n['cut'][0]}" for n in status["nodes"]]
     for name in scenario.env.cluster.members:
-        scenario.wait_for_event(
-            "NetworkLost", f"{name} is not reached at {scenario.env.machine(name).address(1)} any more"
-        )
+        scenario.wait_for_event("NetworkLost", node=name, address=scenario.env.machine(name).address(1))
     scenario.assert_unmoved(fault_time)
 
 
@@ -209,7 +212,10 @@ def test_switchover_is_rolled_back_when_target_never_receives_assignment(scenari
         "nft", "-f", "-", feed=DROP_LARGE_PACKETS_RULES.format(leader=f"{leader.address(0)}, {leader.address(1)}")
     )
     try:
-        with pytest.raises(CommandFailed, match=f"to {scenario.active} instead: {scenario.standby} does not begin it"):
+        not_begun = re.compile(pattern("placement.start_not_begun", node=scenario.standby))
+        with pytest.raises(
+            CommandFailed, match=pattern("placement.moved_elsewhere", node=scenario.active, reason=not_begun)
+        ):
             scenario.env.cluster.hasys("switchover", GROUP, "--to", scenario.standby)
         scenario.env.wait_holder(scenario.active)
     finally:

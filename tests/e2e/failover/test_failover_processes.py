@@ -28,6 +28,7 @@ from tests.support.lab.environment import (
     Scenario,
     pause,
 )
+from tests.support.messages import english
 
 pytestmark = [pytest.mark.lab, proves("S1a")]
 
@@ -103,7 +104,10 @@ def test_frozen_node_is_blocked_by_its_kernel_and_replaced(scenario: Scenario) -
     assert scenario.env.cluster.wait_redundant(GROUP) == scenario.standby
     scenario.env.assert_stayed(scenario.standby, thawed_at)
     scenario.wait_for_event(
-        "FailoverStarted", f"from {scenario.active} to {scenario.standby}", f"{scenario.active} is lost: no keep-alive"
+        "FailoverStarted",
+        english("placement.node_lost", node=scenario.active, reason=english("node_condition.no_keep_alive")),
+        previous=scenario.active,
+        node=scenario.standby,
     )
 
 
@@ -151,7 +155,7 @@ def test_restarted_guard_fences_processes_of_isolated_node(scenario: Scenario) -
     until(lambda: not web_server_pids(scenario), 5, "the web server to be fenced")
     scenario.env.wait_holder(scenario.standby)
     scenario.env.assert_outage_at_most(fault_time, MAX_OUTAGE_SECONDS)
-    scenario.wait_for_event("FailoverStarted", f"from {scenario.active} to {scenario.standby}")
+    scenario.wait_for_event("FailoverStarted", previous=scenario.active, node=scenario.standby)
 
 
 @pytest.mark.deep
@@ -207,7 +211,9 @@ def test_manually_deleted_address_is_restored(scenario: Scenario) -> None:
     scenario.env.probe.wait_answer(5, since=time.monotonic())
     scenario.env.assert_outage_at_most(fault_time, 1.0)
     assert scenario.env.watch.last_answer(VIP, scenario.standby, fault_time) is None
-    scenario.wait_for_event("DriftRepaired", scenario.active, f"{VIP} was missing on eth0")
+    scenario.wait_for_event(
+        "DriftRepaired", scenario.active, english("virtual_ip.address_was_missing", address=VIP, interface="eth0")
+    )
 
 
 @proves("row-15")
@@ -216,7 +222,7 @@ def test_address_added_manually_on_standby_is_blocked_and_removed(scenario: Scen
     machine = scenario.env.machine(scenario.standby)
     machine.run("ip", "addr", "add", f"{VIP}/24", "dev", "eth0")
     until(lambda: VIP not in machine.run("ip", "addr", "show", "eth0"), 5, "the address to be removed")
-    scenario.wait_for_event("ForeignAddressRemoved", f"removed from {scenario.standby}", VIP)
+    scenario.wait_for_event("ForeignAddressRemoved", VIP, node=scenario.standby)
     scenario.assert_unmoved(fault_time)
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterator, Mapping
 from typing import Any
 
@@ -13,6 +14,7 @@ from hasys.lab.machine import Machine
 from hasys.lab.shell import until
 from tests.proofs import proves
 from tests.support.lab.instrumented import Cluster, Lab
+from tests.support.messages import english, has_message, pattern
 
 pytestmark = pytest.mark.lab
 
@@ -47,8 +49,11 @@ class MonitorHarness:
             f"spec: {json.dumps({**FAST_CHECKS, **spec})}\n"
         )
 
-    def wait_state(self, name: str, state: str, text: str = "", node: str = "") -> dict[str, Any]:
-        """Wait until the status shows the monitor in this state, with ``text`` in its message, and return its entry."""
+    def wait_state(self, name: str, state: str, message: str = "", node: str = "") -> dict[str, Any]:
+        """Wait until the status shows the monitor in this state, and return its entry.
+
+        ``message`` is a regular expression that the monitor's message must contain.
+        """
 
         if self._pending:
             self.cluster.apply("".join(self._pending.values()))
@@ -61,12 +66,12 @@ class MonitorHarness:
                     monitor["name"] == name
                     and monitor["state"] == state
                     and node in ("", monitor["node"])
-                    and text in monitor["message"]
+                    and re.search(message, monitor["message"])
                 ):
                     return monitor
             return None
 
-        status = self.cluster.wait(find_monitor, 10, f"monitor {name} to be {state} {text}")
+        status = self.cluster.wait(find_monitor, 10, f"monitor {name} to be {state} {message}")
         match: dict[str, Any] = find_monitor(status)
         return match
 
@@ -122,7 +127,9 @@ def test_a4_and_c1_missing_process_is_restarted_and_each_attempt_is_an_event(har
     active.kill("4711")
     until(lambda: active.processes("4711"), 5, "the helper to be started again")
     harness.wait_state("helper", "Ok")
-    assert any("restart 1 of 3: sh ended well" in line for line in harness.events("helper"))
+    attempt = english("check.restart_attempt", restarts=1, retries=3)
+    outcome = english("agent.restart_command_succeeded", command="sh")
+    assert any(f"{attempt}: {outcome}" in line for line in harness.events("helper"))
     harness.cluster.hasys("switchover", GROUP)
     until(lambda: not active.processes("4711"), 5, "what the command started to be stopped with the group")
 
@@ -137,7 +144,8 @@ def test_c2_too_many_processes_restart_resource_in_place(harness: MonitorHarness
     )  # fmt: skip
     harness.wait_state("servers", "Ok")
     active.spawn("tail", "-f", "/dev/null", "http.server")
-    harness.wait_state("servers", "Restarting", "more than 1 processes")
+    bound = english("check.above_maximum", limit=1, unit="")
+    harness.wait_state("servers", "Restarting", pattern("check.process_count", bound=bound))
     active.kill_all("tail", "http.server")
     harness.wait_state("servers", "Ok")
     until(lambda: active.processes("http.server") not in ([before], []), 5, "the web server to be another one")
@@ -151,7 +159,7 @@ def test_c3_down_interface_is_reported_only_on_affected_node(harness: MonitorHar
     harness.wait_state("nets", "Ok", node="n2")
     harness.machine("n2").run("ip", "link", "set", "eth1", "down")
     try:
-        harness.wait_state("nets", "Failed", "interface eth1 is down", node="n2")
+        harness.wait_state("nets", "Failed", pattern("check.interface_down", name="eth1"), node="n2")
         assert harness.wait_state("nets", "Ok", node="n1")
         assert harness.wait_state("any-net", "Ok", node="n2")
     finally:
@@ -178,13 +186,16 @@ def test_a6_and_c5_lost_mount_causes_failover(harness: MonitorHarness) -> None:
     harness.wait_state("data", "Ok")
     harness.wait_state("space", "Ok")
     harness.machine("n1").run("sh", "-c", "head -c 1000000 /dev/zero > /run/data/fill")
-    harness.wait_state("space", "Failed", "at or over 90 % full")
+    harness.wait_state("space", "Failed", pattern("check.file_system_full", limit=90))
     harness.machine("n1").run("umount", "/run/data")
     harness.cluster.wait_running(GROUP, active="n2")
     harness.machine("n2").run("mount", "-o", "remount,ro", "/run/data")
     # The group has already failed on n1, so it stays on n2 and reports the problem.
     status = harness.cluster.wait(lambda s: group_of(s, GROUP)["phase"] == "Degraded", 10, "the group to be degraded")
-    assert "monitor data: /run/data is read-only; no other node is better" in group_of(status, GROUP)["reason"]
+    cause = english(
+        "placement.monitor_failed", monitor="data", message=english("check.mount_read_only", path="/run/data")
+    )
+    assert has_message(group_of(status, GROUP)["reason"], "placement.no_better_node", cause=cause)
     assert group_of(status, GROUP)["active"] == "n2"
 
 
@@ -206,7 +217,7 @@ def test_a8_lost_gateway_causes_failover_only_when_standby_can_reach_it(harness:
         "gateway", ping={"addresses": ["192.0.2.1"]}, on="All", action="Failover", timeout="2s", failures=2
     )
     for node in harness.cluster.nodes:
-        harness.wait_state("gateway", "Failed", "192.0.2.1 does not answer", node=node)
+        harness.wait_state("gateway", "Failed", pattern("check.no_response", target="192.0.2.1"), node=node)
     status = harness.cluster.wait(lambda s: group_of(s, GROUP)["phase"] == "Degraded", 10, "the group to be degraded")
     assert group_of(status, GROUP)["active"] == "n1"
     assert not group_of(status, GROUP)["redundant"]
@@ -225,7 +236,7 @@ def test_a9_failing_script_causes_failover_and_hanging_script_counts_as_failed(h
     harness.add_monitor("hangs", script={"command": ["sleep", "600"]}, timeout="300ms")
     harness.add_monitor("condition", script={"command": ["test", "!", "-e", "/run/no-service"]}, action="Failover")
     harness.wait_state("condition", "Ok")
-    harness.wait_state("hangs", "Failed", "no answer within 0.3 s")
+    harness.wait_state("hangs", "Failed", pattern("check.timeout", seconds="0.3"))
     harness.machine("n1").run("touch", "/run/no-service")
     try:
         harness.cluster.wait_running(GROUP, active="n2")
@@ -239,7 +250,8 @@ def test_a9_stop_action_stops_group_with_reason_until_resumed(harness: MonitorHa
     harness.wait_state("halt", "Ok")
     harness.machine("n1").run("touch", "/run/halt")
     status = harness.cluster.wait(lambda s: group_of(s, GROUP)["phase"] == "Stopped", 10, "the group to be stopped")
-    assert "monitor halt: test: exit status 1" in group_of(status, GROUP)["reason"]
+    failure = "test: " + english("check.exit_status", status=1)
+    assert has_message(group_of(status, GROUP)["reason"], "placement.monitor_failed", monitor="halt", message=failure)
     harness.machine("n1").run("rm", "/run/halt")
     harness.cluster.hasys("resume", GROUP)
     harness.cluster.wait_running(GROUP)
@@ -250,7 +262,8 @@ def test_c7_c8_live_metrics_and_host_facts_are_shown_but_not_stored(harness: Mon
     harness.add_monitor("traffic", traffic={"interface": "eth0", "minimum": 1})
     harness.add_monitor("silent", traffic={"interface": "eth0", "maximum": 1})
     harness.wait_state("traffic", "Ok")
-    harness.wait_state("silent", "Failed", "more than 1 B/s through eth0")
+    bound = english("check.above_maximum", limit=1, unit=" B/s")
+    harness.wait_state("silent", "Failed", pattern("check.traffic", bound=bound, name="eth0"))
 
     def has_all_metrics(status: Mapping[str, Any]) -> Any:
         node_metrics = [node.get("figures") for node in status["nodes"] if node["role"] == "Voter"]
@@ -277,11 +290,13 @@ def test_c9_tcp_http_and_group_checks(harness: MonitorHarness) -> None:
     harness.add_monitor("other-phase", group={"name": GROUP, "phases": ["Failed"]})
     for name in ("port", "page", "self"):
         harness.wait_state(name, "Ok")
-    harness.wait_state("closed", "Failed", "takes no connection")
-    harness.wait_state("missing", "Failed", "status 404")
-    harness.wait_state("other-phase", "Failed", "group web is Running")
+    harness.wait_state("closed", "Failed", pattern("check.connection_failed"))
+    harness.wait_state("missing", "Failed", pattern("check.http_status", status=404))
+    harness.wait_state("other-phase", "Failed", pattern("check.group_phase", name=GROUP, phase="Running"))
     assert "missing" in harness.cluster.hasys("get", "monitors", "-g", GROUP)
-    assert "status 404" in harness.cluster.hasys("describe", "monitor", "missing", "-g", GROUP)
+    assert has_message(
+        harness.cluster.hasys("describe", "monitor", "missing", "-g", GROUP), "check.http_status", status=404
+    )
 
 
 @proves("C11")
@@ -292,7 +307,7 @@ def test_c11_hasys_monitors_its_own_processes(harness: MonitorHarness) -> None:
     frozen = machine.freeze("node")  # The supervisor would restart the guard.
     machine.kill("guard")
     try:
-        harness.wait_state("own", "Failed", "the guard does not answer", node="n2")
+        harness.wait_state("own", "Failed", pattern("check.guard_unresponsive"), node="n2")
     finally:
         machine.thaw(frozen)
     harness.wait_state("own", "Ok", node="n2")

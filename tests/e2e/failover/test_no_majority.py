@@ -17,6 +17,7 @@ from hasys.reconciler import persistent_object_cache
 from tests.proofs import proves
 from tests.support.lab.environment import GROUP, PORT, VIP, WEB_SERVER, lab_or_skip, pause
 from tests.support.lab.instrumented import Cluster, Lab
+from tests.support.messages import ends_with_message, english, has_message
 
 pytestmark = [pytest.mark.lab, proves("A11", "A12")]
 
@@ -140,7 +141,7 @@ def test_status_uses_local_knowledge_and_changes_are_refused_immediately(scenari
     scenario.lose_majority()
     result = scenario.on_survivor("status", "-o", "json")
     assert result.returncode == 0, result.stderr
-    assert "no majority" in result.stderr
+    assert has_message(result.stderr, "cli_status.no_majority")
     status = json.loads(result.stdout)
     assert status["cluster"]["quorum"] is False
     assert {n["name"]: n["state"] for n in status["nodes"]} == {
@@ -150,9 +151,9 @@ def test_status_uses_local_knowledge_and_changes_are_refused_immediately(scenari
     }
     group = group_of(status, GROUP)
     assert (group["epoch"], group["active"], group["phase"]) == (scenario.epoch, "", "Blocked")
-    assert group["reason"].endswith(f"on {scenario.lost}")
+    assert ends_with_message(group["reason"], "group_status.last_recorded_on", node=scenario.lost)
     started_at = time.monotonic()
-    assert "no quorum" in scenario.on_survivor("status").stdout
+    assert has_message(scenario.on_survivor("status").stdout, "status_view.no_quorum_leases_expire")
     answered_at = time.monotonic()
     refused = scenario.on_survivor("pause", GROUP)
     assert time.monotonic() - answered_at < answered_at - started_at + 3.0
@@ -201,7 +202,7 @@ def test_override_requires_confirmation_and_must_run_on_target_node(scenario: Sc
     assert "--yes" in unconfirmed.stderr
     elsewhere = scenario.on_survivor("resolve", GROUP, "--node", scenario.lost, "--role", "active", "--yes")
     assert elsewhere.returncode == 1
-    assert f"on {scenario.lost} itself" in elsewhere.stderr
+    assert has_message(elsewhere.stderr, "cli_failover.no_local_guard", node=scenario.lost)
     pause(1)
     assert scenario.watch.holders(VIP) == []
 
@@ -212,7 +213,9 @@ def test_local_status_shows_group_held_by_override(scenario: Scenario) -> None:
     scenario.override_and_wait()
     group = group_of(json.loads(scenario.on_survivor("status", "-o", "json").stdout), GROUP)
     assert (group["active"], group["epoch"], group["phase"]) == (scenario.survivor, scenario.epoch + 1, "Degraded")
-    assert "on its operator's word" in group["reason"]
+    assert has_message(
+        group["reason"], "local_override.running", node=scenario.survivor, cause=english("local_override.by_operator")
+    )
 
 
 @pytest.mark.deep

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from datetime import UTC, datetime
@@ -20,6 +21,7 @@ from hasys.lab.shell import until
 from tests.proofs import proves
 from tests.support.cli.terminal import Terminal
 from tests.support.lab.instrumented import Cluster, Lab
+from tests.support.messages import english, has_message, pattern
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 
@@ -90,29 +92,29 @@ class PolicyHarness:
     def wait_blocked(self, group: str, *reasons: str) -> None:
         """Wait until the group is blocked for these reasons and none of its resources is reported as running.
 
-        The phase is a stored decision of a leader, whereas the resource states come from the current leader. A new
-        leader declares a node lost only after it has listened for a while, and repeats the node's last report until
-        then.
+        Each reason is a regular expression. The phase is a stored decision of a leader, whereas the resource states
+        come from the current leader. A new leader declares a node lost only after it has listened for a while, and
+        repeats the node's last report until then.
         """
 
         def is_blocked(status: Status) -> bool:
             entry = group_of(status, group)
             states = {resource["state"] for resource in entry["resources"]}
-            has_reasons = all(reason in entry["reason"] for reason in reasons)
+            has_reasons = all(re.search(reason, entry["reason"]) for reason in reasons)
             return entry["phase"] == "Blocked" and has_reasons and states <= {"Unknown", "Stopped"}
 
         self.cluster.wait(is_blocked, 20, f"{group} to be blocked: {', '.join(reasons)}")
 
-    def wait_event(self, reason: str, group: str) -> str:
-        """Wait for an event of this test whose message mentions the group, and return the message."""
+    def wait_event(self, reason: str, **arguments: object) -> str:
+        """Wait for an event of this test whose message has these arguments, and return the message."""
 
         def message() -> str:
             events = json.loads(self.cluster.hasys("events", "--limit", "300", "-o", "json"))
             texts = [e["message"] for e in events if e["reason"] == reason
                      and datetime.fromisoformat(e["time"]) >= self._began]  # fmt: skip
-            return next((text for text in texts if group in text), "")
+            return next((text for text in texts if has_message(text, f"event.{reason}", **arguments)), "")
 
-        return until(message, 10, f"an event {reason} about {group}", every=0.2)
+        return until(message, 10, f"an event {reason} with {arguments}", every=0.2)
 
     def reset(self) -> None:
         """Make every node Ready again and delete all groups."""
@@ -184,8 +186,12 @@ def test_a13_manual_and_paused_groups_wait_for_operator_while_another_fails_over
 
     fault_time = harness.power_off("n1")
     harness.wait_running({"auto": "n2"})
-    harness.wait_blocked("manual", "n1 is lost", "failover is Manual: hasys switchover, or mend the node")
-    harness.wait_blocked("paused", "n1 is lost", "it is paused")
+    harness.wait_blocked(
+        "manual",
+        pattern("placement.node_lost", node="n1"),
+        pattern("placement.blocked_needs_switchover", reason=english("placement.policy_manual")),
+    )
+    harness.wait_blocked("paused", pattern("placement.node_lost", node="n1"), pattern("placement.policy_paused"))
     assert [name for name, epoch in harness.epochs().items() if epoch != before[name]] == ["auto"]
     until(lambda: harness.watch.holders(ADDRESSES[0]) == ["n2"], 10, "the watcher to see n2")
     harness.assert_no_holder(ADDRESSES[1], fault_time)
@@ -213,15 +219,21 @@ def test_a15_and_a9_failover_waits_until_all_preconditions_are_met(harness: Poli
         + "".join(step_manifest("Monitor", name, **check, **check_settings) for name, check in preconditions.items())
     )
     harness.wait_running({"steps": "n1"})
-    reasons = ("gate replica: sh: less than 95", "gate local-disk: ", "gate may-serve: ")
+    too_low = "sh: " + english("check.below_minimum", en_less="less", limit=95, unit="")
+    reasons = (
+        pattern("placement.precondition_unmet", monitor="replica", reason=too_low),
+        pattern("placement.precondition_unmet", monitor="local-disk"),
+        pattern("placement.precondition_unmet", monitor="may-serve"),
+    )
+    obstacles = re.compile("n2: " + ".*".join(reasons))
     with pytest.raises(
-        CommandFailed, match=r"no other node can take steps: n2: gate replica: .*gate local-disk: .*gate may"
+        CommandFailed, match=pattern("placement.no_other_node_can_take", group="steps", reason=obstacles)
     ):
         harness.cluster.hasys("switchover", "steps")
     assert not harness.cluster.group("steps")["redundant"]
 
     fault_time = harness.power_off("n1")
-    harness.wait_blocked("steps", "n1 is lost", *reasons)
+    harness.wait_blocked("steps", pattern("placement.node_lost", node="n1"), *reasons)
     standby.run("sh", "-c", "echo 99 > /run/in-sync")
     harness.wait_blocked("steps", *reasons[1:])
     standby.run("umount", "/run/copy")
@@ -248,13 +260,19 @@ def test_a14_and_a19_one_group_fails_back_and_one_waits_at_its_failover_limit(ha
     before = harness.epochs()
     harness.lab.power_on("n1")
     harness.wait_running({"homing": "n1"})
-    assert "failback: n1 has been well for 1s" in harness.wait_event("MoveStarted", "homing")
+    assert has_message(
+        harness.wait_event("MoveStarted", group="homing"), "placement.failback", node="n1", duration="1s"
+    )
     assert [name for name, epoch in harness.epochs().items() if epoch != before[name]] == ["homing"]
     harness.cluster.wait_ready()
 
     harness.power_off("n2")
     harness.wait_running({"free": "n1"})
-    harness.wait_blocked("limited", "n2 is lost", "1 failover within 10m, its limit")
+    harness.wait_blocked(
+        "limited",
+        pattern("placement.node_lost", node="n2"),
+        pattern("placement.failover_limit_reached", count=1, within="10m"),
+    )
     harness.cluster.hasys("switchover", "limited")
     harness.wait_running({"limited": "n1"})
 
@@ -272,8 +290,9 @@ def test_a18_node_reboots_after_application_failover_and_is_usable_again(harness
     machine.run("touch", "/run/broken")
     machine.kill("4718")
     until(lambda: not machine.on, 20, "n1 to reboot")
-    assert "n1 is asked to reboot: shop failed over: shop-app failed on n1" in harness.wait_event(
-        "NodeRebooting", "shop"
+    failure = english("placement.resource_failed", resource="shop-app", node="n1")
+    harness.wait_event(
+        "NodeRebooting", node="n1", cause=english("placement.reboot_after_failover", group="shop", cause=failure)
     )
     harness.wait_running({"shop": "n2"})
     harness.power_off("n1")  # Remove what is left of the machine: its network.
@@ -302,7 +321,9 @@ def test_a24_a1_a30_one_standby_backs_two_actives_and_status_shows_redundancy(
     harness.power_off("n1")
     harness.wait_running({name: "n3" if node == "n1" else node for name, node in placement.items()})
     harness.wait_redundancy(dict.fromkeys(placement, False))  # The loss of another node would end the majority.
-    assert harness.wait_event("RedundancyLost", "g0 runs on n3 alone") == "g0 runs on n3 alone: n1: Lost, no keep-alive"
+    lost = english("placement.node_state", state="Lost", reason=english("node_condition.no_keep_alive"))
+    message = harness.wait_event("RedundancyLost", group="g0", node="n3")
+    assert message == english("event.RedundancyLost", group="g0", node="n3", cause=f"n1: {lost}")
     harness.cluster.restore()
     harness.cluster.hasys("drain", "n1")  # A drained node votes but takes no groups.
     harness.wait_redundancy({name: node != "n1" for name, node in placement.items()})
@@ -391,46 +412,46 @@ def test_a21_a11_text_menu_switches_over_fails_over_pauses_and_drains(harness: P
     with Terminal(args, {"NO_COLOR": "1"}, tmp_path, harness.lab.client.command()) as menu:
         menu.expect("Quit")
         menu.press("s")
-        menu.expect("Move shop away from n1")
+        menu.expect(english("top.ask_switchover", group="shop", node="n1"))
         menu.press(ENTER)
-        menu.expect("not confirmed: nothing was done")
+        menu.expect(english("cli.not_confirmed"))
         assert harness.epochs() == before
         menu.press("s")
-        menu.expect("Yes: n2")
+        menu.expect(english("top.choice_yes", message="n2"))
         menu.press(DOWN + DOWN + ENTER)
-        menu.expect("switchover of shop to n2 done")
+        menu.expect(english("cli_operation.done", operation="switchover of shop to n2"))
         harness.wait_running({"shop": "n2"})
         menu.press("p")
-        menu.expect("automatic failover of shop off?")
+        menu.expect(english("top.ask_pause", group="shop"))
         menu.press(DOWN + ENTER)
-        menu.expect("pause of shop done")
+        menu.expect(english("cli_operation.done", operation="pause of shop"))
         assert harness.cluster.group("shop")["paused"]
         menu.press("p")
-        menu.expect("automatic failover of shop on again?")
+        menu.expect(english("top.ask_resume", group="shop"))
         menu.press(DOWN + ENTER)
-        menu.expect("resume of shop done")
+        menu.expect(english("cli_operation.done", operation="resume of shop"))
         assert not harness.cluster.group("shop").get("paused")
         menu.press("f")
-        menu.expect("FORCED: conditions are skipped")
-        menu.expect("Yes: n1")
+        menu.expect(english("top.force_warning").partition(",")[0])  # The dialog wraps the rest.
+        menu.expect(english("top.choice_yes", message="n1"))
         menu.press(DOWN + ENTER)
-        menu.expect("type shop and Enter to confirm")
+        menu.expect(english("top.type_to_confirm", name="shop"))
         menu.press("shop" + ENTER)
-        menu.expect("failover of shop to n1 done")
+        menu.expect(english("cli_operation.done", operation="failover of shop to n1"))
         harness.wait_running({"shop": "n1"})
         harness.wait_redundancy({"shop": True})
         menu.press("\t")
         menu.expect("Drain/undrain")
         menu.press("d")
-        menu.expect("Move everything away from n1")
+        menu.expect(english("top.ask_drain", node="n1", note=""))
         menu.press(DOWN + ENTER)
-        menu.expect("drain of n1 done")
+        menu.expect(english("cli_operation.done", operation="drain of n1"))
         harness.wait_running({"shop": "n2"})
         assert {n["name"]: n["state"] for n in harness.cluster.status()["nodes"]}["n1"] == "Drained"
         menu.press("d")
-        menu.expect("Let n1 be used again?")
+        menu.expect(english("top.ask_undrain", node="n1"))
         menu.press(DOWN + ENTER)
-        menu.expect("undrain of n1 done")
+        menu.expect(english("cli_operation.done", operation="undrain of n1"))
         menu.press("q")
         menu.read_to_end()
     assert menu.process.returncode == 0

@@ -16,6 +16,7 @@ from hasys.lab.cluster import group_of
 from hasys.lab.machine import Machine
 from tests.proofs import proves
 from tests.support.lab.environment import GROUP, MANIFEST, USE_ETCD, VIP, VIP6, FailoverEnv, Scenario, pause
+from tests.support.messages import has_message
 
 pytestmark = pytest.mark.lab
 
@@ -89,7 +90,7 @@ def test_link_down_on_active_fails_over_without_waiting_for_timeout(scenario: Sc
     set_public_cables(scenario, scenario.active, plugged=False)
     scenario.env.wait_holder(scenario.standby)
     scenario.env.assert_outage_at_most(fault_time, LINK_DOWN_FAILOVER_SECONDS)
-    assert "no carrier" in scenario.wait_for_event("FailoverStarted", f"from {scenario.active} to {scenario.standby}")
+    assert "no carrier" in scenario.wait_for_event("FailoverStarted", previous=scenario.active, node=scenario.standby)
 
 
 @proves("row-5")
@@ -99,9 +100,8 @@ def test_silent_loss_of_public_network_on_active_fails_over(scenario: Scenario) 
     scenario.env.machine(scenario.active).drop(networks=[0])
     scenario.env.wait_holder(scenario.standby)
     scenario.env.assert_outage_at_most(fault_time, SILENT_LOSS_FAILOVER_SECONDS)
-    assert "nobody answers on eth0" in scenario.wait_for_event(
-        "FailoverStarted", f"from {scenario.active} to {scenario.standby}"
-    )
+    message = scenario.wait_for_event("FailoverStarted", previous=scenario.active, node=scenario.standby)
+    assert has_message(message, "network_check.no_response", interface="eth0")
 
 
 @pytest.mark.deep
@@ -115,7 +115,7 @@ def test_network_lost_by_all_nodes_causes_no_failover_and_recovers(scenario: Sce
     set_public_cables(scenario, *scenario.env.cluster.members, plugged=True)
     scenario.env.probe.wait_answer(5, since=restored_at)
     assert scenario.env.cluster.wait_redundant(GROUP) == scenario.active
-    assert "no node is better" in scenario.wait_for_event("GroupDegraded", "no carrier")
+    assert has_message(scenario.wait_for_event("GroupDegraded", "no carrier"), "placement.fault_no_better_node")
     assert scenario.move_events() == []
 
 
@@ -192,9 +192,8 @@ def test_gateway_lost_only_for_active_moves_group(scenario: Scenario, gateway: M
     scenario.env.lab.partition([scenario.active], [gateway.name], networks=[0])
     scenario.env.wait_holder(scenario.standby)
     scenario.env.assert_outage_at_most(fault_time, 0.5)
-    assert f"gateway {GATEWAY} does not answer" in scenario.wait_for_event(
-        "MoveStarted", f"from {scenario.active} to {scenario.standby}"
-    )
+    message = scenario.wait_for_event("MoveStarted", previous=scenario.active, node=scenario.standby)
+    assert has_message(message, "network_check.gateway_unreachable", addresses=GATEWAY)
 
 
 @pytest.mark.deep
@@ -205,7 +204,7 @@ def test_gateway_lost_for_all_nodes_causes_no_failover(scenario: Scenario, gatew
     fault_time = time.monotonic()
     gateway.cable(plugged=False)
     status = scenario.env.cluster.wait(lambda s: group_of(s, GROUP)["phase"] == "Degraded", 10, "the reason")
-    assert f"gateway {GATEWAY} does not answer" in group_of(status, GROUP)["reason"]
+    assert has_message(group_of(status, GROUP)["reason"], "network_check.gateway_unreachable", addresses=GATEWAY)
     gateway.cable(plugged=True)
     scenario.env.cluster.wait_running(GROUP, scenario.active)
     scenario.assert_unmoved(fault_time)
@@ -237,6 +236,6 @@ def test_leader_with_blocked_lease_port_steps_down_before_lease_expires(scenario
         scenario.env.cluster.wait(lambda status: status["cluster"]["leader"] not in ("", "w"), 5, "another leader")
         pause(1.2)  # Longer than a lease.
         scenario.assert_unmoved(fault_time)
-        assert f"UDP port {LEASE_PORT}" in scenario.wait_for_event("PacketsLost", "w")
+        assert has_message(scenario.wait_for_event("PacketsLost", node="w"), "path_fault.datagrams", port=LEASE_PORT)
     finally:
         leader.run("nft", "delete table inet closed")

@@ -9,6 +9,7 @@ from hasys.lab.shell import until
 from tests.proofs import proves
 from tests.support.lab.environment import lab_or_skip
 from tests.support.lab.instrumented import Cluster
+from tests.support.messages import english, has_message, pattern
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(120)]
 PROGRAM_PATH = "/run/serve"
@@ -32,11 +33,15 @@ def test_a30_group_is_not_redundant_while_program_is_missing_on_standby() -> Non
             group_manifest() + address_manifest("10.77.0.100/24") + application_manifest([PROGRAM_PATH, "infinity"])
         )
         assert cluster.wait_running("web") == "n1"
-        reason = f"n2: web-app: command {PROGRAM_PATH} does not exist on this node"
+        reason = "n2: web-app: " + english("application.command_missing", name=PROGRAM_PATH)
         cluster.wait(lambda status: group_of(status, "web")["alone"] == reason, 10, "the missing program to be told")
         assert not cluster.group("web")["redundant"]
-        until(lambda: f"web runs on n1 alone: {reason}" in cluster.hasys("events"), 20, "the alert")
-        with pytest.raises(CommandFailed, match="does not exist on this node"):
+        until(
+            lambda: has_message(cluster.hasys("events"), "event.RedundancyLost", group="web", node="n1", cause=reason),
+            20,
+            "the alert",
+        )
+        with pytest.raises(CommandFailed, match=pattern("application.command_missing", name=PROGRAM_PATH)):
             cluster.hasys("switchover", "web")
         assert cluster.group("web")["active"] == "n1"
         install_program(cluster, "n2")

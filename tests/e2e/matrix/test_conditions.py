@@ -35,6 +35,7 @@ from tests.support.lab.environment import (
 )
 from tests.support.lab.etcd_cluster import EtcdCluster, EtcdLab
 from tests.support.lab.instrumented import Cluster, Lab
+from tests.support.messages import english, pattern
 
 pytestmark = pytest.mark.lab
 
@@ -282,7 +283,7 @@ def test_row_40_live_timing_change_during_a_leader_change_causes_no_failover(sce
     cluster, fault_time = scenario.env.cluster, time.monotonic()
     before, manifest = cluster.status()["cluster"], timing_profile(profile)
     if USE_ETCD and profile == "fast":
-        with pytest.raises(CommandFailed, match="an election of etcd outlasts such a lease"):
+        with pytest.raises(CommandFailed, match=pattern("validation.ttl_too_short_for_etcd")):
             cluster.apply(manifest)
         return
     try:
@@ -314,7 +315,7 @@ def test_row_17_active_fences_itself_without_quorum_and_serves_when_it_returns(
     scenario.env.lab.power_on("w")
     scenario.env.wait_holder(scenario.active)
     scenario.wait_for_event(
-        "RestartOnNode", f"starts again on {scenario.active}", f"the guard of {scenario.active} fenced it"
+        "RestartOnNode", english("placement.fenced_by_guard", node=scenario.active), node=scenario.active
     )
 
 

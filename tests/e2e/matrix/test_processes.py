@@ -6,6 +6,7 @@ Invariant S1 (never two holders) is asserted by the ``scenario`` fixture.
 from __future__ import annotations
 
 import json
+import re
 import time
 from datetime import datetime
 
@@ -16,6 +17,7 @@ from hasys.lab.machine import Machine
 from hasys.lab.shell import until
 from tests.proofs import proves
 from tests.support.lab.environment import GROUP, LEASE_EXPIRY_SECONDS, MAX_OUTAGE_SECONDS, VIP, Scenario, pause
+from tests.support.messages import english, pattern
 
 pytestmark = pytest.mark.lab
 
@@ -44,8 +46,10 @@ def assert_failover_after_grace(act: Scenario, fault_time: float) -> None:
     assert GRACE_SECONDS - 1 <= time.monotonic() - fault_time <= GRACE_SECONDS + MAX_OUTAGE_SECONDS
     until(lambda: not act.env.machine(act.active).processes(WEB_SERVER), 3, "the web server to be fenced")
     act.env.assert_outage_at_most(fault_time, MAX_OUTAGE_SECONDS)
-    act.wait_for_event("NodeNotReady", f"{act.active} is not ready: its agent does not run")
-    act.wait_for_event("FailoverStarted", f"from {act.active} to {act.standby}", f"the guard of {act.active} fenced it")
+    act.wait_for_event("NodeNotReady", node=act.active, cause=english("node_condition.no_agent"))
+    act.wait_for_event(
+        "FailoverStarted", english("placement.fenced_by_guard", node=act.active), previous=act.active, node=act.standby
+    )
 
 
 @proves("row-11")
@@ -79,14 +83,15 @@ def test_row_12_application_failing_everywhere_is_retried_and_the_cause_is_repor
     try:
         machines[scenario.env.cluster.nodes.index(scenario.active)].kill(WEB_SERVER)
         failed = scenario.env.cluster.wait(lambda s: group_of(s, GROUP)["phase"] == "Failed", 20, "a failed group")
-        assert "web-app failed on" in group_of(failed, GROUP)["reason"]
-        scenario.wait_for_event("GroupFailed", "web-app failed on", "it is tried again with back-off")
+        failure = re.compile(pattern("placement.resource_failed", resource="web-app"))
+        assert failure.search(group_of(failed, GROUP)["reason"])
+        scenario.wait_for_event("GroupFailed", failure, re.compile(pattern("placement.retry_backoff")))
         assert {e["type"] for e in scenario.events() if e["reason"] == "GroupFailed"} == {"Critical"}
     finally:
         for machine in machines:
             machine.run("rm", "-f", "/run/broken")
     recovered = scenario.env.cluster.wait_running(GROUP)  # The next retry succeeds.
-    scenario.wait_for_event("Retrying", "the back-off time passed")
+    scenario.wait_for_event("Retrying", english("placement.backoff_elapsed"))
     # Clear a failure for later tests.
     scenario.env.cluster.hasys("switchover", GROUP, "--to", scenario.env.other(recovered))
 
@@ -107,7 +112,10 @@ def test_row_19_node_frozen_for_30_seconds_fences_itself_first_when_it_resumes(s
     assert scenario.env.cluster.wait_redundant(GROUP) == scenario.standby
     scenario.env.assert_stayed(scenario.standby, thawed)
     scenario.wait_for_event(
-        "FailoverStarted", f"from {scenario.active} to {scenario.standby}", f"{scenario.active} is lost: no keep-alive"
+        "FailoverStarted",
+        english("placement.node_lost", node=scenario.active, reason=english("node_condition.no_keep_alive")),
+        previous=scenario.active,
+        node=scenario.standby,
     )
 
 
@@ -180,8 +188,9 @@ def test_row_28_group_that_does_not_stop_is_fenced_without_affecting_other_group
         cluster.hasys("switchover", "stuck", "--to", scenario.standby)
         assert cluster.wait_running("stuck") == scenario.standby
         assert machine.processes("stubborn") == []
+        blocker = english("placement.resource_state", resource="stubborn", state="Stopping")
         scenario.wait_for_event(
-            "StopOverdue", f"stuck did not stop on {scenario.active}", "blocked by stubborn is Stopping"
+            "StopOverdue", english("placement.stop_blocked_by", reason=blocker), group="stuck", node=scenario.active
         )
         event_times = {
             e["reason"]: datetime.fromisoformat(e["time"])
@@ -204,7 +213,10 @@ def test_row_31_graceful_shutdown_is_reported_and_is_as_fast_as_a_switchover(sce
     scenario.env.wait_holder(scenario.standby)
     scenario.env.assert_outage_at_most(fault_time, 0.5)
     scenario.wait_for_event(
-        "MoveStarted", f"from {scenario.active} to {scenario.standby}", f"{scenario.active} shuts down"
+        "MoveStarted",
+        english("placement.node_shutting_down", node=scenario.active),
+        previous=scenario.active,
+        node=scenario.standby,
     )
     scenario.wait_for_event("NodeStopped", scenario.active)
 

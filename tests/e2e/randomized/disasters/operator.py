@@ -14,8 +14,9 @@ from hasys.lab.feed import Status
 from tests.e2e.randomized.disasters.environment import GROUP, DisasterEnv
 from tests.e2e.randomized.disasters.schedule import PRIMARY_SITE_MEMBERS, REMOTE_NODE
 from tests.support.lab.remote_site import REMOTE_SITE
+from tests.support.messages import has_message, pattern
 
-AWAITING_CONFIRMATION = "may have taken over and does not answer"
+AWAITING_CONFIRMATION = "placement.remote_takeover_possible"
 
 
 def respond(env: DisasterEnv) -> str:
@@ -32,7 +33,7 @@ def respond(env: DisasterEnv) -> str:
     if (
         primary is not None
         and primary["cluster"]["quorum"]
-        and AWAITING_CONFIRMATION in group_of(primary, GROUP)["reason"]
+        and has_message(group_of(primary, GROUP)["reason"], AWAITING_CONFIRMATION)
     ):
         return (
             ""
@@ -62,7 +63,7 @@ def confirm_wrongly(env: DisasterEnv) -> str:
     if (
         _is_led_by(remote, REMOTE_SITE)
         and primary is not None
-        and AWAITING_CONFIRMATION in group_of(primary, GROUP)["reason"]
+        and has_message(group_of(primary, GROUP)["reason"], AWAITING_CONFIRMATION)
     ):
         env.begin_split_brain()
         return _run(env, _powered_primary_site_node(env), "site", "confirm", "--yes")
@@ -90,7 +91,7 @@ def _recover(env: DisasterEnv, node: str) -> str:
     """Run ``hasys site recover``, on another node if the command asks for that, and check the announced loss."""
     config = str(env.cluster.folder / node / "node.yaml")
     transcript = _run(env, node, "site", "recover", "--config", config, "--yes", "--others-are-off")
-    if other := re.search(r"(\w+) is at this site too", transcript):
+    if other := re.search(pattern("site_recovery.other_member_first", node=re.compile(r"(\w+)")), transcript):
         return _recover(env, other[1])
     if node == REMOTE_NODE:
         env.check_announced_loss(transcript)

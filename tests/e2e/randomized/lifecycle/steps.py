@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from random import Random
 
+from hasys.cli.output.site_takeover_forecast import LOST_AFTER
 from hasys.lab.cluster import runs
 from hasys.lab.feed import Status
 from hasys.lab.shell import LabError, until
@@ -23,6 +24,7 @@ from tests.e2e.randomized.lifecycle.checks import Violation, eventually
 from tests.e2e.randomized.lifecycle.topologies import DR_NODE, DR_SITE
 from tests.e2e.randomized.lifecycle.workloads import Directory, PostgreSQL, Volume, Workload
 from tests.e2e.randomized.lifecycle.world import AnnouncedLoss, World
+from tests.support.messages import pattern
 
 BOOT_SECONDS = 2.0
 """The time between a power-off and the first program of the next boot.
@@ -31,7 +33,14 @@ A lab machine would need none, but hasys uses timestamps to distinguish the chan
 ones.
 """
 _OFFLINE_NUMBERS = 9 * 10**9
-_ANNOUNCED = re.compile(r"(\w+) starts [^;\n]*; (?:lost is everything after (\S+ \S+) UTC|.*unknown amount)")
+_STARTS = re.compile(
+    pattern("takeover_forecast.starts_here") + "|" + pattern("takeover_forecast.starts_on", node=re.compile(r"\S+"))
+)
+_KNOWN_LOSS = pattern(
+    "takeover_forecast.loses_writes", starts=_STARTS, en_phrase=LOST_AFTER, time=re.compile(r"(\S+ \S+)")
+)
+_UNKNOWN_LOSS = pattern("takeover_forecast.unknown_loss", starts=_STARTS)
+_ANNOUNCED = re.compile(rf"(\w+) (?:{_KNOWN_LOSS}|{_UNKNOWN_LOSS})")
 _PROGRAMS = ("store", "agent", "guard", "hasys.directories", "postgres", fileserver.__file__)
 _HEALTHY_REPLICAS = {"Primary", "Writing", "InStep", "Following"}
 
