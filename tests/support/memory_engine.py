@@ -9,6 +9,7 @@ from hasys.config import Member
 from hasys.model.errors import Unavailable
 from hasys.store.interfaces import ApplyResult, EngineStatus, LeadershipProof, StateMachine
 from hasys.store.log.membership import Membership
+from tests.support.messages import english
 
 
 def voters(*names: str) -> Membership:
@@ -65,7 +66,7 @@ class MemoryEngine:
     async def confirm_leadership(self, *, timeout: float) -> None:
         """Return immediately if this member is the leader, and raise ``Unavailable`` otherwise."""
         if self._leader != self._name:
-            raise Unavailable("this member does not lead")
+            raise Unavailable(english("consensus.not_leader"))
 
     leading_for = 0.0
     """The number of seconds since an earlier leader may last have had a leadership proof."""

@@ -8,6 +8,7 @@ from hasys.model.errors import Unknown
 from hasys.store.interfaces import ApplyResult
 from hasys.v1 import store_pb2
 from tests.support.api.cluster import Cluster
+from tests.support.messages import english
 
 
 class ConcurrentWriter:
@@ -38,6 +39,6 @@ def lose_first_response(
         if commit:
             await original(command, timeout=timeout)
         after_loss()
-        raise Unknown("the leader changed before it answered: the change may have been made")
+        raise Unknown(english("proposal.leader_changed"))
 
     setattr(engine, "propose", propose)  # noqa: B010

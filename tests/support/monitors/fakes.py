@@ -10,6 +10,7 @@ import anyio
 from hasys.linux.netlink import Link
 from hasys.monitors.command_runner import CommandResult
 from hasys.v1 import objects_pb2 as pb
+from tests.support.messages import english
 
 
 class FakeAgentState:
@@ -25,7 +26,7 @@ class FakeAgentState:
         "db": pb.GroupStatus(phase="Running", assignment=pb.Assignment(node="n1")),
         "off": pb.GroupStatus(phase="Stopped"),
     }
-    processes: Mapping[str, str] = {"Guard": "the guard does not answer", "Store": ""}
+    processes: Mapping[str, str] = {"Guard": english("check.guard_unresponsive"), "Store": ""}
 
     def link(self, name: str) -> Link | None:
         return self.links.get(name)
