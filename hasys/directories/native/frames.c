@@ -142,7 +142,7 @@ static int process_frames(Pipe *self, PyObject *link, PyObject *on_message, PyOb
         if (size > self->max_frame_size) {
             PyObject *malformed = PyObject_GetAttrString(self->wire, "Malformed");
             if (malformed != NULL)
-                PyErr_Format(malformed, "a frame of %llu bytes: %llu are allowed", (unsigned long long)size,
+                PyErr_Format(malformed, "frame of %llu bytes exceeds the limit of %llu", (unsigned long long)size,
                              self->max_frame_size);
             Py_XDECREF(malformed);
             return -1;
