@@ -7,18 +7,21 @@ from __future__ import annotations
 import asyncio
 import os
 import random
+import re
 from pathlib import Path
 
 import pytest
 
 from hasys.api.client import Client
 from hasys.store.log import file_format
+from hasys.store.raft.engine import JOURNAL_DISCARDED
 from hasys.v1 import raft_pb2 as pb
 from tests.chaos import kills, powercuts
 from tests.chaos.cluster import StoreCluster
 from tests.chaos.kills import READY_SECONDS
 from tests.chaos.lossy_disk import PAGE_BYTES, LossyDisk
 from tests.chaos.writers import make_delay, make_group, read_all
+from tests.support.messages import pattern
 
 needs_fuse = pytest.mark.skipif(
     os.geteuid() != 0 or not os.access("/dev/fuse", os.R_OK | os.W_OK), reason="root and /dev/fuse are needed"
@@ -108,7 +111,7 @@ def test_member_with_truncated_journal_reports_it_and_votes_after_catching_up(tm
     cluster.write_configs()
     try:
         stored = asyncio.run(scenario(cluster))
-        assert "was acknowledged; it was set aside" in cluster.log("n3")
+        assert re.search(pattern("raft_journal.truncated") + f"; {JOURNAL_DISCARDED}", cluster.log("n3"))
         assert (tmp_path / "n3" / "data" / "journal.damaged").exists()
     finally:
         cluster.close()

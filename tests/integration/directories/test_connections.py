@@ -24,6 +24,7 @@ from hasys.directories.protocol.wire import pack
 from hasys.directories.worker.agent_channel import bind_private_socket
 from hasys.directories.worker.peer_connections import ConnectError, TlsLink, accept, dial
 from tests.support.certs import CertificateFiles, ClusterCa, issue, make_ca
+from tests.support.messages import has_message
 from tests.support.ports import free_port
 
 FILE = b"f" * 16
@@ -164,7 +165,7 @@ def test_no_frame_is_sent_after_one_fails(
 
 def test_unauthorized_peer_is_refused(worker: FakeWorker, authority: ClusterCa, tmp_path: Path) -> None:
     client, server = connect(worker, make_settings(issue(authority, tmp_path / "n3", "n3")))
-    assert "n3 may not write to this replica" in str(server)
+    assert has_message(str(server), "directory_worker.peer_not_allowed", node="n3")
     if not isinstance(client, str):
         client.close()  # type: ignore[attr-defined]
     stranger = make_settings(issue(make_ca(), tmp_path / "s", "n1"))

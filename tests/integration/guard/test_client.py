@@ -16,6 +16,7 @@ from hasys.guard import client
 from hasys.guard.fence_plan_entries import Address, AddressEntry
 from hasys.guard.protocol import FilterAddresses, Plan
 from hasys.model.errors import Refused
+from tests.support.messages import pattern
 
 pytestmark = pytest.mark.anyio
 
@@ -72,7 +73,7 @@ async def test_each_refusal_code_raises_its_own_error_class(tmp_path: Path, code
         await send(writer, {"id": request["id"], "ok": False, "error": "because", "code": code})
 
     async with scripted_guard(tmp_path, respond) as guard:
-        with pytest.raises(error, match="guard: because") as caught:
+        with pytest.raises(error, match=pattern("guard_client.refused", error="because")) as caught:
             await guard.release("web", 7)
         assert type(caught.value).__name__ == error.__name__
 
@@ -117,7 +118,7 @@ async def test_malformed_reply_closes_connection(tmp_path: Path) -> None:
         writer.write(b"[]\n")
 
     async with scripted_guard(tmp_path, respond) as guard:
-        with pytest.raises(client.GuardUnavailable, match="not understood"):
+        with pytest.raises(client.GuardUnavailable, match=pattern("guard_client.invalid_reply")):
             await guard.status()
 
 
@@ -135,6 +136,6 @@ async def test_client_supports_guard_version_without_overrides(tmp_path: Path) -
 
 
 async def test_connect_fails_with_clear_error_when_guard_is_not_running(tmp_path: Path) -> None:
-    with pytest.raises(client.GuardUnavailable, match="is 'hasys guard run' running"):
+    with pytest.raises(client.GuardUnavailable, match=pattern("guard_client.cannot_connect")):
         async with client.connect(tmp_path / "guard.sock"):
             pass

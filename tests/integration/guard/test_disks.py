@@ -15,6 +15,7 @@ from hasys.guard.shared_disk_release import DiskReleaser, ReleaseProgress
 from hasys.linux.disks.forced_unmount import ReleaseResult
 from hasys.linux.disks.forked_worker import ProgressCallback
 from tests.proofs import proves
+from tests.support.messages import english, has_message
 
 DISK = MountEntry("/dev/sdb", "/srv/data", "disk", "8:16", 5)
 
@@ -88,10 +89,13 @@ def test_holder_is_reported_while_release_is_in_progress(monkeypatch: pytest.Mon
     while not worker.progress:
         assert not worker.wait(0.01)
     assert releaser.release(DISK) == ReleaseProgress(
-        False, "n1 still uses /dev/sdb: process 812 (qemu) hangs in the kernel"
+        False,
+        english(
+            "guard_fence.disk_in_use", node="n1", device="/dev/sdb", cause="process 812 (qemu) hangs in the kernel"
+        ),
     )
     now += shared_disk_release.UNMOUNT_STALL_SECONDS + 0.1
-    assert "its unmount waits for the disk" in releaser.release(DISK).text
+    assert has_message(releaser.release(DISK).text, "guard_fence.unmount_stalled")
     kill_worker(worker)
 
 
@@ -103,7 +107,10 @@ def test_shut_down_file_system_counts_as_released_and_is_reported(monkeypatch: p
     monkeypatch.setattr(shared_disk_release, "_release", work)
     progress = release_and_wait(DiskReleaser("n1"))
     assert progress.done
-    begins = "n1 cannot unmount /dev/sdb and was made to stop writing: in.img on this disk is /dev/loop7"
+    begins = (
+        english("guard_fence.file_system_shut_down", node="n1", device="/dev/sdb")
+        + ": in.img on this disk is /dev/loop7"
+    )
     assert progress.text.startswith(begins)
 
 

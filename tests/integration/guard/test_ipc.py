@@ -18,6 +18,7 @@ from hasys.guard.request_handler import AgentChannel, RequestHandler
 from hasys.guard.socket_server import SOCKET_CHECK_SECONDS, SocketServer
 from tests.proofs import proves
 from tests.support.guard.fakes import GuardHarness
+from tests.support.messages import english, has_message
 
 
 class IpcHarness:
@@ -73,19 +74,21 @@ def test_only_owner_may_connect(harness: IpcHarness) -> None:
 
 def test_only_status_is_answered_before_hello(harness: IpcHarness) -> None:
     sock = harness.connect()
-    assert harness.request(sock, op="permit", group="web", epoch=1)["error"] == "say hello first"
+    assert harness.request(sock, op="permit", group="web", epoch=1)["error"] == english("guard.hello_required")
     assert harness.request(sock, op="status")["instance"] == "demo-n1"
 
 
 @proves("T50")
 def test_hello_with_pid_of_another_process_is_refused(harness: IpcHarness) -> None:
-    assert "cannot speak for process 1" in harness.request(harness.connect(), op="hello", pid=1, cgroup="")["error"]
+    assert has_message(
+        harness.request(harness.connect(), op="hello", pid=1, cgroup="")["error"], "guard.pid_mismatch", claimed_pid=1
+    )
 
 
 @pytest.mark.parametrize("cgroup", ["/cg", "/cg/hasys.demo-n1", "/cg/hasys.demo-n1/agent/x", "/cg/hasys.demo-n2/agent"])
 def test_hello_with_wrong_cgroup_is_refused(harness: IpcHarness, cgroup: str) -> None:
     reply = harness.request(harness.connect(), op="hello", pid=os.getpid(), cgroup=cgroup)
-    assert reply["error"] == f"{cgroup} is not /cg/hasys.demo-n1/agent"
+    assert reply["error"] == english("guard.wrong_cgroup", path=cgroup, expected="/cg/hasys.demo-n1/agent")
 
 
 def test_new_agent_replaces_old_one(harness: IpcHarness) -> None:
@@ -165,7 +168,9 @@ def test_connections_beyond_limit_are_closed(harness: IpcHarness) -> None:
 def test_plan_with_cgroup_of_another_group_is_refused_before_storing(harness: IpcHarness) -> None:
     entry = {"kind": "cgroup", "path": "/cg/hasys.demo-n1/groups/db/x", "resource": "x"}
     reply = harness.request(harness.connect_agent(), op="plan", group="web", epoch=1, version=1, entries=[entry])
-    assert reply["error"] == "/cg/hasys.demo-n1/groups/db/x is not below /cg/hasys.demo-n1/groups/web/"
+    assert reply["error"] == english(
+        "guard.cgroup_outside", path="/cg/hasys.demo-n1/groups/db/x", expected="/cg/hasys.demo-n1/groups/web/"
+    )
     assert harness.guard_harness.state_file.saved.plans == {}
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import os
+import re
 import struct
 from collections.abc import Callable
 from pathlib import Path
@@ -19,6 +20,7 @@ from hasys.guard.watchdog import WatchdogDevice, load_driver
 from hasys.model.errors import Refused
 from tests.proofs import proves
 from tests.support.guard.fakes import GuardHarness
+from tests.support.messages import has_message, pattern
 
 pytestmark = proves("A27")
 
@@ -102,11 +104,13 @@ def test_guard_that_wakes_too_late_does_not_pet() -> None:
 def test_plan_is_refused_with_reason_when_required_watchdog_is_missing() -> None:
     harness = start_guard(present=False)
     harness.grant(web=(1, 7))
-    with pytest.raises(Refused, match="watchdog required: /dev/watchdog: No such file or directory"):
+    with pytest.raises(
+        Refused, match=pattern("guard_watchdog.required", error="/dev/watchdog: No such file or directory")
+    ):
         harness.guard.plan(PLAN)
     health = harness.guard.health()
     assert not health.armed
-    assert "watchdog required" in health.message
+    assert has_message(health.message, "guard_watchdog.required")
 
 
 @proves("S1b")
@@ -208,7 +212,12 @@ def test_watchdog_with_fixed_timeout_below_two_ttls_is_not_used() -> None:
     harness.watchdog_device.fixed_timeout = 1.0
     harness.guard.start()
     assert harness.watchdog.name == "none"
-    assert "its timeout stays 1 s: one of 2" in harness.guard.health().message
+    assert has_message(
+        harness.guard.health().message,
+        "guard_watchdog.timeout_too_short",
+        seconds=1,
+        min_seconds=re.compile(r"2[\d.]*"),
+    )
 
 
 class FakeDriver:
@@ -273,14 +282,14 @@ def test_driver_timeout_is_used_when_it_cannot_be_set(make_driver: Callable[...,
 
 
 def test_device_without_known_timeout_is_refused(make_driver: Callable[..., FakeDriver]) -> None:
-    with pytest.raises(OSError, match="tells no timeout"):
+    with pytest.raises(OSError, match=pattern("guard_watchdog.no_timeout")):
         make_driver(settable=False, timeout=0).open()
 
 
 def test_device_without_magic_close_is_refused(make_driver: Callable[..., FakeDriver]) -> None:
     """Such a watchdog stops when its guard dies."""
     stub = make_driver(options=0)
-    with pytest.raises(OSError, match=r"no magic close.*nowayout=1"):
+    with pytest.raises(OSError, match=pattern("guard_watchdog.no_magic_close")):
         stub.open()
     assert stub.file.read_bytes() == b"V"
 

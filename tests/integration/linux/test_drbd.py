@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import subprocess
 from dataclasses import replace
 from pathlib import Path
@@ -20,6 +21,7 @@ from hasys.model.errors import HasysError
 from hasys.resources.volume.drbd import DrbdAdmin
 from tests.proofs import proves
 from tests.support.lab.fake_drbd import FakeDrbd
+from tests.support.messages import english, pattern
 
 PROC_DRBD = """\
 version: 8.4.11 (api:1/proto:86-101)
@@ -136,15 +138,25 @@ def make_volume(disk: str = "UpToDate", state: str = "Connected", role: str = "S
     [
         (make_volume(), ""),
         (make_volume(state="WFConnection", role="Unknown"), ""),
-        (make_volume(disk="Inconsistent", state="SyncTarget"), "the local disk is Inconsistent, not UpToDate"),
-        (make_volume(disk="Outdated", state="Connecting"), "the local disk is Outdated, not UpToDate"),
-        (make_volume(disk="Consistent", state="WFConnection"), "the local disk is Consistent, not UpToDate"),
-        (make_volume(role="Primary"), "n2 is Primary"),
+        (
+            make_volume(disk="Inconsistent", state="SyncTarget"),
+            english("drbd_status.local_disk_not_up_to_date", disk="Inconsistent", expected="UpToDate"),
+        ),
+        (
+            make_volume(disk="Outdated", state="Connecting"),
+            english("drbd_status.local_disk_not_up_to_date", disk="Outdated", expected="UpToDate"),
+        ),
+        (
+            make_volume(disk="Consistent", state="WFConnection"),
+            english("drbd_status.local_disk_not_up_to_date", disk="Consistent", expected="UpToDate"),
+        ),
+        (make_volume(role="Primary"), english("drbd_status.peer_primary", peer="n2", primary="Primary")),
         (
             make_volume(state="StandAlone"),
-            "StandAlone: DRBD gave the connection to n2 up: a split brain, or it was told to",
+            english("drbd_status.stand_alone", connection="StandAlone", peer="n2"),
         ),
     ],
+    ids=["connected", "disconnected", "Inconsistent", "Outdated", "Consistent", "peer Primary", "StandAlone"],
 )
 def test_b2_start_is_refused_when_data_may_be_stale(status: Volume, refusal: str) -> None:
     assert status.start_blocker().startswith(refusal)
@@ -169,23 +181,23 @@ async def test_status_includes_size_and_reports_missing_volume_or_module(tmp_pat
     assert (status.percent_in_sync, status.disk, status.replication_problems()) == (
         75.0,
         "Inconsistent",
-        "the local disk is Inconsistent",
+        english("drbd_status.local_disk_state", disk="Inconsistent"),
     )
     fake.set(up=False)
-    with pytest.raises(drbd_status.VolumeDown, match="r0 is not up on this node: drbdadm up r0"):
+    with pytest.raises(drbd_status.VolumeDown, match=pattern("drbd_device.down", resource="r0")):
         await admin.status("r0", "/dev/drbd0")
     fake.kernel.proc.unlink()
-    with pytest.raises(drbd_status.VolumeDown, match="not in this node's kernel: modprobe drbd"):
+    with pytest.raises(drbd_status.VolumeDown, match=pattern("drbd_device.module_not_loaded")):
         await admin.status("r0", "/dev/drbd0")
 
 
 async def test_missing_tools_and_non_drbd_device_are_reported(tmp_path: Path) -> None:
     fake = FakeDrbd(tmp_path / "drbd", 9)
     (tmp_path / "drbd" / "drbdsetup").unlink()
-    with pytest.raises(HasysError, match="install drbd-utils on this node"):
+    with pytest.raises(HasysError, match=pattern("replicated_volume.tool_missing")):
         await DrbdAdmin(fake.kernel).status("r0", "/dev/drbd0")
     real_paths = drbd_status.DrbdPaths(fake.kernel.proc)
-    with pytest.raises(drbd_status.VolumeDown, match=r"/dev/null is no device of DRBD: correct spec\.device"):
+    with pytest.raises(drbd_status.VolumeDown, match=pattern("drbd_device.not_drbd", device="/dev/null")):
         await DrbdAdmin(real_paths).status("r0", "/dev/null")
 
 
@@ -194,12 +206,20 @@ async def test_b2_stray_primary_is_demoted_unless_in_use(tmp_path: Path) -> None
     admin = DrbdAdmin(fake.kernel)
     assert await admin.demote_stray("r0", "/dev/drbd0") == ""
     fake.set(role="Primary", held=True)
-    assert await admin.demote_stray("r0", "/dev/drbd0") == (
-        "r0 was Primary and stays so: drbdadm secondary r0: r0: State change failed: "
-        "(-12) Device is held open by someone (exit status 11)"
+    assert await admin.demote_stray("r0", "/dev/drbd0") == english(
+        "replicated_volume.stray_primary", resource="r0"
+    ) + "; " + english(
+        "replicated_volume.demote_failed",
+        error=english(
+            "replicated_volume.drbdadm_failed",
+            command="secondary",
+            resource="r0",
+            output="r0: State change failed: (-12) Device is held open by someone",
+            status=11,
+        ),
     )
     fake.set(held=False)
-    assert await admin.demote_stray("r0", "/dev/drbd0") == "r0 was Primary"
+    assert await admin.demote_stray("r0", "/dev/drbd0") == english("replicated_volume.stray_primary", resource="r0")
     assert fake.role == "Secondary"
     assert fake.calls == ["secondary r0"] * 2
 
@@ -226,7 +246,9 @@ async def test_command_cancelled_at_any_point_leaves_no_process(
 
 
 async def test_unresponsive_tool_is_killed_and_reported() -> None:
-    with pytest.raises(HasysError, match=r"^sleep did not answer within 0\.1 s$"):
+    with pytest.raises(
+        HasysError, match="^" + pattern("replicated_volume.command_timeout", program="sleep", seconds="0.1") + "$"
+    ):
         await DrbdAdmin()._run(("sleep", "600"), 0.1)
 
 
@@ -234,12 +256,12 @@ async def test_commands_are_refused_while_earlier_command_is_hung_in_kernel() ->
     admin = DrbdAdmin()
     # Stands in for a process that survives SIGKILL.
     hung_process = admin._runner.hung[""] = await anyio.open_process(("sleep", "600"))
-    with pytest.raises(HasysError, match=f"process {hung_process.pid}"):
+    with pytest.raises(HasysError, match=pattern("resource.command_not_exited", pid=hung_process.pid)):
         await admin._run(("true",))
     other = await anyio.open_process(("true",), stdout=None, stderr=None)
     await other.wait()
     await admin._runner._kill_and_close(other, "")  # This command started before the hang and exits after it.
-    with pytest.raises(HasysError, match=f"process {hung_process.pid}"):
+    with pytest.raises(HasysError, match=pattern("resource.command_not_exited", pid=hung_process.pid)):
         await admin._run(("true",))
     hung_process.kill()
     await hung_process.wait()
@@ -259,7 +281,9 @@ def test_asynchronous_protocol_replica_is_not_in_sync(protocol: str) -> None:
     assert asynchronous is not None
     assert synchronous is not None
     assert (asynchronous.peers[0].is_in_sync, synchronous.peers[0].is_in_sync) == (False, True)
-    assert asynchronous.replication_problems() == f"protocol {protocol}: the other node may lack the last writes"
+    assert asynchronous.replication_problems() == english(
+        "drbd_status.peer_asynchronous", protocol=protocol, peer=english("drbd_status.unnamed_peer")
+    )
     assert synchronous.replication_problems() == ""
 
 
@@ -289,12 +313,13 @@ def test_drbd_9_protocol_is_parsed_per_connection() -> None:
 @pytest.mark.parametrize(
     ("resource", "device", "problem"),
     [
-        ({"suspended": True}, {"quorum": False}, "writes are blocked because DRBD has no quorum"),
-        ({"suspended": False}, {"quorum": False}, "writes are blocked because DRBD has no quorum"),
-        ({"suspended": True}, {"quorum": True}, "writes are blocked because DRBD has suspended I/O"),
+        ({"suspended": True}, {"quorum": False}, english("drbd_status.no_quorum")),
+        ({"suspended": False}, {"quorum": False}, english("drbd_status.no_quorum")),
+        ({"suspended": True}, {"quorum": True}, english("drbd_status.suspended")),
         ({"suspended": False}, {"quorum": True}, ""),
     ],
-)  # fmt: skip
+    ids=["suspended without quorum", "no quorum", "suspended", "healthy"],
+)
 def test_drbd_9_blocked_writes_are_reported(resource: dict[str, bool], device: dict[str, bool], problem: str) -> None:
     status = json.loads(status_json(Volume("Primary", "UpToDate", 1, ()), 0))
     status[1].update(resource)
@@ -304,4 +329,7 @@ def test_drbd_9_blocked_writes_are_reported(resource: dict[str, bool], device: d
 
 def test_drbd_8_suspended_io_is_reported() -> None:
     volume = model_drbd_status.from_proc(PROC_DRBD.replace("DUnknown C r-----", "DUnknown C s-----"), 2, 0)
-    assert volume.replication_problems().startswith("writes are blocked because DRBD has suspended I/O; not connected")
+    assert re.match(
+        pattern("drbd_status.suspended") + "; " + pattern("drbd_status.peer_disconnected"),
+        volume.replication_problems(),
+    )

@@ -75,7 +75,7 @@ def test_interrupted_dump_is_retried(kernel: FakeKernel) -> None:
 
 def test_dump_that_is_always_interrupted_raises_instead_of_returning_partial_list(kernel: FakeKernel) -> None:
     kernel.dumps = [(NLM_F_DUMP_INTR, [b"aaaa"])] * MAX_DUMP_ATTEMPTS
-    with pytest.raises(OSError, match="changes all the time"):
+    with pytest.raises(OSError, match="interrupted by concurrent changes on every attempt"):
         kernel.netlink.dump(DUMP_TYPE, b"")
 
 

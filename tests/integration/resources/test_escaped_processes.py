@@ -14,6 +14,7 @@ from hasys.resources.application.cgroup import CompositeCgroup
 from hasys.resources.application.escaped_processes import describe_escaped
 from hasys.resources.driver import ResourceInstance
 from tests.proofs import proves
+from tests.support.messages import english, has_message
 
 pytestmark = proves("S1b")
 
@@ -47,7 +48,12 @@ def make_cgroup(root: Path, *external: str, populated: bool = True) -> Composite
 
 def test_escaped_process_is_reported_with_its_cgroup(cgroup_root: Path, escaped_pid: int) -> None:
     message = describe_escaped(INSTANCE, make_cgroup(cgroup_root), Path("/no/pipe"))
-    assert message == f"process {escaped_pid} (sleep) in /machine.slice/guest1.scope: name that cgroup in runsIn"
+    assert message == english(
+        "application.escaped_processes",
+        processes=english(
+            "application.process_in_cgroup", pid=escaped_pid, name="sleep", cgroup="/machine.slice/guest1.scope"
+        ),
+    )
 
 
 @pytest.mark.parametrize("pattern", ["machine.slice/guest1.scope", "machine.slice/guest*"])
@@ -56,8 +62,9 @@ def test_process_in_cgroup_listed_in_runs_in_is_not_reported(cgroup_root: Path, 
 
 
 def test_empty_cgroup_without_escaped_process_hints_at_external_daemon(cgroup_root: Path) -> None:
-    assert "if somebody else runs it" in describe_escaped(
-        INSTANCE, make_cgroup(cgroup_root, populated=False), Path("/no/pipe")
+    assert has_message(
+        describe_escaped(INSTANCE, make_cgroup(cgroup_root, populated=False), Path("/no/pipe")),
+        "application.cgroup_empty",
     )
 
 

@@ -21,6 +21,7 @@ from hasys.lab.powerswitch import PowerSwitch
 from hasys.resources import fence_agent, system_commands
 from hasys.resources.fence_agent import FenceFailed, fence
 from hasys.v1 import objects_pb2 as pb
+from tests.support.messages import english, pattern
 
 pytestmark = pytest.mark.anyio
 
@@ -96,7 +97,7 @@ async def test_fence_fails_when_agent_reports_success_but_power_is_on(
     switch: PowerSwitch, secret: Path, rack: Rack
 ) -> None:
     rack.stuck = True
-    with pytest.raises(FenceFailed, match="the power is on"):
+    with pytest.raises(FenceFailed, match=pattern("fence_agent.power_still_on")):
         await fence(make_spec(switch, secret, action=pb.FencingSpec.Off))
 
 
@@ -104,13 +105,20 @@ async def test_failure_is_retried_and_reported_without_secret(switch: PowerSwitc
     wrong = tmp_path / "wrong"
     wrong.write_text("password=swordfish\n")
     wrong.chmod(0o600)
-    with pytest.raises(FenceFailed, match=r"exit status 1: login .* with \*\*\* \(3 attempts\)"):
+    with pytest.raises(
+        FenceFailed,
+        match=pattern(
+            "fence_agent.attempts_exhausted",
+            error=re.compile(pattern("fence_agent.action_failed", status=1) + r": login .* with \*\*\*"),
+            count=3,
+        ),
+    ):
         await fence(make_spec(switch, wrong))
 
 
 async def test_world_readable_secret_file_is_refused(switch: PowerSwitch, secret: Path) -> None:
     make_world_readable(secret)
-    with pytest.raises(FenceFailed, match="chmod 600"):
+    with pytest.raises(FenceFailed, match=pattern("private_file.accessible")):
         await fence(make_spec(switch, secret))
     assert switch.asked == []
 
@@ -118,7 +126,7 @@ async def test_world_readable_secret_file_is_refused(switch: PowerSwitch, secret
 @pytest.mark.parametrize("line", ["password", "action=on"])
 async def test_invalid_line_in_secret_file_is_reported(switch: PowerSwitch, secret: Path, line: str) -> None:
     rewrite(secret, f"login=x\n{line}\n")
-    with pytest.raises(FenceFailed, match=":2: expected a line like password"):
+    with pytest.raises(FenceFailed, match=pattern("fence_agent.invalid_secret_line", line=2)):
         await fence(make_spec(switch, secret))
 
 
@@ -134,7 +142,7 @@ async def test_hung_agent_is_killed(tmp_path: Path) -> None:
     agent.write_text("#!/bin/sh\nexec sleep 1000\n")
     agent.chmod(0o755)
     result = await fence_agent.run_agent(str(agent), {"action": "off"}, 0.05)
-    assert (result.code, result.output) == (124, "no answer within 0.05 s")
+    assert (result.code, result.output) == (124, english("fence_agent.timeout", seconds="0.05"))
 
 
 @pytest.mark.usefixtures("long_kill_timeout")
@@ -165,7 +173,7 @@ async def test_agent_that_exits_before_reading_options_fails_cleanly(tmp_path: P
 
 
 async def test_missing_agent_is_reported(tmp_path: Path) -> None:
-    with pytest.raises(FenceFailed, match="apt-get install fence-agents"):
+    with pytest.raises(FenceFailed, match=pattern("fence_agent.not_installed", agent="fence_of_nobody")):
         await fence(pb.FencingSpec(agent="fence_of_nobody"))
     with pytest.raises(FenceFailed, match="No such file"):
         await fence(pb.FencingSpec(agent=str(tmp_path / "gone")))

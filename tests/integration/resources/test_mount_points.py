@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from hasys.resources.replicated_directory import mount_points
+from tests.support.messages import english
 
 
 def test_empty_and_excluded_directories_do_not_count_as_files(tmp_path: Path) -> None:
@@ -36,7 +37,7 @@ def test_container_that_could_bypass_worker_is_reported(
         assert container.stdout is not None
         try:
             assert container.stdout.readline() == "ready\n"
-            message = f"{data} is mounted in the container of process {container.pid} (sleep)"
+            message = english("directory_bypass.in_container", path=data, processes=f"process {container.pid} (sleep)")
             assert mount_points.describe_bypassers([data]) == (message if reported else "")
         finally:
             container.kill()
@@ -46,8 +47,8 @@ def test_process_using_path_is_reported(tmp_path: Path) -> None:
     assert mount_points.describe_bypassers([str(tmp_path)]) == ""
     holder = subprocess.Popen(["sleep", "60"], cwd=tmp_path)
     try:
-        assert (
-            mount_points.describe_bypassers([str(tmp_path)]) == f"{tmp_path} is in use by process {holder.pid} (sleep)"
+        assert mount_points.describe_bypassers([str(tmp_path)]) == english(
+            "directory_bypass.in_use", path=tmp_path, processes=f"process {holder.pid} (sleep)"
         )
     finally:
         holder.kill()

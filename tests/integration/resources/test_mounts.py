@@ -11,6 +11,7 @@ import pytest
 from hasys.linux.disks import device
 from hasys.model.mount_table import Mount, parse_mountinfo
 from hasys.resources.volume.mounts import MountManager
+from tests.support.messages import english
 
 pytestmark = pytest.mark.anyio
 
@@ -46,17 +47,19 @@ async def test_device_claimed_by_volume_manager_names_the_volume_to_use(
 ) -> None:
     (tmp_path / "devices/sdb/holders").mkdir()
     (tmp_path / "devices/sdb/holders/dm-0").symlink_to(tmp_path / "devices/dm-0")
-    assert await manager.describe_claim("/dev/sdb") == "it belongs to /dev/dm-0: name that one as spec.device"
+    assert await manager.describe_claim("/dev/sdb") == english("shared_disk.claimed_by_device", device="/dev/dm-0")
     (tmp_path / "devices/dm-0/dm").mkdir()
     (tmp_path / "devices/dm-0/dm/name").write_text("mpatha\n")
-    assert await manager.describe_claim("/dev/sdb") == "it belongs to /dev/mapper/mpatha: name that one as spec.device"
+    assert await manager.describe_claim("/dev/sdb") == english(
+        "shared_disk.claimed_by_device", device="/dev/mapper/mpatha"
+    )
 
 
 async def test_mounted_device_is_reported_with_its_mount_point(manager: FakeMountManager) -> None:
     manager.mountinfo = "30 22 8:16 / /mnt/x rw - ext4 /dev/sdb rw\n"
-    assert await manager.describe_claim("/dev/sdb") == "mounted on /mnt/x"
+    assert await manager.describe_claim("/dev/sdb") == english("shared_disk.claim_mounted", paths="/mnt/x")
     manager.mountinfo = ""
-    assert await manager.describe_claim("/dev/sdb") == "claimed, and mounted nowhere here"
+    assert await manager.describe_claim("/dev/sdb") == english("shared_disk.claim_exclusive")
 
 
 async def test_mounted_file_system_has_failed_when_its_disk_was_removed(

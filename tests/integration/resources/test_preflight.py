@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import pytest
@@ -12,6 +13,7 @@ from hasys.resources.systemd_unit.systemctl import Systemctl
 from hasys.resources.volume.mounts import MountManager
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
+from tests.support.messages import english, pattern
 
 pytestmark = [pytest.mark.anyio, proves("A30")]
 
@@ -58,20 +60,45 @@ async def test_nothing_is_reported_when_everything_is_present(preflight: Preflig
 @pytest.mark.parametrize(
     ("resource", "reason"),
     [
-        (application("nginxx"), "app: command nginxx does not exist on this node in "),
-        (application("/opt/none/app"), "app: command /opt/none/app does not exist on this node"),
-        (application("true", directory="/opt/none"), "app: working directory /opt/none does not exist on this node"),
-        (pb.Database(spec=pb.DatabaseSpec(start=["pg_ctll"])), "app: command pg_ctll does not exist"),
-        (pb.SharedDisk(spec=pb.SharedDiskSpec(device="/dev/none")), "app: /dev/none is no block device on this node"),
-        (pb.VirtualIP(spec=pb.VirtualIPSpec(address="192.0.2.9/24")), "app: no interface is named for n2: add n2 to "),
+        (application("nginxx"), pattern("application.command_not_in_path", name="nginxx")),
+        (application("/opt/none/app"), pattern("application.command_missing", name="/opt/none/app")),
+        (
+            application("true", directory="/opt/none"),
+            pattern("application.working_directory_missing", directory="/opt/none"),
+        ),
+        (
+            pb.Database(spec=pb.DatabaseSpec(start=["pg_ctll"])),
+            pattern("application.command_not_in_path", name="pg_ctll"),
+        ),
+        (
+            pb.SharedDisk(spec=pb.SharedDiskSpec(device="/dev/none")),
+            pattern("shared_disk.not_block_device", device="/dev/none"),
+        ),
+        (
+            pb.VirtualIP(spec=pb.VirtualIPSpec(address="192.0.2.9/24")),
+            pattern("virtual_ip.no_interface_for_node", node="n2"),
+        ),
         (
             pb.SystemdUnit(spec=pb.SystemdUnitSpec(unit="shop.service")),
-            "app: shop.service would start at boot on every node: systemctl disable shop.service",
+            pattern(
+                "systemd_unit.enabled_at_boot",
+                unit="shop.service",
+                advice=english("systemd_unit.advice_disable", command="systemctl disable shop.service"),
+            ),
         ),
+    ],
+    ids=[
+        "not in PATH",
+        "missing command",
+        "missing directory",
+        "database command",
+        "missing device",
+        "no interface",
+        "enabled unit",
     ],
 )
 async def test_missing_requirement_is_reported(preflight: Preflight, resource: Resource, reason: str) -> None:
-    assert (await check_group(preflight, named(resource, "app"))).startswith(reason)
+    assert re.match(f"app: {reason}", await check_group(preflight, named(resource, "app")))
 
 
 async def test_program_on_disk_of_group_is_not_reported_missing(preflight: Preflight, tmp_path: Path) -> None:
@@ -103,7 +130,7 @@ async def test_replicated_directory_requires_fuse(preflight: Preflight, monkeypa
     monkeypatch.setattr("hasys.directories.fuse.mount.DEVICE", "/dev/none")
     directory = named(pb.ReplicatedDirectory(spec=pb.ReplicatedDirectorySpec(path="/srv")), "data")
     assert await check_group(preflight, directory) == (
-        "data: /dev/none: No such file or directory: the kernel needs its module fuse"
+        "data: " + english("directory_worker.fuse_unavailable", device="/dev/none", output="No such file or directory")
     )
     monkeypatch.setattr("hasys.directories.fuse.mount.DEVICE", "/dev/null")
     assert await check_group(preflight, directory) == ""

@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.directories.environment import create_environment, snapshot_tree, wait_until
+from tests.support.messages import has_message
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
 
@@ -86,7 +87,11 @@ def test_unmounted_disk_is_not_mistaken_for_an_empty_replica(tmp_path: Path) -> 
         n2.stop()
         n2.unmount_disk()
         n2.launch()
-        wait_until(lambda: "mount its disk" in n2.state.trouble, "the worker says what is missing", n2)
+        wait_until(
+            lambda: has_message(n2.state.trouble, "directory_replica.metadata_lost"),
+            "the worker says what is missing",
+            n2,
+        )
         assert not snapshot_tree(n2.path)
         n2.mount_disk()
         env.wait_in_sync(n1, n2)

@@ -17,6 +17,7 @@ from hasys.directories.storage.offline_change_scan import HEARTBEAT_LAG_NS
 from hasys.util.quarantine import Quarantine
 from tests.integration.directories.kernel.remote_replica import make_last_node_remote
 from tests.support.directories.environment import GROUP, Environment, Node, create_environment, wait_until
+from tests.support.messages import has_message
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
 ORIGINAL, STRAY = b"original" * 50_000, b"stray"
@@ -107,7 +108,7 @@ def test_a_modified_replica_serves_only_when_a_user_chooses_it(pair: Environment
     shut_down(pair)
     overwrite(n1)
     n1.start()
-    assert "books/ledger changed while hasys did not protect it" in n1.state.trouble
+    assert has_message(n1.state.trouble, "directory_replica.changed_offline", path="books/ledger")
     n1.kill()
     n1.start()
     assert is_modified(n1), "the finding outlives the worker"
@@ -195,7 +196,11 @@ def test_a_modified_replica_at_another_site_is_repaired(tmp_path: Path) -> None:
         standby_read_only_mount.unmount(str(remote.path))
         overwrite(remote)
         remote.start()
-        wait_until(lambda: "changed while" in remote.event_log() and is_consistent(remote), "it is repaired", remote)
+        wait_until(
+            lambda: has_message(remote.event_log(), "directory_replica.changed_offline") and is_consistent(remote),
+            "it is repaired",
+            remote,
+        )
         assert (remote.path / "books/ledger").read_bytes() == ORIGINAL
         assert quarantined_contents(remote) == {STRAY + ORIGINAL[len(STRAY) :]}
 
@@ -225,7 +230,11 @@ def test_process_that_predates_the_view_keeps_the_replica_out_of_the_in_sync_set
     shut_down(pair)
     with subprocess.Popen(["sh", "-c", "read _; echo late > note"], cwd=n2.path, stdin=subprocess.PIPE) as service:
         n2.launch()
-        wait_until(lambda: f"in use by process {service.pid}" in n2.state.trouble, "the process is named", n2)
+        wait_until(
+            lambda: has_message(n2.state.trouble, "directory_bypass.in_use", processes=f"process {service.pid}"),
+            "the process is named",
+            n2,
+        )
         assert not n2.state.life
     wait_until(lambda: n2.state.role == control_protocol.Role.RECEIVING, "the replica is taken", n2)
     assert is_modified(n2)

@@ -12,7 +12,10 @@ from pathlib import Path
 import pytest
 
 from hasys.directories import control_protocol
+from hasys.directories.protocol.replica_set import MISMATCH_REASON
+from hasys.model import compat
 from tests.support.directories.environment import Environment, create_environment, snapshot_tree, wait_until
+from tests.support.messages import has_message
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
 
@@ -142,10 +145,12 @@ def test_verification_detects_and_repairs_silent_corruption(pair: Environment) -
     n1, n2 = pair.nodes
     pair.assert_identical()
     n1.send(control_protocol.Verify())
-    wait_until(lambda: "it is the same" in n1.event_log(), "the copies are compared", n1)
+    wait_until(lambda: compat.REPLICA_SAME in n1.event_log(), "the copies are compared", n1)
     n2.corrupt("first")
     n1.send(control_protocol.Verify())
     wait_until(
-        lambda: "has everything" in n1.event_log().partition("it differs")[2], "the difference is told and mended", n1
+        lambda: has_message(n1.event_log().partition(MISMATCH_REASON)[2], "directory_replica.in_sync"),
+        "the difference is told and mended",
+        n1,
     )
     assert set(pair.assert_identical()) == {"first"}

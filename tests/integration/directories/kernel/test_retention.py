@@ -12,8 +12,10 @@ from pathlib import Path
 import pytest
 
 from hasys.directories import control_protocol
+from hasys.directories.protocol.replica_set import MISMATCH_REASON
 from hasys.directories.storage import standby_read_only_mount
 from tests.support.directories.environment import Node, create_environment, wait_until
+from tests.support.messages import has_message
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
 
@@ -50,7 +52,10 @@ def test_repair_quarantines_differing_files_under_their_paths(tmp_path: Path) ->
             (directory / "d/extra").write_bytes(b"only here")
         n1.send(control_protocol.Verify())
         wait_until(
-            lambda: "has everything" in n1.event_log().partition("it differs")[2], "the replica is repaired", n1, n2
+            lambda: has_message(n1.event_log().partition(MISMATCH_REASON)[2], "directory_replica.in_sync"),
+            "the replica is repaired",
+            n1,
+            n2,
         )
         env.assert_identical()
         assert _quarantined_files(n2) == {**damaged, "d/extra": b"only here"}

@@ -14,8 +14,10 @@ import pytest
 
 from hasys.directories import control_protocol
 from hasys.directories.storage import standby_read_only_mount
+from hasys.model import compat
 from hasys.model.errors import Refused
 from tests.support.directories.environment import create_environment, snapshot_tree, wait_until
+from tests.support.messages import has_message, pattern
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
 
@@ -87,7 +89,7 @@ def test_periodic_verification_stays_due_across_a_restart_of_the_group(tmp_path:
         os.close(directory)
         n1.start()
         n1.promote()
-        wait_until(lambda: "was compared: it is the same" in n1.event_log(), "it is compared", n1)
+        wait_until(lambda: compat.REPLICA_SAME in n1.event_log(), "it is compared", n1)
 
 
 def test_replica_is_fully_compared_after_its_view_was_made_writable(tmp_path: Path) -> None:
@@ -100,7 +102,7 @@ def test_replica_is_fully_compared_after_its_view_was_made_writable(tmp_path: Pa
         subprocess.run(["mount", "-o", "remount,rw", n2.path], check=True)
         with suppress(OSError):
             (n2.path / "a").write_bytes(b"b")
-        wait_until(lambda: "made writable" in n2.event_log(), "it is noticed", n2)
+        wait_until(lambda: has_message(n2.event_log(), "directory_replica.view_lost"), "it is noticed", n2)
         assert time.monotonic() - start < 1
         with pytest.raises(OSError, match="Read-only"):
             (n2.path / "a").write_bytes(b"c")
@@ -111,13 +113,13 @@ def test_replica_is_fully_compared_after_its_view_was_made_writable(tmp_path: Pa
 
 def test_symlink_missing_directory_and_nested_mount_are_refused_with_a_reason(tmp_path: Path) -> None:
     (tmp_path / "link").symlink_to(tmp_path)
-    with pytest.raises(Refused, match="name the directory itself"):
+    with pytest.raises(Refused, match=pattern("directory_replica.not_a_directory")):
         standby_read_only_mount.check_replicable(str(tmp_path / "link"))
-    with pytest.raises(Refused, match="make the directory"):
+    with pytest.raises(Refused, match=pattern("directory_replica.path_missing")):
         standby_read_only_mount.check_replicable(str(tmp_path / "none"))
     (tmp_path / "inside").mkdir()
     standby_read_only_mount.mount_view(str(tmp_path / "inside"), hidden=True)
-    with pytest.raises(Refused, match="is mounted inside"):
+    with pytest.raises(Refused, match=pattern("directory_replica.nested_mount")):
         standby_read_only_mount.check_replicable(str(tmp_path))
     standby_read_only_mount.unmount(str(tmp_path / "inside"))
     standby_read_only_mount.check_replicable(str(tmp_path))
@@ -138,7 +140,7 @@ def test_operator_mount_on_top_of_the_view_is_preserved(tmp_path: Path) -> None:
 
 def test_directory_on_tmpfs_is_refused(tmp_path: Path) -> None:
     subprocess.run(["mount", "-t", "tmpfs", "own", tmp_path], check=True)
-    with pytest.raises(Refused, match="empty after a reboot"):
+    with pytest.raises(Refused, match=pattern("directory_replica.in_memory")):
         standby_read_only_mount.check_replicable(str(tmp_path))
     subprocess.run(["umount", tmp_path], check=True)
 

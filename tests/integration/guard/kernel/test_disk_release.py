@@ -6,6 +6,7 @@ However the disk was used, the kernel decides when it is free.
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -21,6 +22,7 @@ from hasys.linux.netlink import RouteNetlink
 from tests.proofs import proves
 from tests.support.lab.disks import SharedDisk
 from tests.support.lab.mount_namespace import mount_namespace_id
+from tests.support.messages import pattern
 
 pytestmark = [pytest.mark.lab, pytest.mark.skipif(os.geteuid() != 0, reason="needs root"), proves("B3")]
 
@@ -143,6 +145,7 @@ def test_b3_file_system_that_cannot_be_unmounted_stops_writing_and_reports_why(
     mounted: MountedDisk, loop_device: Callable[[], str]
 ) -> None:
     message = mounted.release()
-    assert f"was made to stop writing: in.img on this disk is {loop_device()}: losetup -d {loop_device()}" in message
+    cause = pattern("disk_holder.loop_device", image="in.img", name=Path(loop_device()).name)
+    assert re.search(pattern("guard_fence.file_system_shut_down") + f": {cause}", message)
     with pytest.raises(subprocess.CalledProcessError):
         mounted.sh("echo x >mnt/x")

@@ -14,6 +14,7 @@ import pytest
 
 from tests.proofs import proves
 from tests.support.lab.guard_rig import ENTRIES, KILL, NODE4, TTL, VIP4, VIP6, GuardRig, GuardSession, pinging, until
+from tests.support.messages import has_message, starts_with_message
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
@@ -54,7 +55,12 @@ def test_revoked_group_is_fenced_agent_first_and_release_is_reported(rig: GuardR
     serve_with_process(rig, guard)
     helper, app = rig.spawn_in_cgroup(rig.cgroups / "agent"), rig.processes[0]
     rig.leader.grant({})
-    assert guard.wait_event(event="revoked", group="web", epoch=1)["reason"].startswith("revoked by n2")
+    assert starts_with_message(
+        guard.wait_event(event="revoked", group="web", epoch=1)["reason"],
+        "lease.revoked",
+        en_phrase="revoked by",
+        node="n2",
+    )
     rig.leader.wait_released("web", 1)
     assert helper.wait(1) == -KILL
     assert app.wait(1) == -KILL
@@ -80,7 +86,7 @@ def test_everything_is_fenced_before_lease_expires(rig: GuardRig) -> None:
     serve_with_process(rig, guard)
     rig.leader.granting = False
     cut_at = time.monotonic()
-    assert "lease ended" in guard.wait_event(event="revoked", group="web")["reason"]
+    assert has_message(guard.wait_event(event="revoked", group="web")["reason"], "lease.expired")
     assert time.monotonic() - cut_at < TTL
     assert rig.processes[0].wait(1) == -KILL
     assert VIP4 not in eth0_addresses(rig)
@@ -109,8 +115,8 @@ def test_graceful_release_is_refused_while_resources_remain(rig: GuardRig) -> No
     path = serve_with_process(rig, guard)
     reply = guard.request("release", group="web", epoch=1)
     assert reply["code"] == "blocked"
-    assert "address 10.77.0.100 is still on eth0" in reply["error"]
-    assert "web-app: processes are still in" in reply["error"]
+    assert has_message(reply["error"], "guard_fence.leftover_address", address="10.77.0.100", interface="eth0")
+    assert has_message(reply["error"], "guard_fence.leftover_processes", resource="web-app")
     rig.node.run(f"ip addr del {VIP4}/24 dev eth0; ip -6 addr del {VIP6}/64 dev eth0")
     (path / "cgroup.kill").write_text("1")
     rig.processes[0].wait(1)
@@ -227,7 +233,7 @@ def test_garbage_on_every_socket_is_only_rejected_or_counted(rig: GuardRig) -> N
     for line, error in [
         (b"GET / HTTP/1.0\n", "not a line of JSON"),
         (b'{"id":1,"op":"explode"}\n', "is unknown"),
-        (b'{"id":1,"op":"plan","group":"../x","epoch":1,"version":1,"entries":[]}\n', "is no DNS label"),
+        (b'{"id":1,"op":"plan","group":"../x","epoch":1,"version":1,"entries":[]}\n', "is not a valid DNS label"),
         (b"x" * 70_000, "line longer than 65536 bytes"),
     ]:
         with socket.socket(socket.AF_UNIX) as s:
@@ -248,7 +254,7 @@ def test_plan_with_foreign_cgroup_is_rejected(rig: GuardRig) -> None:
     for path in ("/sys/fs/cgroup", str(rig.cgroups), str(rig.cgroups / "groups" / "other" / "x")):
         entry = {"kind": "cgroup", "path": path, "resource": "x"}
         reply = guard.request("plan", group="web", epoch=1, version=1, entries=[entry])
-        assert "is not below" in reply["error"]
+        assert has_message(reply["error"], "guard.cgroup_outside", path=path)
 
 
 def test_only_one_guard_runs_per_node(rig: GuardRig) -> None:

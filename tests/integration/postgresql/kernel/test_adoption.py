@@ -14,6 +14,7 @@ from hasys.resources.postgresql import unlogged
 from hasys.resources.postgresql.interfaces import ReplicaState
 from hasys.resources.postgresql.server import find_postmasters
 from tests.integration.postgresql.kernel.environment import Environment, Node, create_environment
+from tests.support.messages import has_message
 
 pytestmark = [pytest.mark.lab, pytest.mark.anyio, pytest.mark.timeout(300)]
 CREATE = "create unlogged table staging as select n, point(n, n) as p from generate_series(1, 1000) n"
@@ -91,7 +92,7 @@ async def test_a_standby_that_hasys_did_not_set_up_is_neither_stopped_nor_promot
         async with running_without_hasys(node), node.connect() as client:
             await node.start_primary()
             await env.wait_until(lambda: node.state in (ReplicaState.BROKEN, ReplicaState.PRIMARY))
-            assert "is a standby" in node.replica.status.message
+            assert has_message(node.replica.status.message, "postgresql.data_is_standby")
             assert await client.fetchval("select pg_is_in_recovery()")
 
 
@@ -106,7 +107,7 @@ async def test_a_restore_that_has_not_recovered_is_left_untouched() -> None:
         before = modification_times(node)
         await node.start_primary()
         await env.wait_until(lambda: node.state in (ReplicaState.BROKEN, ReplicaState.PRIMARY))
-        assert "has not finished recovery" in node.replica.status.message
+        assert has_message(node.replica.status.message, "postgresql.restore_not_finished")
         assert modification_times(node) == before
         assert not find_postmasters(node.data)
         await node.replica.unmanage(was_primary=True)

@@ -20,6 +20,7 @@ from tests.integration.postgresql.kernel.environment import (
     Node,
     create_environment,
 )
+from tests.support.messages import has_message
 
 pytestmark = [pytest.mark.lab, pytest.mark.anyio, pytest.mark.skipif(bool(SKIP_REASON), reason=SKIP_REASON)]
 
@@ -73,13 +74,13 @@ async def test_primary_with_a_hung_disk_fails_over_at_once_and_rejoins_after_rec
     with frozen_disk(first):
         write = BackgroundWrite(first, 1)
         await pair.wait_until(lambda: first.replica.is_disk_hung)
-        assert "does not write any more" in first.replica.status.message
+        assert has_message(first.replica.status.message, "postgresql.disk_hung")
         with anyio.fail_after(10):
             await first.stop()
         await pair.promote(second)
         await second.query("insert into r values (2)")
         await first.start_standby()
-        await pair.wait_until(lambda: "killed, but still there" in first.replica.status.message)
+        await pair.wait_until(lambda: has_message(first.replica.status.message, "application.survived_kill"))
     await pair.wait_until(lambda: first.state is ReplicaState.IN_SYNC)
     assert write.confirmed is False
     assert await first.rows() == [2]
@@ -120,7 +121,7 @@ async def test_primary_with_a_full_disk_fails_over_without_a_restart_loop(pair: 
                 await first.query("select pg_logical_emit_message(false, '', repeat('x', 3000000))")
             await anyio.sleep(0.01)  # A failed connection attempt does not yield to other tasks.
     assert isinstance(first.exits[0], TemporaryError)
-    assert "is full" in str(first.exits[0])
+    assert has_message(str(first.exits[0]), "postgresql.disk_full")
     await pair.promote(second)
     assert await second.rows() == [1]
     await first.start_standby()

@@ -11,6 +11,7 @@ from hasys.resources.postgresql.interfaces import Peer, ReplicaState
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.resources.postgresql.locales import find_missing_locale
 from tests.integration.postgresql.kernel.environment import Environment
+from tests.support.messages import has_message
 
 pytestmark = [pytest.mark.lab, pytest.mark.anyio, pytest.mark.timeout(300)]
 
@@ -28,7 +29,7 @@ async def test_node_without_the_database_locale_gets_no_replica_and_reports_why(
     await async_standby.start_standby()
     await env.wait_until(lambda: async_standby.state is ReplicaState.BROKEN)
     assert requested == ["C.UTF-8"]
-    assert "in ko_KR.UTF-8, which this node does not know" in async_standby.replica.status.message
+    assert has_message(async_standby.replica.status.message, "postgresql.locale_missing", locale="ko_KR.UTF-8")
     monkeypatch.undo()
     await async_standby.start_standby()
     await env.wait_until(lambda: async_standby.state is ReplicaState.FOLLOWING)
@@ -49,8 +50,10 @@ async def test_library_mismatch_is_reported_and_the_replica_keeps_streaming(
     monkeypatch.setattr(upstream, "compare_libraries", compare_with_mismatch)
     await sync_standby.power_off()
     await sync_standby.start_standby()
-    await env.wait_until(lambda: "sorted by glibc 9.99 here" in sync_standby.replica.status.message)
-    assert "install the extensions that" in sync_standby.replica.status.message
+    await env.wait_until(
+        lambda: has_message(sync_standby.replica.status.message, "postgresql.collation_mismatch", local="glibc 9.99")
+    )
+    assert has_message(sync_standby.replica.status.message, "postgresql.extensions_missing")
     await env.wait_until(lambda: sync_standby.state in (ReplicaState.FOLLOWING, ReplicaState.IN_SYNC))
     monkeypatch.undo()
     await sync_standby.power_off()

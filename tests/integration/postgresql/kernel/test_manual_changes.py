@@ -16,6 +16,7 @@ import pytest
 from hasys.resources.postgresql import config_maintenance, connection_check, standby, synchronous_replication
 from hasys.resources.postgresql.interfaces import ReplicaState
 from tests.integration.postgresql.kernel.environment import BIN_DIR, PORT, Environment, Node, create_environment
+from tests.support.messages import has_message
 
 pytestmark = [pytest.mark.lab, pytest.mark.anyio, pytest.mark.timeout(300)]
 TERMINATE_BACKENDS = (
@@ -268,7 +269,7 @@ async def test_server_that_accepts_no_connections_is_restarted_despite_live_sess
         assert await client.fetchval("select 1") == 1
         await env.wait_until(lambda: ReplicaState.CRASHED in primary.states)
     await env.wait_for_sync_standby(primary)
-    assert "nobody could connect" in str(primary.exits[0])
+    assert has_message(str(primary.exits[0]), "postgresql.connections_failing")
 
 
 async def test_failing_archive_command_is_reported_before_the_disk_fills(env: Environment) -> None:
@@ -277,7 +278,7 @@ async def test_failing_archive_command_is_reported_before_the_disk_fills(env: En
     primary.cluster.config.write_text(f"{before}archive_command = '/bin/false'\n")
     await primary.query("select pg_reload_conf()")
     await primary.query("select pg_switch_wal()")
-    await env.wait_until(lambda: "archive_command fails" in primary.replica.status.message)
+    await env.wait_until(lambda: has_message(primary.replica.status.message, "postgresql.archiving_fails"))
     primary.cluster.config.write_text(before)
     await primary.query("select pg_reload_conf()")
     await env.wait_until(lambda: not primary.replica.status.message)

@@ -13,6 +13,7 @@ from hasys.resources.postgresql.interfaces import ReplicaState
 from hasys.resources.postgresql.sql_session import Session
 from hasys.resources.postgresql.torn_wal import is_torn
 from tests.integration.postgresql.kernel.environment import BackgroundWrite, Environment, Node
+from tests.support.messages import has_message
 
 pytestmark = [pytest.mark.lab, pytest.mark.anyio, pytest.mark.timeout(300)]
 
@@ -164,10 +165,13 @@ async def test_replica_with_rolled_back_data_is_not_promoted(env: Environment) -
     await sync_standby.start_primary()
     await env.wait_until(lambda: sync_standby.state is ReplicaState.BROKEN)
     assert isinstance(sync_standby.exits[-1], PermanentError)
-    assert "set back" in str(sync_standby.exits[-1])
+    assert any(
+        has_message(str(sync_standby.exits[-1]), code)
+        for code in ("postgresql.timeline_not_in_history", "postgresql.wal_ends_early")
+    )
     shutil.rmtree(sync_standby.data)
     await sync_standby.start_primary()
-    await env.wait_until(lambda: "disk mounted" in sync_standby.replica.status.message)
+    await env.wait_until(lambda: has_message(sync_standby.replica.status.message, "postgresql.no_data"))
     newer.rename(sync_standby.data)
     await env.promote(sync_standby)
     assert await sync_standby.rows() == [1]

@@ -20,6 +20,7 @@ from tests.integration.postgresql.kernel.quarantine_helpers import (
     query_data_dir,
     replaced_program,
 )
+from tests.support.messages import has_message
 
 pytestmark = [pytest.mark.lab, pytest.mark.anyio, pytest.mark.timeout(300)]
 
@@ -81,7 +82,7 @@ async def test_commits_lost_in_a_forced_failover_are_quarantined_on_every_replic
         )
         await primary.start_standby()
         await env.wait_until(lambda: primary.state is ReplicaState.BROKEN)
-        assert "cannot quarantine" in primary.replica.status.message
+        assert has_message(primary.replica.status.message, "quarantine_store.no_space")
     for node in (sync_standby, primary):
         await rejoin(node)
         assert await node.rows() == []

@@ -25,6 +25,7 @@ from tests.integration.postgresql.kernel.environment import (
     create_environment,
     major_version,
 )
+from tests.support.messages import has_message, pattern, starts_with_message
 
 pytestmark = [pytest.mark.lab, pytest.mark.anyio, pytest.mark.timeout(300)]
 STREAMING = (ReplicaState.FOLLOWING, ReplicaState.IN_SYNC)
@@ -54,7 +55,7 @@ async def test_unacknowledged_commit_is_discarded_counted_and_never_visible(env:
     assert [1] not in observed
     assert ReplicaState.REWINDING in primary.states
     assert ReplicaState.COPYING not in primary.states
-    assert dict(primary.events)["CommitsDropped"].startswith("1 that nobody had confirmed")
+    assert starts_with_message(dict(primary.events)["CommitsDropped"], "postgresql.commits_dropped", count=1)
 
 
 async def _poll_rows(node: Node, observed: list[list[int]]) -> None:
@@ -274,7 +275,11 @@ async def test_machine_clone_that_was_used_independently_is_not_overwritten() ->
         await env.promote(first)
         await clone.start_standby()
         await env.wait_until(lambda: clone.state in (ReplicaState.BROKEN, *STREAMING))
-        assert "holds a table" in clone.replica.status.message
+        assert has_message(
+            clone.replica.status.message,
+            "postgresql.unrelated_data",
+            user_object=re.compile(pattern("postgresql.object_table")),
+        )
 
 
 async def test_former_primary_rejoins_without_its_replication_slots(env: Environment) -> None:

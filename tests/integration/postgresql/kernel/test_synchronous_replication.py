@@ -13,6 +13,7 @@ from hasys.resources.postgresql.control_data import format_lsn
 from hasys.resources.postgresql.interfaces import ReplicaState
 from hasys.resources.postgresql.settings import BLOCK_COMMITS
 from tests.integration.postgresql.kernel.environment import BIN_DIR, BackgroundWrite, Environment, Node
+from tests.support.messages import has_message
 
 pytestmark = [pytest.mark.lab, pytest.mark.anyio, pytest.mark.timeout(300)]
 
@@ -100,7 +101,7 @@ async def test_commits_wait_for_a_second_replica_as_soon_as_one_is_required(env:
     primary, async_standby = env.primary, env.async_standby
     await env.run_primary_alone()
     await primary.restart_agent(allow_alone=False)
-    await env.wait_until(lambda: "commits wait" in primary.replica.status.message)
+    await env.wait_until(lambda: has_message(primary.replica.status.message, "postgresql.commits_wait_for_any_standby"))
     write = BackgroundWrite(primary, 1)
     await env.wait_until(lambda: bool(primary.send_signal(0, "waiting for")))
     await async_standby.start_standby()

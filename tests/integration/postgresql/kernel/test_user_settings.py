@@ -21,6 +21,7 @@ from tests.integration.postgresql.kernel.environment import (
     Node,
     create_environment,
 )
+from tests.support.messages import ends_with_message, english, has_message
 
 pytestmark = [pytest.mark.lab, pytest.mark.anyio, pytest.mark.skipif(bool(SKIP_REASON), reason=SKIP_REASON)]
 
@@ -154,15 +155,19 @@ async def test_slots_are_reported_before_a_switchover_and_recreated_or_lost_afte
         for name in ("backup", "retired"):
             await first.query("select from pg_create_physical_replication_slot($1, true)", name)
         await first.query("select from pg_create_logical_replication_slot('earlier', 'pgoutput')")
-        await env.wait_until(lambda: "slots earlier" in first.replica.status.message)
+        await env.wait_until(
+            lambda: has_message(first.replica.status.message, "postgresql.logical_slots_at_risk", names="earlier")
+        )
         await first.query("select from unnest(array['retired', 'earlier']) as name, pg_drop_replication_slot(name)")
         await first.query("select from pg_create_logical_replication_slot('changes', 'pgoutput')")
-        await env.wait_until(lambda: first.replica.status.message.endswith("logical replication slots changes"))
+        await env.wait_until(
+            lambda: ends_with_message(first.replica.status.message, "postgresql.logical_slots_at_risk", names="changes")
+        )
         assert not [reason for reason, _ in first.events if reason.startswith("Slots")]
         await switch_over(env)
         assert [event for event in second.events if event[0].startswith("Slots")] == [
             ("SlotsRecreated", "backup"),
-            ("SlotsLost", "changes existed only on the former primary"),
+            ("SlotsLost", english("postgresql.slots_lost", names="changes")),
         ]
         assert [row[0] for row in await second.query("select slot_name::text from pg_replication_slots")] == ["backup"]
 
@@ -175,7 +180,9 @@ async def test_a_slot_that_loses_its_wal_is_reported() -> None:
         await node.query("select from pg_create_physical_replication_slot('slow', true)")
         await node.query("select pg_logical_emit_message(true, '', repeat('x', 5000000))")
         await node.query("checkpoint")
-        await env.wait_until(lambda: "slow fell too far behind" in dict(node.events).get("SlotsLost", ""))
+        await env.wait_until(
+            lambda: has_message(dict(node.events).get("SlotsLost", ""), "postgresql.slots_invalidated", names="slow")
+        )
 
 
 async def test_the_cause_of_a_failed_start_is_read_from_the_logging_collector() -> None:

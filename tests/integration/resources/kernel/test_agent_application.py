@@ -16,6 +16,7 @@ from hasys.resources.driver import State, TemporaryError
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.support.lab.application_harness import FAST_RESTART, ApplicationHarness, create_harness, until
+from tests.support.messages import english, pattern, starts_with_message
 
 pytestmark = [
     pytest.mark.lab,
@@ -113,7 +114,12 @@ async def test_changed_restart_limits_do_not_interrupt_program(harness: Applicat
         os.kill(pid, signal.SIGKILL)
         await second.wait_for_state(State.STARTING)
         assert second.driver.condition.exit_code == -signal.SIGKILL
-        assert second.driver.condition.message == "killed by SIGKILL: restart 1 of 9"
+        assert second.driver.condition.message == english(
+            "application.restarting",
+            cause=english("application.killed_by_signal", signal="SIGKILL"),
+            attempt=1,
+            retries=9,
+        )
 
 
 async def test_program_from_older_epoch_is_not_adopted(harness: ApplicationHarness) -> None:
@@ -141,7 +147,15 @@ async def test_dead_program_is_restarted_immediately(harness: ApplicationHarness
         await app.wait_for_state(State.STARTING)
         await app.wait_for_state(State.RUNNING)
         assert anyio.current_time() - started_at < 1 + 0.05
-        assert app.events == ["ResourceRestarted: killed by SIGKILL: restart 1 of 2"]
+        assert app.events == [
+            "ResourceRestarted: "
+            + english(
+                "application.restarting",
+                cause=english("application.killed_by_signal", signal="SIGKILL"),
+                attempt=1,
+                retries=2,
+            )
+        ]
         assert app.driver.condition.restarts == 1
 
 
@@ -151,7 +165,11 @@ async def test_program_fails_with_exit_code_and_output_after_last_retry(harness:
     await app.driver.run()
     condition = app.driver.condition
     assert condition.state is State.FAILED
-    assert condition.message == "exit status 3: no disk: gave up after 2 restarts"
+    assert condition.message == english(
+        "application.gave_up",
+        cause=english("application.exit_status", status=3) + ": no disk",
+        restarts=english("application.restart_count", count=2, en_s="s"),
+    )
     assert condition.exit_code == 3
     assert condition.output == "no disk\n" * 3
 
@@ -159,7 +177,7 @@ async def test_program_fails_with_exit_code_and_output_after_last_retry(harness:
 async def test_daemonizing_program_gets_advice_to_use_foreground_mode(harness: ApplicationHarness) -> None:
     app = harness.new_agent(harness.shell_spec("sleep 60 & exit 0"))
     await app.driver.run()
-    assert app.driver.condition.message.startswith("went to the background: `run` needs its foreground mode")
+    assert starts_with_message(app.driver.condition.message, "application.daemonized")
     await app.driver.stop(force=False)
     assert not app.cgroup.is_populated()
 
@@ -167,21 +185,25 @@ async def test_daemonizing_program_gets_advice_to_use_foreground_mode(harness: A
 async def test_missing_command_fails_without_retry_and_is_named(harness: ApplicationHarness) -> None:
     app = harness.new_agent(pb.ApplicationSpec(run=pb.Run(command=["/no/such"]), restart=FAST_RESTART))
     await app.driver.run()
-    assert app.driver.condition.message == "command /no/such does not exist on this node"
+    assert app.driver.condition.message == english("application.command_missing", name="/no/such")
     assert app.events == []
 
 
 @pytest.mark.parametrize(
     ("run", "message"),
     [
-        (pb.Run(command=["true"], user="no-such-user"), "user no-such-user does not exist on this node"),
-        (pb.Run(command=["true"], working_directory="/no"), "working directory /no does not exist on this node"),
-        (pb.Run(command=["/etc/passwd"]), "command /etc/passwd is not executable"),
+        (pb.Run(command=["true"], user="no-such-user"), english("application.user_not_found", user="no-such-user")),
+        (
+            pb.Run(command=["true"], working_directory="/no"),
+            english("application.working_directory_missing", directory="/no"),
+        ),
+        (pb.Run(command=["/etc/passwd"]), english("application.command_not_executable", path="/etc/passwd")),
         (
             pb.Run(command=["java"], env={"PATH": "/opt/no"}),
-            "command java does not exist on this node in /opt/no: write its whole path, or PATH in env",
+            english("application.command_not_in_path", name="java", path="/opt/no"),
         ),
     ],
+    ids=["missing user", "missing directory", "not executable", "not in PATH"],
 )
 async def test_invalid_run_spec_is_explained(harness: ApplicationHarness, run: pb.Run, message: str) -> None:
     app = harness.new_agent(pb.ApplicationSpec(run=run, restart=FAST_RESTART))
@@ -190,19 +212,22 @@ async def test_invalid_run_spec_is_explained(harness: ApplicationHarness, run: p
 
 
 @pytest.mark.parametrize(
-    ("shebang", "message"),
+    ("shebang", "code", "arguments"),
     [
-        (b"#!/bin/sh\r\n", "has the line ends of Windows: sed -i"),
-        (b"#!/opt/no/python\n", "needs /opt/no/python, which does not exist on this node"),
+        (b"#!/bin/sh\r\n", "application.script_crlf", {}),
+        (b"#!/opt/no/python\n", "application.interpreter_missing", {"interpreter": "/opt/no/python"}),
     ],
+    ids=["CRLF", "missing interpreter"],
 )
-async def test_script_with_bad_shebang_is_explained(harness: ApplicationHarness, shebang: bytes, message: str) -> None:
+async def test_script_with_bad_shebang_is_explained(
+    harness: ApplicationHarness, shebang: bytes, code: str, arguments: dict[str, str]
+) -> None:
     script = harness.directory / "serve"
     script.write_bytes(shebang + b"sleep 60\n")
     script.chmod(0o755)
     app = harness.new_agent(pb.ApplicationSpec(run=pb.Run(command=[str(script)]), restart=FAST_RESTART))
     await app.driver.run()
-    assert app.driver.condition.message.startswith(f"{script} {message}")
+    assert starts_with_message(app.driver.condition.message, code, script=script, **arguments)
 
 
 async def test_stop_uses_configured_signal_and_leaves_no_children(harness: ApplicationHarness) -> None:
@@ -246,7 +271,7 @@ async def test_child_of_wrapper_is_killed_and_reported_after_stop_timeout(harnes
         await until(lambda: app.output_file() == "deaf\n")
     await app.driver.stop(force=False)
     assert not app.cgroup.is_populated()
-    assert app.events == ["StopFailed: did not end within 0.2 s of SIGTERM: killed"]
+    assert app.events == ["StopFailed: " + english("application.killed_after_signal", seconds="0.2", signal="SIGTERM")]
 
 
 async def test_program_is_killed_after_stop_timeout(harness: ApplicationHarness) -> None:
@@ -319,6 +344,12 @@ async def test_unkillable_process_is_named_in_error(
         await until(lambda: "(sleep) S" in Path(f"/proc/{app.pid}/stat").read_text())  # Wait for the shell's exec.
         with monkeypatch.context() as patched:
             patched.setattr(Cgroup, "kill", lambda self: None)
-            with pytest.raises(TemporaryError, match=rf"still there: process {app.pid} \(sleep, state S\)"):
+            with pytest.raises(
+                TemporaryError,
+                match=pattern(
+                    "application.survived_kill",
+                    processes=english("application.process_with_state", pid=app.pid, name="sleep", process_state="S"),
+                ),
+            ):
                 await app.cgroup.destroy(timeout=0.05)
     assert process.started_at(app.pid) is not None

@@ -15,6 +15,7 @@ from hasys.resources.driver import State, TemporaryError
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.support.lab.application_harness import FAST_RESTART, ApplicationHarness, create_harness, until
+from tests.support.messages import english, has_message, pattern, starts_with_message
 
 pytestmark = [
     pytest.mark.lab,
@@ -46,6 +47,11 @@ def scripted_spec(directory: Path, **overrides: str) -> pb.ApplicationSpec:
     return spec
 
 
+def script_failure(script: str, status: int) -> str:
+    """Return the message for a script that exited with ``status``."""
+    return english("application.script_failed", script=script, cause=english("application.exit_status", status=status))
+
+
 async def test_scripts_start_supervise_and_stop_daemon(harness: ApplicationHarness) -> None:
     app = harness.new_agent(scripted_spec(harness.directory))
     async with app.running():
@@ -53,7 +59,7 @@ async def test_scripts_start_supervise_and_stop_daemon(harness: ApplicationHarne
         assert pid in app.cgroup.pids()
         os.kill(pid, signal.SIGKILL)
         await app.wait_for_state(State.STARTING)
-        assert app.events[0].startswith("ResourceRestarted: status script: exit status 1")
+        assert app.events[0].startswith("ResourceRestarted: " + script_failure("status", 1))
         await app.wait_for_state(State.RUNNING)
     await app.driver.stop(force=False)
     assert not app.cgroup.is_populated()
@@ -64,7 +70,10 @@ async def test_empty_cgroup_means_dead_without_status_script(harness: Applicatio
     async with app.running():
         os.kill(int((harness.directory / "pid").read_text()), signal.SIGKILL)
         await app.wait_for_state(State.STARTING)
-        assert app.events == ["ResourceRestarted: no process of it is left: restart 1 of 2"]
+        assert app.events == [
+            "ResourceRestarted: "
+            + english("application.restarting", cause=english("application.no_processes_left"), attempt=1, retries=2)
+        ]
 
 
 async def test_daemon_is_adopted_without_second_start(harness: ApplicationHarness) -> None:
@@ -91,7 +100,7 @@ async def test_start_in_progress_is_not_repeated_after_agent_restart(harness: Ap
     second.records.write("web", "app", {**record, "script": "starting"})
     async with anyio.create_task_group() as tasks:
         tasks.start_soon(second.driver.run)
-        await until(lambda: second.driver.condition.message.startswith("it will serve by itself"))
+        await until(lambda: starts_with_message(second.driver.condition.message, "application.still_starting"))
         up.touch()
         await second.wait_for_state(State.RUNNING)
         tasks.cancel_scope.cancel()
@@ -105,7 +114,13 @@ async def test_start_script_timeout_fails_and_leaves_no_processes(harness: Appli
     spec.restart.retries = 0
     app = harness.new_agent(spec)
     await app.driver.run()
-    assert app.driver.condition.message.startswith("start script did not end within 0.1 s: it must return once")
+    assert starts_with_message(
+        app.driver.condition.message,
+        "application.start_script_must_exit",
+        cause=english(
+            "application.script_failed", script="start", cause=english("application.script_timeout", seconds="0.1")
+        ),
+    )
     assert not app.cgroup.is_populated()
 
 
@@ -114,7 +129,7 @@ async def test_start_script_failure_includes_its_output(harness: ApplicationHarn
     spec.restart.retries = 0
     app = harness.new_agent(spec)
     await app.driver.run()
-    assert app.driver.condition.message == "start script: exit status 5: no licence"
+    assert app.driver.condition.message == script_failure("start", 5) + ": no licence"
 
 
 @pytest.mark.parametrize("stop", ["kill $(cat {pid})", ""])
@@ -183,7 +198,9 @@ async def test_not_ready_program_is_reported_as_starting_and_not_restarted(harne
     async with app.running():
         recovers.touch()
         await app.wait_for_state(State.STARTING)
-        assert app.driver.condition.message == "it will serve by itself (status script: exit status 75: recovers)"
+        assert app.driver.condition.message == english(
+            "application.still_starting", cause=script_failure("status", 75) + ": recovers"
+        )
         recovers.unlink()
         await app.wait_for_state(State.RUNNING)
     assert app.events == []
@@ -201,8 +218,8 @@ async def test_program_that_never_becomes_ready_is_restarted(harness: Applicatio
         if "gone" in cause:
             os.kill(int((harness.directory / "pid").read_text()), signal.SIGKILL)
         await until(lambda: bool(app.events))
-        assert app.events[0].startswith("ResourceRestarted: status script: exit status 75")
-        assert ("longer than 0.3 s" in app.events[0]) == ("longer" in cause)
+        assert app.events[0].startswith("ResourceRestarted: " + script_failure("status", 75))
+        assert has_message(app.events[0], "application.start_timeout_exceeded", seconds="0.3") == ("longer" in cause)
     await app.driver.stop(force=False)
 
 
@@ -234,7 +251,7 @@ async def test_status_script_decides_outcome_when_start_script_gives_up_waiting(
     async with anyio.create_task_group() as tasks:
         tasks.start_soon(app.driver.run)
         if "up" in status:
-            await until(lambda: app.driver.condition.message.startswith("it will serve by itself"))
+            await until(lambda: starts_with_message(app.driver.condition.message, "application.still_starting"))
             (harness.directory / "up").touch()
         await app.wait_for_state(State.RUNNING if "up" in status else State.FAILED)
         tasks.cancel_scope.cancel()
@@ -248,7 +265,7 @@ async def test_status_failure_within_start_time_is_ignored(harness: ApplicationH
     app = harness.new_agent(spec)
     async with anyio.create_task_group() as tasks:
         tasks.start_soon(app.driver.run)
-        await until(lambda: app.driver.condition.message == "status script: exit status 1")
+        await until(lambda: app.driver.condition.message == script_failure("status", 1))
         up.touch()
         await app.wait_for_state(State.RUNNING)
         tasks.cancel_scope.cancel()
@@ -300,5 +317,5 @@ async def test_failed_stop_script_is_accepted_only_when_program_is_gone(
     if is_gone:
         await app.driver.stop(force=False)
         return
-    with pytest.raises(TemporaryError, match="nothing else is known to stop it"):
+    with pytest.raises(TemporaryError, match=pattern("application.no_other_stop_method")):
         await app.driver.stop(force=False)

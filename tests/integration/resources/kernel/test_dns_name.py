@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -23,6 +24,7 @@ from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.support.bind import ZONE, NameServer
 from tests.support.lab.network import ip, private_network
+from tests.support.messages import has_message, pattern
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.lab, pytest.mark.anyio, proves("A29")]
@@ -83,8 +85,8 @@ async def wait_resolves_to(server: NameServer, address: str) -> None:
     await until(lambda: server.query(NAME) == [address], lambda: server.query(NAME))
 
 
-async def wait_for_message(driver: DnsNameDriver, text: str) -> None:
-    await until(lambda: text in driver.condition.message, lambda: driver.condition)
+async def wait_for_message(driver: DnsNameDriver, regex: str) -> None:
+    await until(lambda: bool(re.search(regex, driver.condition.message)), lambda: driver.condition)
 
 
 async def test_name_follows_group_and_former_owner_leaves_it_unchanged(
@@ -99,7 +101,9 @@ async def test_name_follows_group_and_former_owner_leaves_it_unchanged(
         async with n2.run_driver(local, remote):
             await wait_resolves_to(local, "198.51.100.2")
             await wait_resolves_to(remote, "198.51.100.2")
-            await wait_for_message(old_driver, f"{NAME} at {LOCAL_SERVER_IP} belongs to n2, which took over later")
+            await wait_for_message(
+                old_driver, pattern("dns_name.owned_by_later_node", name=NAME, server=LOCAL_SERVER_IP, node="n2")
+            )
             assert old_driver.condition.state is State.RUNNING
     assert local.query(NAME) == remote.query(NAME) == ["198.51.100.2"]
     assert ("NameWritten", f"{NAME}: 198.51.100.2") in n2.events
@@ -111,7 +115,7 @@ async def test_newer_cluster_generation_outranks_any_epoch(
     async with FakeNode(tmp_path, "dr1", 4, "198.51.100.2", generation=1).run_driver(servers[0]):
         await wait_resolves_to(servers[0], "198.51.100.2")
     async with FakeNode(tmp_path, "n1", 400, "192.0.2.1").run_driver(servers[0]) as old_driver:
-        await wait_for_message(old_driver, "belongs to dr1")
+        await wait_for_message(old_driver, pattern("dns_name.owned_by_later_node", node="dr1"))
     assert servers[0].query(NAME) == ["198.51.100.2"]
 
 
@@ -122,7 +126,7 @@ async def test_old_active_paused_between_query_and_update_changes_nothing(
     stale_records = await nameserver.query(LOCAL_SERVER_IP, NAME, credentials)
     async with FakeNode(tmp_path, "n2", 4, "198.51.100.2").run_driver(server):
         await wait_resolves_to(server, "198.51.100.2")
-    with pytest.raises(nameserver.DnsError, match="somebody else has just changed it"):
+    with pytest.raises(nameserver.DnsError, match=pattern("dns_name.concurrent_update")):
         await nameserver.replace_records(
             LOCAL_SERVER_IP, NAME, stale_records, ["192.0.2.1"], OwnerStamp(0, 3, "n1"), 30, credentials
         )
@@ -153,7 +157,7 @@ async def test_stopped_server_delays_nothing_and_is_updated_when_it_returns(
     node = FakeNode(tmp_path, "n2", 4, "198.51.100.2")
     async with node.run_driver(local, remote) as driver:
         await wait_resolves_to(remote, "198.51.100.2")
-        await wait_for_message(driver, f"{LOCAL_SERVER_IP} does not answer")
+        await wait_for_message(driver, pattern("dns_name.query_no_response", server=LOCAL_SERVER_IP))
         assert driver.condition.state is State.RUNNING
         local.start()
         await wait_resolves_to(local, "198.51.100.2")
@@ -172,7 +176,7 @@ async def test_clock_skew_is_reported_instead_of_key_error(
 
     monkeypatch.setattr(nameserver, "_run", run_with_clock_skew)
     async with FakeNode(tmp_path, "n1", 3, "192.0.2.1").run_driver(servers[0]) as driver:
-        await wait_for_message(driver, f"{LOCAL_SERVER_IP}: its clock and this node's are more than 5 minutes apart")
+        await wait_for_message(driver, re.escape(f"{LOCAL_SERVER_IP}: ") + pattern("dns_name.clock_skew"))
 
 
 async def test_rejected_update_is_reported_with_its_reason(
@@ -182,16 +186,15 @@ async def test_rejected_update_is_reported_with_its_reason(
     other_key.write_text(server.key.read_text().replace('"hasys"', '"nobody"'))
     other_key.chmod(0o644)
     async with FakeNode(tmp_path, "n1", 3, "192.0.2.1").run_driver(server, key=other_key) as driver:
-        await wait_for_message(driver, "can be read by others (mode 0644): chmod 600 it")
+        await wait_for_message(driver, pattern("private_file.accessible", mode="0644"))
         other_key.chmod(0o600)
-        await wait_for_message(driver, f"{LOCAL_SERVER_IP} does not know the key")
+        await wait_for_message(driver, pattern("dns_name.query_key_unknown", server=LOCAL_SERVER_IP))
     assert server.query(NAME) == []
-    invalid_names = {"alias": "is an alias (CNAME)", "www.elsewhere": "does not have the zone"}
-    for name, reason in invalid_names.items():
+    invalid_names = {"alias": "dns_name.is_alias", "www.elsewhere": "dns_name.query_refused"}
+    for name, code in invalid_names.items():
         fqdn = f"{name}.{ZONE}" if name == "alias" else f"{name}.test"
-        assert reason in await preflight_error(
-            pb.DnsNameSpec(name=fqdn, servers=[LOCAL_SERVER_IP], key_file=str(server.key))
-        )
+        spec = pb.DnsNameSpec(name=fqdn, servers=[LOCAL_SERVER_IP], key_file=str(server.key))
+        assert has_message(await preflight_error(spec), code)
     servers[1].stop()
     two_server_spec = pb.DnsNameSpec(name=NAME, servers=[REMOTE_SERVER_IP, LOCAL_SERVER_IP], key_file=str(server.key))
     assert await preflight_error(two_server_spec) == "", "one is enough"

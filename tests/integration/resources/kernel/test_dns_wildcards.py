@@ -12,6 +12,7 @@ from hasys.resources.dns_name.nameserver import DnsCredentials, DnsError, OwnerS
 from tests.support import bind
 from tests.support.bind import ZONE, NameServer
 from tests.support.lab.network import private_network
+from tests.support.messages import pattern
 
 pytestmark = [pytest.mark.lab, pytest.mark.anyio]
 
@@ -59,12 +60,12 @@ async def test_name_covered_by_wildcard_is_written(server: NameServer) -> None:
 
 
 async def test_foreign_records_and_newer_owner_are_not_overwritten(server: NameServer) -> None:
-    for kind, reason in (("alias", "is an alias"), ("foreign", "which hasys never wrote")):
-        with pytest.raises(DnsError, match=reason):
+    for kind, code in (("alias", "dns_name.is_alias"), ("foreign", "dns_name.foreign_owner_record")):
+        with pytest.raises(DnsError, match=pattern(code)):
             await write_name(server, f"app.{kind}.www.{ZONE}")
     name, credentials = f"app.address.www.{ZONE}", DnsCredentials(str(server.key))
     stale = await nameserver.query(SERVER_IP, name, credentials)
     await write_name(server, name)
-    with pytest.raises(DnsError, match="has just changed it"):
+    with pytest.raises(DnsError, match=pattern("dns_name.concurrent_update")):
         await nameserver.replace_records(SERVER_IP, name, stale, ["192.0.2.2"], OwnerStamp(0, 2, "n2"), 30, credentials)
     assert server.query(name) == [NODE_IP]

@@ -16,6 +16,7 @@ from hasys.resources.application import process, service_interface
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.driver import TemporaryError
 from tests.support.lab.application_harness import ApplicationHarness, create_harness, until
+from tests.support.messages import english, pattern
 
 pytestmark = [pytest.mark.lab, pytest.mark.anyio, pytest.mark.skipif(bool(missing()), reason="needs root")]
 
@@ -62,7 +63,13 @@ async def test_program_stuck_on_disk_is_abandoned_and_blocks_second_instance(
         await app.driver.stop(force=True)
     assert app.cgroup.is_populated()
     assert not cgroup.has_live_processes(app.cgroup.path)  # So the guard can release the group.
-    with pytest.raises(TemporaryError, match=rf"still there: process {pid} \(touch, state D\)"):
+    with pytest.raises(
+        TemporaryError,
+        match=pattern(
+            "application.survived_kill",
+            processes=english("application.process_with_state", pid=pid, name="touch", process_state="D"),
+        ),
+    ):
         await app.cgroup.destroy(0.1)
     thaw(frozen_disk)
     await until(lambda: not app.cgroup.is_populated())

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import signal
 import subprocess
 from collections.abc import Iterator
@@ -21,6 +22,7 @@ from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.support.lab.disk_harness import DiskHarness, sh, until
 from tests.support.lab.fake_drbd import FakeDrbd
+from tests.support.messages import english, has_message, pattern, starts_with_message
 
 pytestmark = [
     pytest.mark.lab,
@@ -90,9 +92,16 @@ async def test_b2_start_waits_for_peer_demotion_and_up_to_date_data(harness: Vol
     driver = harness.driver()
     async with anyio.create_task_group() as tasks:
         tasks.start_soon(driver.run)
-        await until(lambda: "is Primary" in driver.condition.message)
+        await until(lambda: has_message(driver.condition.message, "drbd_status.peer_primary", primary="Primary"))
         harness.drbd.set(peer_role="Secondary", disk="Inconsistent", state="SyncTarget")
-        await until(lambda: "the local disk is Inconsistent, not UpToDate" in driver.condition.message)
+        await until(
+            lambda: has_message(
+                driver.condition.message,
+                "drbd_status.local_disk_not_up_to_date",
+                disk="Inconsistent",
+                expected="UpToDate",
+            )
+        )
         assert (harness.drbd.calls, driver.condition.state) == ([], State.STARTING)
         harness.drbd.set(disk="UpToDate", state="Connected")
         await until(lambda: driver.condition.state is State.RUNNING)
@@ -105,11 +114,34 @@ async def test_b2_start_waits_for_peer_demotion_and_up_to_date_data(harness: Vol
 @pytest.mark.parametrize(
     ("changes", "reason"),
     [
-        ({"disk": "Outdated"}, "r0 is not promoted: the local disk is Outdated, not UpToDate (for 0.1 s)"),
-        ({"disk": "Diskless"}, "r0 is not promoted: the local disk is Diskless, not UpToDate"),
-        ({"state": "StandAlone", "peer_disk": "DUnknown"}, "r0 is not promoted: StandAlone: DRBD gave the connection"),
-        ({"up": False}, "r0 is not up on this node: drbdadm up r0"),
+        (
+            {"disk": "Outdated"},
+            pattern(
+                "replicated_volume.promote_timeout",
+                resource="r0",
+                seconds="0.1",
+                error=english("drbd_status.local_disk_not_up_to_date", disk="Outdated", expected="UpToDate"),
+            ),
+        ),
+        (
+            {"disk": "Diskless"},
+            pattern(
+                "replicated_volume.promote_failed",
+                resource="r0",
+                reason=english("drbd_status.local_disk_not_up_to_date", disk="Diskless", expected="UpToDate"),
+            ),
+        ),
+        (
+            {"state": "StandAlone", "peer_disk": "DUnknown"},
+            pattern(
+                "replicated_volume.promote_timeout",
+                resource="r0",
+                error=re.compile(pattern("drbd_status.stand_alone", connection="StandAlone")),
+            ),
+        ),
+        ({"up": False}, pattern("drbd_device.down", resource="r0")),
     ],
+    ids=["Outdated", "Diskless", "StandAlone", "down"],
 )
 async def test_b2_volume_without_latest_data_is_not_promoted_and_reports_why(
     harness: VolumeHarness, changes: dict[str, object], reason: str
@@ -118,7 +150,7 @@ async def test_b2_volume_without_latest_data_is_not_promoted_and_reports_why(
     driver = harness.driver(promote_timeout=timedelta(seconds=0.1))
     async with harness.running(driver):
         assert driver.condition.state is State.FAILED
-        assert driver.condition.message.startswith(reason)
+        assert re.match(reason, driver.condition.message)
     assert (harness.is_mounted, harness.drbd.calls) == (False, [])
     await driver.stop(force=False)
     assert harness.drbd.calls == []
@@ -141,19 +173,30 @@ async def test_b2_process_holding_raw_device_is_named_and_killed_on_forced_stop(
     async with harness.running(harness.driver(kill_after=timedelta(hours=1))) as driver:
         assert driver.condition.state is State.RUNNING
     pid = harness.start_device_reader(harness.device)
-    with pytest.raises(TemporaryError, match=f"n1 still uses {harness.device}: process {pid} .sleep."):
+    with pytest.raises(
+        TemporaryError,
+        match=pattern(
+            "shared_disk.node_still_uses_device", node="n1", device=harness.device, cause=f"process {pid} (sleep)"
+        ),
+    ):
         await driver.stop(force=False)
     assert harness.users[0].poll() is None
     await driver.stop(force=True)
     assert (harness.drbd.role, harness.users[0].wait()) == ("Secondary", -signal.SIGKILL)
-    assert harness.events == [f"MountUsersKilled: {harness.mount_point} is used by process {pid} (sleep)"]
+    assert harness.events == [
+        "MountUsersKilled: "
+        + english("shared_disk.mount_in_use", path=harness.mount_point, cause=f"process {pid} (sleep)")
+    ]
 
 
 async def test_b2_process_holding_other_disks_too_is_named_but_not_killed(harness: VolumeHarness) -> None:
     async with harness.running(harness.driver(kill_after=timedelta(0))) as driver:
         assert driver.condition.state is State.RUNNING
     pid = harness.start_device_reader(harness.device, sh("losetup", "--find"))
-    with pytest.raises(TemporaryError, match=f"process {pid} .sleep.: tell sleep to leave {harness.device} alone"):
+    with pytest.raises(
+        TemporaryError,
+        match=f"process {pid} .sleep." + pattern("guard_unmount.exclude_device", name="sleep", path=harness.device),
+    ):
         await driver.stop(force=True)
     assert harness.users[0].poll() is None
     harness.drbd.set(held=False)
@@ -167,7 +210,9 @@ async def test_b2_split_brain_is_reported_while_running_and_not_resolved(
     async with harness.running(harness.driver()) as driver:
         assert driver.condition.message == ""
         harness.drbd.set(state="StandAlone", peer_disk="DUnknown", peer_role="Unknown")
-        await until(lambda: driver.condition.message.startswith("StandAlone: DRBD gave the connection to"))
+        await until(
+            lambda: starts_with_message(driver.condition.message, "drbd_status.stand_alone", connection="StandAlone")
+        )
         assert driver.condition.state is State.RUNNING
         sh("umount", harness.mount_point)
         await until(lambda: driver.condition.state is not State.RUNNING)

@@ -32,6 +32,7 @@ from tests.proofs import proves
 from tests.support.lab import fake_systemctl
 from tests.support.lab.booted import boot, wait_booted
 from tests.support.lab.environment import lab_or_skip
+from tests.support.messages import ends_with_message, english, has_message, pattern, starts_with_message
 
 pytestmark = [
     pytest.mark.lab,
@@ -132,7 +133,9 @@ async def test_command_exit_code_and_output_are_kept_on_success_and_failure(harn
     driver = command_driver(harness, "echo no such volume; exit 7")
     async with running(driver):
         assert driver.condition.state is State.FAILED
-        assert driver.condition.message == "command exit status 7: no such volume"
+        assert (
+            driver.condition.message == "command: " + english("application.exit_status", status=7) + ": no such volume"
+        )
         assert (driver.condition.exit_code, driver.condition.output.splitlines()[-1]) == (7, "no such volume")
 
 
@@ -140,7 +143,7 @@ async def test_command_and_its_children_are_killed_on_timeout(harness: DriverHar
     driver = command_driver(harness, "sleep 600 & sleep 600")
     driver._spec.run.timeout.FromMilliseconds(200)
     async with running(driver):
-        assert driver.condition.message == "command did not end within 0.2 s"
+        assert driver.condition.message == "command: " + english("application.script_timeout", seconds="0.2")
         assert not driver._paths.cgroup.is_populated()
 
 
@@ -171,9 +174,9 @@ async def test_failed_undo_blocks_stop_unless_failures_are_tolerated(harness: Dr
     driver = command_driver(harness, "true", undo="echo busy; exit 1")
     async with running(driver):
         pass
-    with pytest.raises(TemporaryError, match="undo exit status 1: busy"):
+    with pytest.raises(TemporaryError, match="undo: " + pattern("application.exit_status", status=1) + ": busy"):
         await driver.stop(force=False)
-    assert harness.events == ["UndoFailed: undo exit status 1: busy"]
+    assert harness.events == ["UndoFailed: undo: " + english("application.exit_status", status=1) + ": busy"]
     await command_driver(harness, "true", undo="echo busy; exit 1", tolerant=True).stop(force=False)
     assert not await driver.adopt()
 
@@ -183,11 +186,13 @@ async def test_command_that_never_succeeded_does_not_block_stop(harness: DriverH
     async with running(driver):
         pass
     await driver.stop(force=False)
-    assert harness.events == ["UndoFailed: undo exit status 1: nothing to undo"]
+    assert harness.events == ["UndoFailed: undo: " + english("application.exit_status", status=1) + ": nothing to undo"]
     driver = command_driver(harness, "true", undo="echo asked >>said")
     driver._spec.run.command[:] = ["/opt/no-such/program"]
     async with running(driver):
-        assert driver.condition.message == "command: command /opt/no-such/program does not exist on this node"
+        assert driver.condition.message == "command: " + english(
+            "application.command_missing", name="/opt/no-such/program"
+        )
     await driver.stop(force=False)
     assert harness.read_log() == ""
 
@@ -240,8 +245,12 @@ async def test_unresponsive_database_is_restarted_in_place_and_then_fails(harnes
         (harness.directory / "broken").touch()
         await until(lambda: driver.condition.state is State.FAILED)
     assert driver.condition.exit_code == 2
-    assert "status script: exit status 2: no connection" in driver.condition.message
-    assert harness.events == ["ResourceRestarted: status script: exit status 2: no connection: restart 1 of 1"]
+    exit_status = english("application.exit_status", status=2)
+    cause = english("application.script_failed", script="status", cause=f"{exit_status}: no connection")
+    assert cause in driver.condition.message
+    assert harness.events == [
+        "ResourceRestarted: " + english("application.restarting", cause=cause, attempt=1, retries=1)
+    ]
 
 
 # ---------------------------------------------------------------- SystemdUnit
@@ -335,7 +344,9 @@ async def test_fence_target_is_unit_cgroup_and_systemd_does_not_restart_unit(
     async with running(driver):
         Cgroup(Path(target.path)).kill()
         await until(lambda: bool(systemd.harness.events))
-        assert "restart 1 of 1" in systemd.harness.events[0]  # Restarted by hasys, not by systemd.
+        assert has_message(
+            systemd.harness.events[0], "application.restarting", attempt=1, retries=1
+        )  # Restarted by hasys, not by systemd.
         await until(lambda: driver.condition.state is State.RUNNING)
     assert "Restart=no" in (systemd.systemctl.runtime_dir / "demo-test.service.d/zzz-hasys.conf").read_text()
 
@@ -347,7 +358,15 @@ async def test_unit_is_failed_when_main_process_dies_while_systemd_still_cleans_
     async with running(driver):
         systemd.run_systemctl("kill", "--signal=SIGKILL", "--kill-who=main", "demo-test.service")
         await until(lambda: bool(systemd.harness.events))
-        assert "demo-test.service is deactivating (signal): restart 1 of 1" in systemd.harness.events[0]
+        assert has_message(
+            systemd.harness.events[0],
+            "application.restarting",
+            cause=english(
+                "systemd_unit.not_active", unit="demo-test.service", active_state="deactivating", result="signal"
+            ),
+            attempt=1,
+            retries=1,
+        )
         await until(lambda: driver.condition.state is State.RUNNING)
         assert systemd.run_systemctl("is-active", "demo-test.service") == "active\n"
         # A requested restart is not a failure.
@@ -400,7 +419,12 @@ async def test_missing_unit_fails_with_explanation(systemd: SystemdHarness) -> N
     if systemd.is_real:
         await anyio.run_process([systemd.systemctl.program, "daemon-reload"])
     async with running(driver):
-        assert driver.condition.message == "demo-test.service is not-found on this node: install it there"
+        assert driver.condition.message == english(
+            "systemd_unit.not_loaded",
+            unit="demo-test.service",
+            load_state="not-found",
+            advice=english("systemd_unit.advice_install"),
+        )
 
 
 async def test_unit_enabled_at_boot_is_refused(harness: DriverHarness) -> None:
@@ -411,7 +435,9 @@ async def test_unit_enabled_at_boot_is_refused(harness: DriverHarness) -> None:
     driver = systemd.create_unit()
     (systemd.units / "demo-test.service.state").write_text("enabled")
     async with running(driver):
-        assert driver.condition.message.endswith("systemctl disable demo-test.service")
+        assert ends_with_message(
+            driver.condition.message, "systemd_unit.advice_disable", command="systemctl disable demo-test.service"
+        )
         assert not systemd.is_alive()
 
 
@@ -425,15 +451,19 @@ async def test_stuck_unit_is_killed_and_failed_start_reports_reason(harness: Dri
         assert systemd.is_alive()
     await driver.stop(force=False)
     assert not systemd.is_alive()
-    assert harness.events == ["StopFailed: demo-test.service did not stop within 0.5 s: killed"]
+    assert harness.events == [
+        "StopFailed: " + english("systemd_unit.killed_after_timeout", unit="demo-test.service", seconds="0.5")
+    ]
     journal = harness.directory / "journalctl"
     journal.write_text("#!/bin/sh\necho no such database\n")
     journal.chmod(0o755)
     systemd.systemctl = replace(systemd.systemctl, journalctl=str(journal))
     driver = systemd.create_unit(command="fails")
     async with running(driver, State.FAILED):
-        assert (
-            driver.condition.message == "demo-test.service: Job for demo-test.service failed.: gave up after 1 restart"
+        assert driver.condition.message == english(
+            "application.gave_up",
+            cause="demo-test.service: Job for demo-test.service failed.",
+            restarts=english("application.restart_count", count=1, en_s=""),
         )
         assert driver.condition.output == "no such database\n"
 
@@ -445,5 +475,5 @@ async def test_missing_systemd_is_reported(harness: DriverHarness) -> None:
         context, pb.SystemdUnitSpec(unit="nginx.service"), paths, harness.base.path, absent_systemctl
     )
     async with running(driver):
-        assert driver.condition.message.startswith("systemd is not process 1 on this node")
+        assert starts_with_message(driver.condition.message, "systemd_unit.no_systemd")
     await driver.stop(force=False)

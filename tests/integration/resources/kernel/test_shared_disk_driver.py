@@ -15,10 +15,12 @@ from hasys.guard.fence import LinuxMachine
 from hasys.guard.fence_plan_entries import MountEntry
 from hasys.linux.disks.device import is_in_use, number_of
 from hasys.linux.netlink import RouteNetlink
+from hasys.model import compat
 from hasys.resources.driver import MountTarget, State, TemporaryError
 from hasys.resources.volume import shared_disk
 from tests.proofs import proves
 from tests.support.lab.disk_harness import DiskHarness, sh, until
+from tests.support.messages import english, has_message, pattern
 
 pytestmark = [
     pytest.mark.lab,
@@ -68,7 +70,12 @@ async def test_process_using_mount_is_named_and_killed_only_after_grace_period(h
     async with harness.running(driver):
         pass
     user, bystander = harness.start_user(), harness.start_bystander()
-    with pytest.raises(TemporaryError, match=rf"n1 still uses {harness.device}: process {user.pid} \(sleep\)"):
+    with pytest.raises(
+        TemporaryError,
+        match=pattern(
+            "shared_disk.node_still_uses_device", node="n1", device=harness.device, cause=f"process {user.pid} (sleep)"
+        ),
+    ):
         await driver.stop(force=False)
     assert user.poll() is None
     driver._kill_after = 0.0
@@ -76,7 +83,10 @@ async def test_process_using_mount_is_named_and_killed_only_after_grace_period(h
     assert not harness.is_mounted
     assert user.wait() == -9
     assert bystander.poll() is None
-    assert harness.events == [f"MountUsersKilled: {harness.mount_point} is used by process {user.pid} (sleep)"]
+    assert harness.events == [
+        "MountUsersKilled: "
+        + english("shared_disk.mount_in_use", path=harness.mount_point, cause=f"process {user.pid} (sleep)")
+    ]
 
 
 async def test_forced_stop_does_not_wait_for_processes_using_mount(harness: DiskHarness) -> None:
@@ -98,8 +108,10 @@ async def test_second_mount_is_refused(harness: DiskHarness, tmp_path: Path) -> 
         driver._spec.mount_timeout.FromMilliseconds(300)
         async with harness.running(driver):
             assert driver.condition.state is State.FAILED
-            assert f"in use on this machine (mounted on {elsewhere}): a second mount is refused" in (
-                driver.condition.message
+            assert has_message(
+                driver.condition.message,
+                "shared_disk.device_in_use",
+                reason=english("shared_disk.claim_mounted", paths=elsewhere),
             )
             assert not harness.is_mounted
     finally:
@@ -111,14 +123,16 @@ async def test_manually_unmounted_disk_is_mounted_again(harness: DiskHarness) ->
         sh("umount", harness.mount_point)
         await until(lambda: harness.events != [])
         await until(lambda: harness.is_mounted and driver.condition.state is State.RUNNING)
-    assert harness.events == [f"DriftRepaired: {harness.device} was unmounted from {harness.mount_point}"]
+    assert harness.events == [
+        "DriftRepaired: " + english("shared_disk.was_unmounted", device=harness.device, path=harness.mount_point)
+    ]
 
 
 async def test_file_system_that_became_read_only_fails_resource(harness: DiskHarness) -> None:
     async with harness.running(harness.driver()) as driver:
         sh("mount", "-o", "remount,ro", harness.mount_point)
         await until(lambda: driver.condition.state is State.FAILED)
-        assert "became read-only" in driver.condition.message
+        assert has_message(driver.condition.message, "shared_disk.became_read_only")
     async with harness.running(driver):  # A local retry checks and mounts it again.
         await until(lambda: driver.condition.state is State.RUNNING)
 
@@ -140,7 +154,7 @@ async def test_original_disk_is_released_after_its_link_points_to_another_device
             next_driver = harness.driver()
             assert await next_driver.adopt()
             assert next_driver.fence_targets()[0].number == number_of(first)
-            await until(lambda: "another disk" in driver.condition.message)
+            await until(lambda: has_message(driver.condition.message, "shared_disk.path_renamed"))
             assert driver.condition.state is State.RUNNING
         await next_driver.stop(force=False)
         assert not is_in_use(number_of(first))
@@ -154,7 +168,7 @@ async def test_disk_enlarged_on_another_node_is_not_treated_as_damaged(harness: 
     os.truncate(harness.loop.image, 96 << 20)
     sh("mkfs.ext4", "-q", "-F", str(harness.loop.image))
     sh("blockdev", "--flushbufs", harness.device)
-    expected_events = [f"DriftRepaired: {harness.device} has another size: {96 << 20} bytes"]
+    expected_events = ["DriftRepaired: " + english("shared_disk.resized", device=harness.device, size=96 << 20)]
     async with harness.running(harness.driver()) as driver:
         assert (driver.condition.state, harness.events) == (State.RUNNING, expected_events)
     await driver.stop(force=False)
@@ -164,7 +178,7 @@ async def test_damaged_file_system_is_not_mounted_and_fsck_output_is_kept(harnes
     sh("dd", "if=/dev/zero", f"of={harness.device}", "bs=64k", "count=1")
     async with harness.running(harness.driver()) as driver:
         assert driver.condition.state is State.FAILED
-        assert driver.condition.message.startswith("fsck.ext4 exit status 8")
+        assert driver.condition.message.startswith("fsck.ext4: " + english("application.exit_status", status=8))
         assert "superblock" in driver.condition.output
         assert not harness.is_mounted
 
@@ -197,7 +211,7 @@ async def test_shut_down_xfs_fails_although_mount_table_looks_normal(
         assert driver.condition.state is State.RUNNING
         sh("xfs_io", "-x", "-c", "shutdown", harness.mount_point)
         await until(lambda: driver.condition.state is State.FAILED)
-        assert "became read-only" in driver.condition.message
+        assert has_message(driver.condition.message, "shared_disk.became_read_only")
     await driver.stop(force=False)
     async with harness.running(harness.driver(fs_type="xfs", check="Full")) as driver:  # Its log is not yet replayed.
         assert driver.condition.state is State.RUNNING
@@ -258,8 +272,9 @@ async def test_obstacle_to_release_is_reported_while_running(
         attach = "truncate -s 8M $1/in.img; losetup --find --show $1/in.img"
         loop = sh("sh", "-ec", attach, "attach", harness.mount_point)
         try:
-            advice = f"in.img on this disk is {loop}: losetup -d {loop}"
-            await until(lambda: driver.condition.message == f"runs; a move would fail: {advice}")
+            advice = english("disk_holder.loop_device", image="in.img", name=Path(loop).name)
+            expected = english("shared_disk.running_move_blocked", en_phrase=compat.MOVE_BLOCKED, reason=advice)
+            await until(lambda: driver.condition.message == expected)
             assert harness.events == [f"CannotLetGo: {advice}"]
         finally:
             sh("losetup", "--detach", loop)

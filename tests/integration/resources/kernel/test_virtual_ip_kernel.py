@@ -20,6 +20,7 @@ from hasys.resources.virtual_ip.route_restoration import CORRELATION_SECONDS, Ro
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.support.lab.network import ip, private_network
+from tests.support.messages import english, pattern
 
 pytestmark = [
     pytest.mark.lab,
@@ -154,7 +155,9 @@ async def test_driver_waits_while_interface_is_down_and_resumes_when_it_is_up(ca
     async with running("10.9.0.100/24") as vip:
         ip("link", "set", "eth0", "down")
         await vip.wait_state(State.STARTING)
-        assert vip.driver.condition.message == "waiting: interface eth0 is down: ip link set eth0 up"
+        assert vip.driver.condition.message == english(
+            "resource.waiting_because", reason=english("virtual_ip.interface_down", interface="eth0")
+        )
         ip("link", "set", "eth0", "up")
         await vip.wait_state(State.RUNNING)
 
@@ -170,7 +173,7 @@ async def test_bridge_with_dead_ports_gets_address_and_reports_no_carrier(cable:
     async with running(address) as vip:
         assert f" {address} " in ip("address", "show", "dev", "eth0")
         with anyio.fail_after(5):
-            while vip.driver.condition.message != "interface eth0 has no carrier: cable or switch port":
+            while vip.driver.condition.message != english("virtual_ip.no_carrier", interface="eth0"):
                 await vip.changed.wait()
         assert vip.driver.condition.state is State.RUNNING
 
@@ -197,7 +200,9 @@ async def test_missing_interface_is_named(cable: socket.socket) -> None:
         vip = VipHarness(addresses, "10.9.0.100/24")
         tasks.start_soon(vip.driver.run)
         await vip.wait_state(State.STARTING)
-        assert vip.driver.condition.message == "waiting: interface eth0 does not exist"
+        assert vip.driver.condition.message == english(
+            "resource.waiting_because", reason=english("virtual_ip.interface_missing", interface="eth0")
+        )
         tasks.cancel_scope.cancel()
 
 
@@ -347,10 +352,10 @@ async def test_unavailable_ipv6_is_explained(cable: socket.socket) -> None:
     disable_ipv6("eth0")
     addresses = AddressTable()
     await addresses.refresh()
-    with pytest.raises(TemporaryError, match=r"IPv6 is off there: echo 0 >/proc/sys/net/ipv6/conf/eth0/disable_ipv6"):
+    with pytest.raises(TemporaryError, match=pattern("virtual_ip.ipv6_disabled", interface="eth0")):
         await addresses.add(AssignedAddress("eth0", "fd99::100", 64))
     ip("link", "set", "eth0", "mtu", "1200")
-    with pytest.raises(PermanentError, match="an MTU of at least 1280"):
+    with pytest.raises(PermanentError, match=pattern("virtual_ip.ipv6_unavailable")):
         await addresses.add(AssignedAddress("eth0", "fd99::100", 64))
     await addresses.close()
 
@@ -359,5 +364,5 @@ async def test_address_on_bridge_port_advises_using_bridge(cable: socket.socket)
     ip("link", "add", "br0", "type", "bridge")
     ip("link", "set", "eth0", "master", "br0")
     async with running("10.9.0.100/24") as vip:
-        advice = "eth0 is a port of br0, which has its traffic: write interface: br0"
+        advice = english("virtual_ip.interface_is_port", interface="eth0", master="br0")
         assert vip.driver.condition.message == advice
