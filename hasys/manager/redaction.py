@@ -50,7 +50,7 @@ class Redactor:
         return redacted
 
     def redact_node(self, node: api.NodeView) -> api.NodeView:
-        """Return the node, or a copy without the names and monitor metrics of hidden groups."""
+        """Return the node, or a copy without the names, monitor metrics and unmet requirements of hidden groups."""
         if not self._hidden_groups:
             return node
         redacted = api.NodeView()
@@ -64,4 +64,8 @@ class Redactor:
                 monitor for monitor in node.figures.monitors if farm_of(monitor.group) not in self._hidden_groups
             )
             redacted.figures.monitors.extend(visible)
+        if node.figures.unable:
+            errors = get_prose(node.figures, "unable")
+            visible_errors = {name: errors[name] for name in errors if farm_of(name) not in self._hidden_groups}
+            set_prose(redacted.figures, unable=visible_errors)
         return redacted

@@ -5,9 +5,11 @@ from __future__ import annotations
 import pytest
 
 from hasys.api.client.status_stream import StatusMerger
+from hasys.api.schema.prose_fields import set_prose
 from hasys.manager.cluster_state import ClusterState, SentState
 from hasys.manager.outages.no_quorum_polling import merge_responses
 from hasys.manager.outages.tracker import OutageTracker
+from hasys.model.text import encode_codes, msg
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as objects
 from tests.support.manager.event_builders import T0, event
@@ -69,3 +71,18 @@ def test_live_update_does_not_name_hidden_group() -> None:
     assert [item.reason for item in update.events] == ["NodeDrained"]
     assert "payroll" not in str(update)
     assert "salaries" not in str(update)
+
+
+def test_node_metrics_list_unmet_requirements_of_visible_groups_only() -> None:
+    visible, hidden = (msg("test.missing", "{path} is missing", path=path) for path in ("/srv/www", "/srv/salaries"))
+    status = with_majority()
+    status.groups.add(name="payroll")
+    set_prose(status.nodes[0].figures, unable={"web": visible, "payroll": hidden, "payroll@n1": hidden})
+    cluster_state = ClusterState()
+    cluster_state.apply_status(status)
+    update = cluster_state.changes_since(SentState(), lambda group: group.view.name == "web")
+    assert update is not None
+    metrics = update.nodes[0].figures
+    assert dict(metrics.unable) == {"web": visible}
+    assert metrics.codes == encode_codes(visible)
+    assert "payroll" not in str(update)
