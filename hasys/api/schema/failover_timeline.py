@@ -78,6 +78,8 @@ class TimelineMark:
     label: str
     reason: str
     """The reason of the source event, or ``Detected`` for the interval before the decision."""
+    name: str = ""
+    """The name of the resource, monitor or group that the step concerns. Empty for the detection and the decision."""
 
     @property
     def duration(self) -> float:
@@ -220,7 +222,8 @@ def _to_mark(event: pb.Event, start_ns: int) -> TimelineMark:
     if event.reason in _REASONS_WITH_CAUSE and event.cause:
         label = concat(label, ": ", restore_codes(event.cause, event.codes))
     node = event.clock if event.actor == "controller" and event.clock else event.node
-    return TimelineMark((end - _step_duration_ns(event)) / 1e9, end / 1e9, node, label, event.reason)
+    begin = end - _step_duration_ns(event)
+    return TimelineMark(begin / 1e9, end / 1e9, node, label, event.reason, event.regarding.name)
 
 
 def _time_ns(event: pb.Event) -> int:

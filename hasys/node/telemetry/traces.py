@@ -107,7 +107,7 @@ def build_move_spans(timeline: Timeline, cluster: str) -> list[Span]:
         node_span = add(f"reconcile on {node}", min(m.begin for m in marks), max(m.end for m in marks), node=node)
         for mark in marks:
             if mark.duration:
-                add(mark.label, mark.begin, mark.end, node_span, node=node)
+                add(STEP_NAMES[mark.reason].format(name=mark.name), mark.begin, mark.end, node_span, node=node)
     return spans
 
 
