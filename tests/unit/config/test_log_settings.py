@@ -10,6 +10,7 @@ import pytest
 from hasys.config import LogConfig
 from hasys.config.node_yaml_parser import load
 from hasys.model.errors import ConfigRefused
+from tests.support.messages import english
 
 BASE_CONFIG = "cluster: c\nclusterId: c1\nnode: n1\nmembers:\n- {name: n1, addresses: [127.0.0.1]}\n"
 
@@ -37,14 +38,21 @@ def test_valid_log_settings_are_parsed(tmp_path: Path, yaml_text: str, expected:
 @pytest.mark.parametrize(
     ("yaml_text", "message"),
     [
-        ("log: json", "log: expected a mapping with format, size, keep"),
-        ("log: {colour: red}", "log.colour: unknown field; known are format, size, keep"),
-        ("log: {format: xml}", "log.format: 'xml': use text or json"),
-        ("log: {size: 10}", "log.size: expected text, got 10"),
-        ("log: {size: 10MB}", "log.size: '10MB': write it like 512KiB or 10MiB"),
-        ("log: {size: 1KiB}", "from 64KiB to 100MiB"),
-        ("log: {size: 999999MiB}", "from 64KiB to 100MiB"),
-        ("log: {keep: 0}", "log.keep: 0: a number of files from 1 to 99"),
+        ("log: json", "log: " + english("node_config.section_not_a_mapping", names="format, size, keep")),
+        (
+            "log: {colour: red}",
+            "log.colour: " + english("telemetry_config.unknown_field", names="format, size, keep"),
+        ),
+        (
+            "log: {format: xml}",
+            "log.format: "
+            + english("node_config.invalid_choice", value="'xml'", advice=english("node_config.use_text_or_json")),
+        ),
+        ("log: {size: 10}", "log.size: " + english("node_config.expected_string", value=10)),
+        ("log: {size: 10MB}", "log.size: " + english("node_config.invalid_log_size", size="'10MB'")),
+        ("log: {size: 1KiB}", english("node_config.invalid_log_size", size="'1KiB'")),
+        ("log: {size: 999999MiB}", english("node_config.invalid_log_size", size="'999999MiB'")),
+        ("log: {keep: 0}", "log.keep: 0" + english("node_config.invalid_log_count")),
         ("log: {keep: yes}", "log.keep: True"),
     ],
 )

@@ -16,6 +16,7 @@ from hasys.model.errors import ConfigRefused
 from hasys.model.timing import LEGACY_PROFILES, PROFILES, Timing
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
+from tests.support.messages import english, has_message, pattern
 
 ORIGINAL_PROFILES = {
     "default": Timing(1.0, 0.115, 0.15, 0.35, 0.37, 0.49, 0.01, 0.02, 0.1),
@@ -63,7 +64,9 @@ def test_timing_accepted_by_older_version_still_loads_but_cannot_be_applied() ->
     assert timing_of(stored).keepalive == 0.3
     desired = pb.Object(cluster=pb.Cluster(metadata=pb.Metadata(name="c"), spec=stored))
     faults = {fault.field: fault.message for fault in check_objects([desired], ClusterStateMachine())}
-    assert faults["spec.timing"] == "timing: 2 x keepalive = 600ms must be below leader_fallback = 350ms"
+    assert faults["spec.timing"] == english(
+        "timing.inequality_violated", low_name="2 x keepalive", low="600ms", high_name="leader_fallback", high="350ms"
+    )
 
 
 def test_overrides_are_validated_against_current_profile() -> None:
@@ -73,7 +76,10 @@ def test_overrides_are_validated_against_current_profile() -> None:
     faults = check_objects(
         [pb.Object(cluster=pb.Cluster(metadata=pb.Metadata(name="c"), spec=desired))], ClusterStateMachine()
     )
-    assert any(fault.field == "spec.timing" and "= 987.5ms must be below" in fault.message for fault in faults)
+    assert any(
+        fault.field == "spec.timing" and has_message(fault.message, "timing.inequality_violated", low="987.5ms")
+        for fault in faults
+    )
 
 
 @pytest.mark.parametrize("timing", PROFILES.values(), ids=list(PROFILES))
@@ -93,13 +99,17 @@ def test_node_yaml_timing_overrides_profile(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("yaml_text", "message"),
     [
-        ("timing: 3", "timing: expected a mapping of ttl, heartbeat, "),
-        ("timing: {TTL: 1s}", "timing: expected a mapping of ttl, heartbeat, "),
-        ("timing: {ttl: soon}", "timing.ttl: 'soon' is no duration: write it like 500ms"),
-        ("timing: {ttl: 1}", "timing.ttl: expected text, got 1"),
-        ("timing: {ttl: 300ms}", "timing: heartbeat + keepalive + election_max"),
+        ("timing: 3", "timing: " + pattern("node_config.invalid_timing", names=re.compile("ttl, heartbeat, .*"))),
+        (
+            "timing: {TTL: 1s}",
+            "timing: " + pattern("node_config.invalid_timing", names=re.compile("ttl, heartbeat, .*")),
+        ),
+        ("timing: {ttl: soon}", r"timing\.ttl: " + pattern("node_config.invalid_duration", value="'soon'")),
+        ("timing: {ttl: 1}", r"timing\.ttl: " + pattern("node_config.expected_string", value=1)),
+        ("timing: {ttl: 300ms}", re.escape("timing: heartbeat + keepalive + election_max")),
     ],
+    ids=["not a mapping", "unknown field", "not a duration", "not a string", "too short"],
 )
 def test_invalid_timing_is_refused_with_field_name(tmp_path: Path, yaml_text: str, message: str) -> None:
-    with pytest.raises(ConfigRefused, match=re.escape(message)):
+    with pytest.raises(ConfigRefused, match=message):
         load_config(tmp_path, yaml_text)

@@ -44,7 +44,7 @@ def test_messages_to_the_worker_round_trip(message: control_protocol.ToWorker) -
         ),
         control_protocol.StoreRequest(1, Drop(("n2",)), 6),
         control_protocol.StoreRequest(2, Add("n2", "boot-9"), 7),
-        control_protocol.Event("CopyLeft", "n2 gave no sign of life", "n2"),
+        control_protocol.Event("CopyLeft", "n2 stopped responding", "n2"),
     ],
 )
 def test_messages_to_the_agent_round_trip(message: control_protocol.ToAgent) -> None:
@@ -62,12 +62,15 @@ def test_missing_optional_and_unknown_fields_are_accepted() -> None:
 @pytest.mark.parametrize(
     ("line", "message"),
     [
-        (b"", "not a line of JSON"),
+        (b"", "not a valid JSON line"),
         (b"[]", "the line"),
-        (b'{"is":"Rename"}', "'Rename' is unknown"),
+        (b'{"is":"Rename"}', "unknown type 'Rename'"),
         (b'{"is":"Answer"}', "number: missing"),
-        (b'{"is":"Answer","number":"1"}', "number: '1'"),
-        (b'{"is":"Answer","number":1,"copies":{"is":"CopySet","members":{"n1":2}}}', "copies.members.n1: 2"),
+        (b'{"is":"Answer","number":"1"}', "number: unexpected value '1'"),
+        (
+            b'{"is":"Answer","number":1,"copies":{"is":"CopySet","members":{"n1":2}}}',
+            "copies.members.n1: unexpected value 2",
+        ),
     ],
 )
 def test_decode_error_names_the_problem(line: bytes, message: str) -> None:

@@ -17,15 +17,22 @@ from hasys.model.errors import Refused
 from hasys.model.in_sync_set import CopySet, ReplicaMetadata
 from tests.proofs import proves
 from tests.support.directories.manual_loop import ManualLoop
+from tests.support.messages import pattern
 
 
 @proves("D6")
-@pytest.mark.parametrize("message", ["has lost its copy", "has a copy of c/other"])
-def test_unusable_replica_is_released(tmp_path: Path, message: str) -> None:
+@pytest.mark.parametrize(
+    ("is_missing", "message"),
+    [
+        pytest.param(True, pattern("directory_replica.metadata_lost"), id="missing"),
+        pytest.param(False, pattern("directory_replica.foreign", identity="c/other"), id="foreign"),
+    ],
+)
+def test_unusable_replica_is_released(tmp_path: Path, is_missing: bool, message: str) -> None:
     data, state_dir, loop = tmp_path / "data", tmp_path / "lib", ManualLoop()
     (data / ".hasys").mkdir(parents=True)
     (state_dir / "directories").mkdir(parents=True)
-    if "lost" in message:
+    if is_missing:
         (state_dir / "directories" / "shop.known").touch()
     else:
         directory_fd = os.open(data / ".hasys", os.O_RDONLY)

@@ -18,6 +18,7 @@ from hasys.directories.storage.write_intent_log import IntentLogFile
 from hasys.model.errors import Refused
 from hasys.model.in_sync_set import CopySet, ReplicaMetadata
 from tests.support.directories.manual_loop import ManualLoop
+from tests.support.messages import english, has_message, pattern
 
 A, B, C = (Checkpoint(name, bytes(15) + name) for name in (b"a", b"b", b"c"))
 FILE_RECORD = IntentRecord(b"f" * 16, (b"d" * 16, b"e" * 16), 3, 1 << 40, hard_linked=True, name=b"f")
@@ -75,7 +76,7 @@ def test_metadata_is_read_back_and_torn_write_leaves_previous_version(
 
 def test_only_one_process_can_open_the_replica(directory_fd: int, loop: ManualLoop) -> None:
     metadata_file = MetadataFile(directory_fd, make_writer(loop))
-    with pytest.raises(Refused, match="another process"):
+    with pytest.raises(Refused, match=pattern("directory_replica.locked")):
         MetadataFile(directory_fd, make_writer(loop))
     metadata_file.close()
 
@@ -88,7 +89,7 @@ def test_no_write_is_confirmed_after_a_disk_failure(directory_fd: int, loop: Man
     metadata_file.write(ReplicaMetadata("x"), lambda: events.append("written"))
     loop.run()
     assert len(events) == 1
-    assert "cannot be written" in events[0]
+    assert has_message(events[0], "directory_replica.metadata_write_failed")
 
 
 def make_filled_log(directory_fd: int, loop: ManualLoop) -> IntentLogFile:
@@ -228,5 +229,5 @@ def test_partly_written_record_on_a_full_disk_is_not_confirmed(
     monkeypatch.setattr(os, "pwrite", pwrite)
     log.add([FILE_RECORD], lambda: events.append("answered"))
     loop.run()
-    assert events == ["No space left on device: the notes of the copy cannot be written"]
+    assert events == [english("directory_replica.metadata_write_failed", output="No space left on device")]
     log.close()

@@ -21,6 +21,7 @@ from hasys.guard.address_filter import (
 from hasys.guard.nft import NftError
 from hasys.guard.nft_elements import ElementOperation
 from tests.proofs import proves
+from tests.support.messages import pattern
 
 TABLE = "hasys_demo_n1"
 WEB, DB = "10.0.0.1", "fd77::2"
@@ -186,7 +187,7 @@ def test_extension_gives_up_and_blocks_when_process_is_always_late(clock: Pausin
 
 def test_unfiltered_address_is_never_made_live(clock: PausingClock) -> None:
     address_filter, kernel = make_filter(clock)
-    with pytest.raises(FilterError, match=r"not gated: 10\.0\.0\.9"):
+    with pytest.raises(FilterError, match=pattern("address_filter.not_filtered", names="10.0.0.9")):
         address_filter.hold("web", {WEB, "10.0.0.9"}, clock.now + 1.0)
     assert not kernel.is_live(WEB)
 

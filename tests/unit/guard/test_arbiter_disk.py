@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import random
+import re
 import struct
 import time
 import zlib
@@ -36,6 +37,7 @@ from hasys.model.timing import with_drift
 from tests.proofs import proves
 from tests.support.guard.fakes import TIMING, GuardHarness
 from tests.support.guard.token_harness import DeferredWriter
+from tests.support.messages import pattern
 
 SLOT = ArbiterSlot(Path("/nowhere"), "id-1", "n1", "n2")
 BLOCK = ClaimBlock("n1", 3, 7, 5.0, {"web": LockClaim(7, owned=True), "db": LockClaim(6)})
@@ -78,13 +80,15 @@ def test_torn_write_leaves_previous_block_readable(slot: ArbiterSlot) -> None:
 
 def test_foreign_or_unusable_disk_is_refused_with_instructions(slot: ArbiterSlot) -> None:
     ArbiterDevice(slot).write(BLOCK)
-    with pytest.raises(Refused, match=r"of another cluster.*dd if=/dev/zero"):
+    with pytest.raises(
+        Refused, match=pattern("arbiter_disk.other_cluster", advice=re.compile(pattern("arbiter_disk.wipe_advice")))
+    ):
         ArbiterDevice(replace(slot, cluster="id-2")).read("n1")
     slot.path.write_bytes(b"ext4" * (MIN_DISK_BYTES // 4))
-    with pytest.raises(Refused, match="holds something else"):
+    with pytest.raises(Refused, match=pattern("arbiter_disk.other_data")):
         ArbiterDevice(slot).read("n1")
     slot.path.write_bytes(bytes(AREA_BYTES))
-    with pytest.raises(Refused, match=f"smaller than {AREA_BYTES * AREA_COUNT} bytes"):
+    with pytest.raises(Refused, match=pattern("arbiter_disk.too_small", count=AREA_BYTES * AREA_COUNT)):
         ArbiterDevice(slot).read("n2")
     with pytest.raises(Refused, match="No such file"):
         ArbiterDevice(replace(slot, path=slot.path.with_name("gone")))
@@ -120,7 +124,7 @@ def test_invalid_block_is_refused_despite_valid_checksum(slot: ArbiterSlot, cont
     with slot.path.open("r+b") as raw:
         raw.write(encode_area(content))
         os.fsync(raw.fileno())
-    with pytest.raises(Refused, match="not understood"):
+    with pytest.raises(Refused, match=pattern("arbiter_disk.invalid_block")):
         device.read("n1")
 
 
@@ -128,7 +132,7 @@ def test_oversized_block_is_refused_and_not_written(slot: ArbiterSlot) -> None:
     device = ArbiterDevice(slot)
     device.write(BLOCK)
     claims = {f"group-with-a-long-name-{i:039d}": LockClaim(i) for i in range(500)}
-    with pytest.raises(Refused, match="500 groups do not fit"):
+    with pytest.raises(Refused, match=pattern("arbiter_disk.too_many_groups", count=500)):
         device.write(replace(BLOCK, seq=4, claims=claims))
     assert device.read("n1") == BLOCK
 

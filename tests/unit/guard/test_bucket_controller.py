@@ -21,6 +21,7 @@ from hasys.model.errors import Refused
 from hasys.model.farm_names import MAX_INSTANCES_PER_NODE
 from tests.proofs import proves
 from tests.support.guard.fakes import KEY, TIMING, FakeFarmFilter, FakeFileWriter, GuardHarness
+from tests.support.messages import english, pattern
 
 pytestmark = proves("E1")
 
@@ -167,7 +168,7 @@ def test_instance_is_fenced_when_buckets_cannot_be_closed(node: FarmNode) -> Non
 
 def test_no_buckets_open_when_lease_extension_fails(node: FarmNode) -> None:
     node.grant_buckets(LOW)
-    node.address_filter.next_error = LeaseExpired("gate: the lease had ended in the kernel")
+    node.address_filter.next_error = LeaseExpired(english("address_filter.lease_expired"))
     node.grant_buckets(ALL_BUCKETS)
     assert node.open_buckets == 0
     assert node.state_file.saved.min_epochs == {INSTANCE: 1}
@@ -195,7 +196,7 @@ def test_flushed_address_filter_is_reinstalled_without_changing_buckets(node: Fa
 
 
 def test_set_ready_is_refused_for_instance_that_is_not_held(node: FarmNode) -> None:
-    with pytest.raises(Refused, match="group web has no plan with a shared address here"):
+    with pytest.raises(Refused, match=pattern("farm_filter.no_plan", group="web")):
         node.guard.set_ready("web", 1, ready=True)
     node.grant()
     with pytest.raises(StaleEpoch):
@@ -207,7 +208,7 @@ def test_number_of_farms_per_node_is_limited() -> None:
     instances = FarmNode().holder.instances
     for number in range(MAX_INSTANCES_PER_NODE):
         instances.set_ready(f"web{number}@n1", ready=True)
-    with pytest.raises(Refused, match=f"group more@n1: a node serves at most {MAX_INSTANCES_PER_NODE} farms"):
+    with pytest.raises(Refused, match=pattern("lease.too_many_farms", group="more@n1", count=MAX_INSTANCES_PER_NODE)):
         instances.set_ready("more@n1", ready=True)
 
 
@@ -223,7 +224,7 @@ def test_instances_are_not_reported_to_stores_without_farm_support() -> None:
 def test_shared_address_is_refused_without_farm_filter() -> None:
     harness = GuardHarness()
     harness.guard.start()
-    with pytest.raises(Refused, match="no filter for farms"):
+    with pytest.raises(Refused, match=pattern("farm_filter.unavailable")):
         harness.guard.plan(PLAN)
     assert harness.state_file.saved.plans == {}
 
@@ -279,7 +280,7 @@ def test_surviving_node_keeps_its_buckets_and_takes_all_if_policy_allows(policy:
 
 def test_override_opens_all_buckets_until_leader_answers() -> None:
     node = two_node_farm("safe")
-    with pytest.raises(Refused, match="there is a majority"):
+    with pytest.raises(Refused, match=pattern("lease.quorum_exists")):
         node.guard.start_override("web", 2, "by root")
     advance_isolated(node, 2 * TIMING.ttl)
     assert node.guard.start_override("web", 2, "by root") == 1

@@ -16,6 +16,7 @@ from hasys.model import cluster_level
 from hasys.model.errors import Refused
 from tests.proofs import proves
 from tests.support.guard.fakes import TIMING, GuardHarness
+from tests.support.messages import english, has_message, pattern
 
 IP = AddressEntry("eth0", "10.77.0.100", "web-ip")
 APP = CgroupEntry("/cg/groups/web/web-app", "web-app")
@@ -138,10 +139,10 @@ def test_unkillable_group_is_never_reported_as_released(harness: GuardHarness) -
     harness.machine.unkillable.add(APP.path)
     harness.grant()
     harness.advance(5.0)
-    assert harness.guard.fences.blockers("web") == [f"processes in {APP.path} do not die"]
+    assert harness.guard.fences.blockers("web") == [english("guard_fence.processes_alive", path=APP.path)]
     assert not harness.guard.health().armed
     assert not harness.sockets.sent[-1].released
-    with pytest.raises(Refused, match="is being fenced"):
+    with pytest.raises(Refused, match=pattern("guard.group_being_fenced")):
         harness.guard.plan(Plan("web", 2, 8, (IP,)))
     harness.machine.unkillable.clear()
     harness.advance(0.2)
@@ -152,14 +153,17 @@ def test_unkillable_group_is_never_reported_as_released(harness: GuardHarness) -
 def test_release_lists_leftovers_and_keeps_addresses_blocked(harness: GuardHarness) -> None:
     hold_group(harness)
     leftovers = harness.guard.release("web", 1)
-    assert leftovers == ["web-ip: address 10.77.0.100 is still on eth0", f"web-app: processes are still in {APP.path}"]
+    assert leftovers == [
+        "web-ip: address 10.77.0.100 is still on eth0",
+        english("guard_fence.leftover_processes", resource="web-app", path=APP.path),
+    ]
     harness.advance(0.5, web=(1, 7))
     assert harness.address_filter.held == {}
     assert harness.guard.permit_state("web", 1) == "pending"
     harness.machine.existing.clear()
     assert harness.guard.release("web", 1) == []
     assert harness.sockets.sent[-1].released == (("web", 1),)
-    with pytest.raises(StaleEpoch, match="was released"):
+    with pytest.raises(StaleEpoch, match=pattern("lease.epoch_released")):
         harness.guard.permit_state("web", 1)
 
 
@@ -187,7 +191,7 @@ def test_fence_is_not_reported_until_persisted(harness: GuardHarness) -> None:
 
 def test_plan_is_refused_without_effect_when_it_cannot_be_stored(harness: GuardHarness) -> None:
     harness.state_file.full = True
-    with pytest.raises(Refused, match="cannot be stored: No space left"):
+    with pytest.raises(Refused, match=pattern("guard.plan_save_failed", output="No space left")):
         harness.guard.plan(PLAN)
     assert harness.guard.persistent.plans == {}
     assert harness.address_filter.filtered == frozenset()
@@ -266,7 +270,7 @@ def test_groups_are_fenced_when_agent_is_absent_beyond_grace_period(harness: Gua
         harness.loop.advance(0.02)
         harness.grant(web=(1, 7))
     assert harness.state_file.saved.min_epochs == {"web": 1}
-    assert "the agent has not been heard for" in harness.events("revoked")[0]["reason"]
+    assert has_message(harness.events("revoked")[0]["reason"], "guard.agent_unresponsive")
 
 
 def test_address_stays_filtered_until_removed_from_interface(harness: GuardHarness) -> None:

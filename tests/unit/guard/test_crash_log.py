@@ -18,6 +18,7 @@ from hasys.guard.state_file import AgentProcess, PersistentState, StateFile
 from hasys.guard.undelivered_reports import FenceReport, OverrideReport
 from tests.proofs import proves
 from tests.support.guard.fakes import FakeFileWriter, GuardHarness
+from tests.support.messages import ends_with_message, english, has_message
 
 IP = AddressEntry("eth0", "10.77.0.100", "web-ip")
 APP = CgroupEntry("/cg/groups/web/web-app", "web-app")
@@ -59,7 +60,12 @@ def test_power_loss_while_holding_group_is_reported_after_boot() -> None:
     disk = FakeFileWriter()
     hold_group(boot_guard(disk))
     rebooted = boot_guard(disk, "second")
-    assert fence_reports(rebooted) == [("NodeWentDown", "it lost power or was reset while it held web (epoch 5)")]
+    assert fence_reports(rebooted) == [
+        (
+            "NodeWentDown",
+            english("guard_report.power_loss", groups=english("guard_report.group_epoch", group="web", epoch=5)),
+        )
+    ]
     assert disk.content["held"] == {}
 
 
@@ -83,7 +89,7 @@ def test_report_mentions_armed_watchdog_as_possible_cause() -> None:
     hold_group(boot_guard(disk, mode="required"))
     (report,) = fence_reports(boot_guard(disk, "second", mode="required"))
     assert report[0] == "NodeWentDown"
-    assert report[1].endswith("its watchdog (watchdog 10s) was armed")
+    assert ends_with_message(report[1], "guard_report.watchdog_armed", watchdog="watchdog 10s")
 
 
 def test_reset_confirmed_by_watchdog_is_reported_as_self_fence() -> None:
@@ -91,8 +97,13 @@ def test_reset_confirmed_by_watchdog_is_reported_as_self_fence() -> None:
     hold_group(boot_guard(disk, mode="required"))
     (report,) = fence_reports(boot_guard(disk, "second", mode="required", reset_by_watchdog=True))
     assert report == (
-        "NodeFencedItself", "its watchdog (watchdog 10s) reset it while it held web (epoch 5)",
-    )  # fmt: skip
+        "NodeFencedItself",
+        english(
+            "guard_report.watchdog_reset",
+            watchdog="watchdog 10s",
+            groups=english("guard_report.group_epoch", group="web", epoch=5),
+        ),
+    )
 
 
 def test_stuck_fence_is_recorded_before_watchdog_resets_machine() -> None:
@@ -104,9 +115,9 @@ def test_stuck_fence_is_recorded_before_watchdog_resets_machine() -> None:
     assert harness.watchdog_device.resets_at > harness.loop.time
     (reason, cause), *_ = fence_reports(boot_guard(disk, "second", mode="required"))
     assert reason == "NodeFencedItself"
-    assert "web (epoch 5)" in cause
-    assert "processes in /cg/groups/web/web-app do not die" in cause
-    assert "its watchdog (watchdog 10s) was armed" in cause
+    assert has_message(cause, "guard_report.group_epoch", group="web", epoch=5)
+    assert has_message(cause, "guard_fence.processes_alive", path="/cg/groups/web/web-app")
+    assert has_message(cause, "guard_report.watchdog_armed", watchdog="watchdog 10s")
 
 
 def test_fence_report_lists_duration_of_each_step_in_order() -> None:
@@ -180,7 +191,9 @@ def test_current_files_keep_reports_where_older_version_expects_them(tmp_path: P
     hold_group(harness)
     harness.loop.advance(2.0)
     harness.guard.start_override("db", 1, "by root")
-    assert [set(r) for r in disk.content["reports"]] == [{"serial", "time", "reason", "groups", "epoch", "cause"}]
+    older_fields = {"serial", "time", "reason", "groups", "epoch", "cause"}
+    # Older versions ignore the fields of a report that they do not know.
+    assert [set(r) for r in disk.content["reports"]] == [older_fields | {"codes"}]
     StateFile(tmp_path).save(harness.guard.persistent)
     (stored,) = json.loads((tmp_path / "plan.json").read_text())["reports"]
     assert stored[2:] == ["db", 1, True, "by root", stored[1], "by root", False]

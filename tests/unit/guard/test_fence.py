@@ -20,6 +20,7 @@ from hasys.guard.fence_plan_entries import (
 from hasys.guard.protocol import Plan, plan_from_json, plan_to_json
 from hasys.guard.state_file import AgentProcess, StoredPlan
 from tests.proofs import proves
+from tests.support.messages import english
 
 AGENT = AgentProcess(7, 99, "/cg/agent")
 GROUP = StoredPlan(
@@ -65,7 +66,7 @@ class FakeMachine:
         if self.kills_needed.get(entry.path, 0) == 0:
             return ReleaseProgress(True, self.shutdown_message)
         self._kill(entry.path)
-        return ReleaseProgress(False, f"n1 still uses {entry.device}: process 812 (qemu) hangs in the kernel")
+        return ReleaseProgress(False, f"n1 still uses {entry.device}: process 812 (qemu) is hung in the kernel")
 
     def is_disk_in_use(self, entry: MountEntry) -> bool:
         return self.kills_needed.get(entry.path, 0) > 0
@@ -94,7 +95,7 @@ def machine() -> FakeMachine:
 
 
 def make_job(machine: FakeMachine, agent: AgentProcess | None = AGENT) -> FenceJob:
-    return FenceJob((GROUP,), agent, "lease ended", 100.0, machine.block, machine)
+    return FenceJob((GROUP,), agent, "lease expired", 100.0, machine.block, machine)
 
 
 @proves("S1b")
@@ -110,7 +111,7 @@ def test_fuse_mount_is_aborted_before_and_unmounted_after_killing_processes(
 ) -> None:
     machine.kills_needed["/srv"], machine.kills_needed["/cg/web"] = 1, 2
     with_fuse = StoredPlan(Plan("web", 1, 1, (*GROUP.plan.entries, FuseEntry("/srv", "data"))), permitted=True)
-    job = FenceJob((with_fuse,), AGENT, "lease ended", 100.0, machine.block, machine)
+    job = FenceJob((with_fuse,), AGENT, "lease expired", 100.0, machine.block, machine)
     assert not job.step(lambda: 100.0)
     assert machine.log == ["kill agent", "mute web", "kill 10.0.0.1", "cut /srv", "kill /cg/web"]
     assert job.step(lambda: 100.1)
@@ -122,7 +123,7 @@ def test_slow_agent_death_delays_only_completion(machine: FakeMachine) -> None:
     job = make_job(machine)
     assert not job.step(lambda: 100.0)
     assert machine.log == ["kill agent", "mute web", "kill 10.0.0.1", "kill /cg/web"]
-    assert job.blockers == ["agent (process 7) does not die"]
+    assert job.blockers == [english("guard_fence.agent_alive", pid=7)]
     assert job.step(lambda: 100.1)
     assert job.steps["agent"] == pytest.approx(0.1)
 
@@ -142,7 +143,7 @@ def test_unkillable_processes_are_reported_and_fence_keeps_retrying(machine: Fak
     job = make_job(machine)
     for n in range(20):
         assert not job.step(lambda n=n: 100.0 + n)  # type: ignore[misc]
-    assert job.blockers == ["processes in /cg/web do not die"]
+    assert job.blockers == [english("guard_fence.processes_alive", path="/cg/web")]
     assert job.retry_delay == 0.1
 
 
@@ -176,11 +177,11 @@ WITH_DISK = StoredPlan(Plan("web", 1, 1, (DISK, *GROUP.plan.entries)), permitted
 def test_disk_is_released_last_and_job_waits_for_it(machine: FakeMachine) -> None:
     stored = WITH_DISK
     machine.kills_needed["/srv/data"] = 2
-    job = FenceJob((stored,), AGENT, "lease ended", 100.0, machine.block, machine)
+    job = FenceJob((stored,), AGENT, "lease expired", 100.0, machine.block, machine)
     assert not job.step(lambda: 100.0)
     assert machine.log == ["kill agent", "mute web", "kill 10.0.0.1", "kill /cg/web", "kill /srv/data"]
     assert not job.step(lambda: 100.1)
-    assert job.blockers == ["n1 still uses /dev/sdb1: process 812 (qemu) hangs in the kernel"]
+    assert job.blockers == ["n1 still uses /dev/sdb1: process 812 (qemu) is hung in the kernel"]
     assert job.unreleased_devices == ("/dev/sdb1",)
     assert job.step(lambda: 100.2)
     assert job.steps["mounts"] == pytest.approx(0.2)
@@ -192,7 +193,7 @@ def test_disk_is_not_released_while_agent_or_processes_are_alive(
 ) -> None:
     """Until then, the agent could mount the disk again and a process could write to it."""
     machine.kills_needed |= {"agent": 2, "/srv/data": 1}
-    job = FenceJob((WITH_DISK,), AGENT, "lease ended", 100.0, machine.block, machine)
+    job = FenceJob((WITH_DISK,), AGENT, "lease expired", 100.0, machine.block, machine)
     assert not job.step(lambda: 100.0)
     machine.kills_needed["/cg/web"] = 2
     assert not job.step(lambda: 100.1)
@@ -206,7 +207,7 @@ def test_unkillable_process_blocks_only_the_disk_of_its_own_group(machine: FakeM
     machine.kills_needed |= {"/cg/web": 1000, "/srv/db": 0}
     other = MountEntry("/dev/sdc1", "/srv/db", "disk")
     groups = (WITH_DISK, StoredPlan(Plan("db", 1, 1, (other,)), permitted=True))
-    job = FenceJob(groups, AGENT, "lease ended", 100.0, machine.block, machine)
+    job = FenceJob(groups, AGENT, "lease expired", 100.0, machine.block, machine)
     assert not job.step(lambda: 100.0)
     assert job.unreleased_devices == ("/dev/sdb1",)
 
@@ -214,7 +215,7 @@ def test_unkillable_process_blocks_only_the_disk_of_its_own_group(machine: FakeM
 def test_released_disk_is_not_released_again_and_shutdown_message_is_kept(machine: FakeMachine) -> None:
     machine.shutdown_message = "n1 cannot unmount /dev/sdb1 and was made to stop writing"
     machine.kills_needed["10.0.0.1"] = 2
-    job = FenceJob((WITH_DISK,), AGENT, "lease ended", 100.0, machine.block, machine)
+    job = FenceJob((WITH_DISK,), AGENT, "lease expired", 100.0, machine.block, machine)
     assert not job.step(lambda: 100.0)
     machine.kills_needed["/srv/data"] = 1  # as if this node had been given the group again
     assert job.step(lambda: 100.1)
@@ -228,7 +229,7 @@ def test_fence_continues_while_any_kind_of_plan_entry_remains(machine: FakeMachi
     entry = {type(entry): entry for entry in (*WITH_DISK.entries, FuseEntry("/srv/data", "data"), *farm)}[kind]
     machine.kills_needed = dict.fromkeys(("10.0.0.1", "/cg/web", "/srv/data"), 2)
     plan = plan_from_json(plan_to_json(Plan("web", 1, 1, (entry,))))
-    job = FenceJob((StoredPlan(plan, permitted=True),), None, "lease ended", 100.0, machine.block, machine)
+    job = FenceJob((StoredPlan(plan, permitted=True),), None, "lease expired", 100.0, machine.block, machine)
     assert not job.step(lambda: 100.0)
     assert job.blockers
     assert present_entries(machine, [entry]) == [entry]

@@ -19,6 +19,7 @@ from tests.proofs import proves
 from tests.support.full_disk import limit_file_size
 from tests.support.guard.fakes import TIMING
 from tests.support.guard.token_harness import APP, IP, PLAN, TokenHarness
+from tests.support.messages import has_message, pattern
 
 
 @pytest.fixture
@@ -132,7 +133,7 @@ def test_token_file_is_replaced_atomically_and_refused_when_corrupt(tmp_path: Pa
     assert [p.name for p in path.parent.iterdir()] == ["tokens"]
     for corrupt in (b'{"web": 6', b"[]", b"[" * 9999, b'{"web": -1}', b'{"web": 1e400}', b'{"web": %d}' % 2**64):
         path.write_bytes(corrupt)
-        with pytest.raises(Refused, match="remove it when the peer is up"):
+        with pytest.raises(Refused, match=pattern("guard_tokens.unreadable")):
             ownership_tokens.load(path)
 
 
@@ -150,7 +151,7 @@ def test_world_writable_directory_is_reported_and_write_succeeds_once_fixed(tmp_
     while not results:
         loop.run_once()
     assert results[0] is not None
-    assert "can be written by others" in str(results[0].strerror)
+    assert has_message(str(results[0].strerror), "private_file.directory_writable")
     directory.chmod(0o700)
     writer.submit({"web": 1}, results.append)
     while len(results) < 2:

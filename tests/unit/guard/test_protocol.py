@@ -127,12 +127,12 @@ def test_json_with_known_fields_round_trips_or_is_refused_cleanly(raw: dict[str,
     ("stores", "reason"),
     [
         ([], "expected 1 to 100"),
-        ([{"name": "n1", "addresses": ["10.0.0.1"], "port": 7413}] * 2, "of different names"),
-        ([{"name": "N1", "addresses": ["10.0.0.1"], "port": 7413}], "no DNS label"),
+        ([{"name": "n1", "addresses": ["10.0.0.1"], "port": 7413}] * 2, "with distinct names"),
+        ([{"name": "N1", "addresses": ["10.0.0.1"], "port": 7413}], "not a valid DNS label"),
         ([{"name": "n1", "addresses": [], "port": 7413}], "1 to 8 IP addresses"),
-        ([{"name": "n1", "addresses": ["example.org"], "port": 7413}], "no IP address"),
-        ([{"name": "n1", "addresses": ["10.0.0.1"], "port": 0}], "no port"),
-        ([{"name": "n1", "addresses": ["10.0.0.1"], "port": True}], "no port"),
+        ([{"name": "n1", "addresses": ["example.org"], "port": 7413}], "not a valid IP address"),
+        ([{"name": "n1", "addresses": ["10.0.0.1"], "port": 0}], "not a valid port"),
+        ([{"name": "n1", "addresses": ["10.0.0.1"], "port": True}], "not a valid port"),
     ],
 )
 def test_store_list_that_could_isolate_guard_is_refused(stores: list[object], reason: str) -> None:
@@ -144,19 +144,28 @@ def test_store_list_that_could_isolate_guard_is_refused(stores: list[object], re
 @pytest.mark.parametrize(
     ("entry", "reason"),
     [
-        ({"kind": "address", "interface": "eth0;drop", "address": "10.0.0.1", "resource": "x"}, "no interface name"),
-        ({"kind": "address", "interface": 'e"0', "address": "10.0.0.1", "resource": "x"}, "no interface name"),
-        ({"kind": "address", "interface": "eth0", "address": "10.0.0.1 }", "resource": "x"}, "no IP address"),
-        ({"kind": "address", "interface": "eth0", "address": "fe80::1%eth0", "resource": "x"}, "no IP address"),
-        ({"kind": "cgroup", "path": "/a/../../etc", "resource": "x"}, "no plain absolute path"),
-        ({"kind": "cgroup", "path": "a/b", "resource": "x"}, "no plain absolute path"),
+        (
+            {"kind": "address", "interface": "eth0;drop", "address": "10.0.0.1", "resource": "x"},
+            "not a valid interface name",
+        ),
+        ({"kind": "address", "interface": 'e"0', "address": "10.0.0.1", "resource": "x"}, "not a valid interface name"),
+        ({"kind": "address", "interface": "eth0", "address": "10.0.0.1 }", "resource": "x"}, "not a valid IP address"),
+        (
+            {"kind": "address", "interface": "eth0", "address": "fe80::1%eth0", "resource": "x"},
+            "not a valid IP address",
+        ),
+        ({"kind": "cgroup", "path": "/a/../../etc", "resource": "x"}, "not a normalized absolute path"),
+        ({"kind": "cgroup", "path": "a/b", "resource": "x"}, "not a normalized absolute path"),
         ({"kind": "volume", "path": "/a", "resource": "x"}, "use address, cgroup, mount, fuse, shared or relay"),
         (
             {"kind": "mount", "device": "sdb1", "path": "/a", "resource": "x"},
-            "device: 'sdb1' is no plain absolute path",
+            "device: 'sdb1' is not a normalized absolute path",
         ),
-        ({"kind": "mount", "device": "/dev/sdb1", "path": "/", "resource": "x"}, "path: '/' is no plain absolute path"),
-        ({"kind": "cgroup", "path": "/a", "resource": "X!"}, "no DNS label"),
+        (
+            {"kind": "mount", "device": "/dev/sdb1", "path": "/", "resource": "x"},
+            "path: '/' is not a normalized absolute path",
+        ),
+        ({"kind": "cgroup", "path": "/a", "resource": "X!"}, "not a valid DNS label"),
         ("x", "expected a JSON object"),
     ],
 )

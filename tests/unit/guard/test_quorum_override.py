@@ -15,6 +15,7 @@ from hasys.lease.holder_state import PlannedGroup
 from hasys.model.errors import Refused
 from hasys.model.timing import with_drift
 from tests.support.guard.fakes import TIMING, GuardHarness
+from tests.support.messages import english, pattern
 
 IP = AddressEntry("eth0", "10.77.0.100", "web-ip")
 APP = CgroupEntry("/cg/groups/web/web-app", "web-app")
@@ -83,7 +84,7 @@ def test_override_has_no_effect_when_it_cannot_be_stored(harness: GuardHarness) 
 
 def test_override_is_refused_while_leader_answers(harness: GuardHarness) -> None:
     harness.grant()
-    with pytest.raises(Refused, match="there is a majority"):
+    with pytest.raises(Refused, match=pattern("lease.quorum_exists")):
         harness.guard.start_override("web", 1, "by root")
     assert harness.state_file.saved.overrides == {}
 
@@ -95,7 +96,7 @@ def test_group_is_fenced_immediately_when_leader_does_not_adopt_override(harness
     assert harness.machine.existing == set()
     assert harness.state_file.saved.overrides == {}
     assert harness.state_file.saved.min_epochs == {"web": 5}
-    assert end_causes(harness) == ["revoked by n2 in term 1"]
+    assert end_causes(harness) == [english("lease.revoked", en_phrase="revoked by", node="n2", term=1)]
 
 
 def test_leader_epoch_replaces_override_without_interruption(harness: GuardHarness) -> None:
@@ -107,7 +108,7 @@ def test_leader_epoch_replaces_override_without_interruption(harness: GuardHarne
     assert harness.machine.agents_killed == 0
     assert harness.state_file.saved.overrides == {}
     assert harness.state_file.saved.plans["web"].permitted
-    assert end_causes(harness) == ["the leader took it over as epoch 6"]
+    assert end_causes(harness) == [english("guard_override.adopted", en_phrase="the leader took it over", epoch=6)]
     assert [report.adopted for report in override_reports(harness)] == [False, True]
     assert end_causes(harness)[0].startswith("the leader took it over"), "the test that an older agent applies"
     assert harness.events("oath-ended") == [{"event": "oath-ended", "group": "web", "epoch": 5}]
@@ -130,7 +131,7 @@ def test_ended_override_lasts_until_agent_has_stopped_group(harness: GuardHarnes
     harness.machine.existing.clear()
     assert harness.guard.release("web", 5) == []
     assert harness.state_file.saved.overrides == {}
-    assert end_causes(harness) == ["it was stopped in order"]
+    assert end_causes(harness) == [english("guard_override.stopped")]
 
 
 def test_ended_override_is_fenced_when_no_agent_is_connected(harness: GuardHarness) -> None:
@@ -142,7 +143,7 @@ def test_ended_override_is_fenced_when_no_agent_is_connected(harness: GuardHarne
 
 
 def test_end_override_is_refused_without_override(harness: GuardHarness) -> None:
-    with pytest.raises(Refused, match="not held here by an operator's oath"):
+    with pytest.raises(Refused, match=pattern("guard_override.not_active")):
         harness.guard.end_override("web", "by root")
 
 
@@ -160,7 +161,7 @@ def test_restarted_guard_ends_override_that_expired_in_kernel() -> None:
     harness.guard.start()
     assert harness.state_file.saved.overrides == {}
     assert harness.state_file.saved.min_epochs == {"web": 5}
-    assert end_causes(harness) == ["the guard was away for too long"]
+    assert end_causes(harness) == [english("guard_override.guard_down")]
 
 
 def test_restarted_holder_keeps_override_epoch_and_no_other() -> None:

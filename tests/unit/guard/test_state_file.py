@@ -15,6 +15,7 @@ from hasys.guard.protocol import Plan
 from hasys.guard.state_file import AgentProcess, PersistentState, StateFile, StateFileCorrupt, StoredPlan
 from hasys.lease.holder_actions import StaleEpoch
 from tests.proofs import proves
+from tests.support.messages import english, pattern
 
 WEB_IP = AddressEntry("eth0", "10.77.0.100", "web-ip")
 WEB_IP6 = AddressEntry("eth0", "fd77::100", "web-ip6")
@@ -97,14 +98,15 @@ def test_state_file_is_accessible_only_to_owner(tmp_path: Path) -> None:
 @pytest.mark.parametrize("older", [Plan("web", 2, 9, ()), Plan("web", 3, 6, ())])
 def test_older_plan_is_refused(older: Plan) -> None:
     state = PersistentState().with_plan(Plan("web", 3, 7, (WEB_IP,)))
-    with pytest.raises(StaleEpoch, match="is older than epoch 3, version 7"):
+    current = english("guard.plan_version", epoch=3, version=7)
+    with pytest.raises(StaleEpoch, match=pattern("guard.plan_outdated", message=current)):
         state.with_plan(older)
 
 
 def test_plan_for_released_epoch_is_refused_permanently() -> None:
     state = PersistentState().with_plan(Plan("web", 3, 7, ())).with_released("web", 3)
     assert "web" not in state.plans
-    with pytest.raises(StaleEpoch, match="was given up here"):
+    with pytest.raises(StaleEpoch, match=pattern("guard.plan_epoch_released")):
         state.with_plan(Plan("web", 3, 8, ()))
     assert state.with_plan(Plan("web", 4, 8, ())).plans["web"].plan.epoch == 4
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 import yaml
 from hypothesis import given, settings
@@ -11,6 +13,7 @@ from hasys.importing import hasys_v5, shell_variables
 from hasys.importing.hasys_v5 import ImportOptions
 from hasys.importing.result import ImportResult
 from tests.support.cli.import_results import specs, validation_errors
+from tests.support.messages import english, has_message, pattern
 
 V5_SETTINGS = """
 #!/bin/bash
@@ -45,9 +48,9 @@ def test_v5_variables_become_disk_precondition_and_profile() -> None:
     assert imported["Cluster/demo"] == {"profile": "default"}
     assert validation_errors(result) == []
     assert result.skipped == [
-        "line 10: if [ -f x ]; then: no assignment",
-        "line 9: HOST: its value takes a shell to know: write it out",
-        "line 8: DSYNC_RECONNECT_COUNT=5: DRBD's own setting: keep it in drbd.conf, a ReplicatedVolume is what uses it",
+        "line 10: if [ -f x ]; then: " + english("import_v5.not_an_assignment"),
+        "line 9: HOST: " + english("import_v5.needs_shell"),
+        "line 8: DSYNC_RECONNECT_COUNT=5: " + english("import_v5.drbd_hint"),
     ]
 
 
@@ -55,31 +58,43 @@ def test_a15_condition_becomes_precondition_and_manifest_notes_where_it_runs() -
     result = hasys_v5.translate("FAILOVER_CONDITION_MANAGEMENT='/opt/c.sh db'\n", ImportOptions("db", ["n1", "n2"]))
     assert specs(result)["Monitor/failover-condition"]["script"] == {"command": ["/opt/c.sh", "db"]}
     assert validation_errors(result) == []
-    assert "#   /opt/c.sh db: asked every 5s on each node that does not run the group" in result.render_manifest("x")
+    assert has_message(
+        result.render_manifest("x"), "import_v5.condition_runs_periodically", command="#   /opt/c.sh db", interval="5s"
+    )
 
 
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        ("FAILOVER_CONDITION_MANAGEMENT=no\nFCONDITION_WTIME=5", "FCONDITION_WTIME: no failover condition is switched"),
-        ("FAILOVER_CONDITION_MANAGEMENT=yes", "name your condition script in a Monitor, and that one in spec.failover"),
+        (
+            "FAILOVER_CONDITION_MANAGEMENT=no\nFCONDITION_WTIME=5",
+            "FCONDITION_WTIME: " + pattern("import_v5.condition_disabled"),
+        ),
+        ("FAILOVER_CONDITION_MANAGEMENT=yes", pattern("import_v5.condition_script_required")),
         (
             "FAILOVER_CONDITION_MANAGEMENT=Y\nFCONDITION_WTIME=60",
-            "script: {command: [PATH]}, on: Standby, interval: 60s",
+            re.escape("script: {command: [PATH]}, on: Standby, interval: 60s"),
         ),
-        ("FAILOVER_CONDITION_MANAGEMENT=/c\nFCONDITION_WTIME=0", "FCONDITION_WTIME=0s: a monitor looks every 0.2 s"),
+        (
+            "FAILOVER_CONDITION_MANAGEMENT=/c\nFCONDITION_WTIME=0",
+            "FCONDITION_WTIME=0s: " + pattern("import_v5.interval_too_short", seconds=0.2),
+        ),
     ],
+    ids=["disabled", "no script", "no script with interval", "interval too short"],
 )
 def test_a15_untranslatable_condition_or_interval_is_skipped_with_advice(text: str, message: str) -> None:
     result = hasys_v5.translate(text, ImportOptions("db", ["n1", "n2"]))
-    assert [line for line in result.skipped if message in line]
+    assert [line for line in result.skipped if re.search(message, line)]
     assert validation_errors(result) == []
 
 
 def test_settings_are_skipped_with_advice_when_disk_or_cluster_is_not_given() -> None:
     skipped = hasys_v5.translate(V5_SETTINGS, ImportOptions("db", ["n1"])).skipped
-    assert any("--device and --mount-point; or set spec.unmountTimeout: 30s" in line for line in skipped)
-    assert any("HB_INTERVAL=1 x HB_FAIL_COUNT=3 is 3 s: profile default: name the cluster" in line for line in skipped)
+    assert any(has_message(line, "import_v5.disk_required", timeout="30s") for line in skipped)
+    assert any(
+        "HB_INTERVAL=1 x HB_FAIL_COUNT=3 is 3 s: profile default: " + english("import_v5.cluster_required") in line
+        for line in skipped
+    )
 
 
 def test_setting_that_could_be_interval_or_failure_count_is_skipped() -> None:
@@ -91,7 +106,7 @@ def test_setting_that_could_be_interval_or_failure_count_is_skipped() -> None:
 def test_last_duplicate_setting_wins_and_first_is_reported() -> None:
     result = hasys_v5.translate("SHARED_DISK_MANAGEMENT_WAIT_TIME=1\nSHARED_DISK_MANAGEMENT_WAIT_TIME=2", DISK_OPTIONS)
     assert specs(result)["SharedDisk/shared-disk"]["unmountTimeout"] == "2s"
-    assert result.skipped == ["line 1: SHARED_DISK_MANAGEMENT_WAIT_TIME=1: line 2 sets it again"]
+    assert result.skipped == ["line 1: SHARED_DISK_MANAGEMENT_WAIT_TIME=1: " + english("import_v5.overridden", line=2)]
 
 
 V5_MEMBER_SETTINGS = """
@@ -108,10 +123,17 @@ export HB_TCPG1 HB_TCPH1   # says nothing
 def test_server_names_and_addresses_become_suggested_init_command() -> None:
     skipped = hasys_v5.translate(V5_MEMBER_SETTINGS, ImportOptions("db", ["n1", "n2"])).skipped
     assert skipped == [
-        "line 7: HB_TCPG1=192.0.2.one: is no IP address",
-        "line 2, 3, 4, 5, 6, 7: HB_GRPN, HB_SYSN, HB_TCPH, HB_TCPG, HB_TCPH1, HB_TCPG1: they make the cluster: hasys"
-        " init --cluster group-linux --node n2=192.0.2.2,198.51.100.2 --node n1=ADDRESS,198.51.100.1"
-        " --witness w=ADDRESS --out group-linux",
+        "line 7: HB_TCPG1=192.0.2.one: " + english("importer.not_an_ip_address"),
+        "line 2, 3, 4, 5, 6, 7: HB_GRPN, HB_SYSN, HB_TCPH, HB_TCPG, HB_TCPH1, HB_TCPG1: "
+        + english(
+            "import_v5.init_command",
+            hint="",
+            cluster="group-linux",
+            first="n2",
+            first_addresses="192.0.2.2,198.51.100.2",
+            second="n1",
+            second_addresses="ADDRESS,198.51.100.1",
+        ),
     ]
 
 

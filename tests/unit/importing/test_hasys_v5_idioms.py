@@ -14,6 +14,7 @@ from hasys.cli.main import app
 from hasys.importing import hasys_v5, keepalived
 from hasys.importing.result import ImportResult
 from tests.support.cli.import_results import specs, validation_errors
+from tests.support.messages import has_message
 
 NODES = ["n1", "n2"]
 SUCCESS_STATUSES = [*range(200, 209), 226]
@@ -75,23 +76,24 @@ def test_check_script_that_stops_keepalived_is_reported(tmp_path: Path, content:
     for command in (f"{tmp_path}/check.sh", f"/bin/sh {tmp_path}/check.sh"):
         result = run_import("keepalived", with_track_script(command))
         assert result.exit_code == 0
-        assert ("NOTHING WILL FAIL OVER" in result.stderr) == warned
-        assert "cannot be read here" not in result.stderr
+        assert (has_message(result.stderr, "keepalived.check_stops_keepalived")) == warned
+        assert not has_message(result.stderr, "keepalived.script_unreadable")
 
 
 def test_inline_check_that_stops_keepalived_is_reported() -> None:
-    assert (
-        "NOTHING WILL FAIL OVER"
-        in run_import("keepalived", with_track_script("pidof nginx || killall keepalived")).stderr
+    assert has_message(
+        run_import("keepalived", with_track_script("pidof nginx || killall keepalived")).stderr,
+        "keepalived.check_stops_keepalived",
     )
 
 
 @pytest.mark.parametrize("name", ["missing", "pipe"])
 def test_unreadable_check_script_is_reported(tmp_path: Path, name: str) -> None:
     os.mkfifo(tmp_path / "pipe")
-    assert (
-        f"{tmp_path / name} cannot be read here"
-        in run_import("keepalived", with_track_script(str(tmp_path / name))).stderr
+    assert has_message(
+        run_import("keepalived", with_track_script(str(tmp_path / name))).stderr,
+        "keepalived.script_unreadable",
+        path=tmp_path / name,
     )
 
 
@@ -143,7 +145,7 @@ def test_check_accepts_same_statuses_as_keepalived(setting: str, statuses: list[
 @pytest.mark.parametrize("line", ["interface 192.0.2.1", "track_interface { 192.0.2.1 }"])
 def test_ip_address_is_not_taken_for_interface(line: str) -> None:
     result = keepalived.translate(vrrp_instance("web", 10, line), NODES)
-    assert any("192.0.2.1 is an IP address" in text for text in result.skipped)
+    assert any(has_message(text, "keepalived.address_as_interface", name="192.0.2.1") for text in result.skipped)
     assert "'192.0.2.1'" not in repr(result.objects)
 
 
@@ -154,7 +156,10 @@ def test_ip_address_is_not_taken_for_interface(line: str) -> None:
 def test_file_of_another_product_is_refused(product: str, text: str) -> None:
     result = run_import(product, text)
     assert (result.exit_code, result.stdout) == (1, "")
-    assert "nothing was imported" in result.stderr
+    assert has_message(
+        result.stderr,
+        "cli_import.no_keepalived_instance" if product == "keepalived" else "cli_import.no_hasys_variables",
+    )
 
 
 def test_servers_without_a_heartbeat_network_get_one_address_each() -> None:

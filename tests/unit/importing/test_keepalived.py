@@ -17,6 +17,7 @@ from hasys.importing.keepalived import preprocessor
 from hasys.importing.keepalived.parser import parse
 from hasys.importing.result import ImportResult
 from tests.support.cli.import_results import specs, validation_errors
+from tests.support.messages import ends_with_message, english, has_message
 
 NODES = ["n1", "n2"]
 FULL_CONFIG = """
@@ -70,10 +71,10 @@ def test_instances_become_groups_and_notify_scripts_become_command_with_undo() -
     assert imported["VirtualIP/ip-2001-db8-5"] == {"address": "2001:db8::5/64", "interface": "ens5"}
     assert validation_errors(result) == []
     assert result.skipped == [
-        "line 3: global_defs: router_id LVS_1: settings of keepalived itself",
-        "line 10: virtual_router_id 51: VRRP is not spoken: nothing to set",
-        "line 12: authentication: auth_type PASS: members know each other by certificates",
-        "line 13: authentication: auth_pass ...: members know each other by certificates",
+        "line 3: global_defs: router_id LVS_1: " + english("keepalived.global_settings"),
+        "line 10: virtual_router_id 51: " + english("keepalived.no_vrrp"),
+        "line 12: authentication: auth_type PASS: " + english("keepalived.authentication"),
+        "line 13: authentication: auth_pass ...: " + english("keepalived.authentication"),
     ]
 
 
@@ -107,7 +108,7 @@ def test_comments_definitions_and_conditionals_follow_keepalived(text: str, expe
 @pytest.mark.parametrize("text", ["$A=$A\n$A", "$A=${A}${A}\n$A", "$A= \\\n$B \\\n$B\n$B= \\\n$A \\\n$A\n$A"])
 def test_recursive_definitions_terminate(text: str) -> None:
     preprocessed = preprocessor.preprocess(text, "n1")
-    assert any("goes on without end" in reason for _, reason in preprocessed.skipped)
+    assert any(has_message(reason, "keepalived.endless_expansion") for _, reason in preprocessed.skipped)
     assert len(preprocessed.skipped) < 50_000
 
 
@@ -122,21 +123,33 @@ def test_both_quote_styles_and_braces_without_spaces_are_parsed() -> None:
 @pytest.mark.parametrize(
     ("text", "fault"),
     [
-        ("vrrp_instance A {\n priority 1\n", "line 2: a '}' is missing at the end"),
-        ("}\n", "line 1: a '}' too many"),
-        ("a {" * 40, "line 1: blocks are nested too deep"),
-        ("vrrp_instance A { virtual_ipaddress {\n nonsense } }", "line 2: virtual_ipaddress: nonsense: is no address"),
-        ("nonsense here", "line 1: nonsense here: is not known here"),
-        ("include conf.d/*", "line 1: include conf.d/*: no other file is read: put its text here, or import it too"),
-        ("~SEQ(N, 1, 3) a $N", "line 1: ~SEQ(N, 1, 3) a $N: write out the lines that it stands for"),
-        ("$A=1", "line 1: $A=1: nothing uses $A"),
-        ("vrrp_instance A { }\nvrrp_instance A {\n vrf b }", "line 3: vrf b: A stands on line 1 already"),
-        ("vrrp_instance A { }\nvrrp_sync_group G { group { A\nB } }", "line 3: group: B: no vrrp_instance is called B"),
+        ("vrrp_instance A {\n priority 1\n", "line 2: " + english("keepalived.missing_brace")),
+        ("}\n", "line 1: " + english("keepalived.unexpected_brace")),
+        ("a {" * 40, "line 1: " + english("keepalived.nested_too_deeply")),
+        (
+            "vrrp_instance A { virtual_ipaddress {\n nonsense } }",
+            "line 2: virtual_ipaddress: nonsense: " + english("importer.not_an_ip_address"),
+        ),
+        ("nonsense here", "line 1: nonsense here: " + english("keepalived.unknown_setting")),
+        ("include conf.d/*", "line 1: include conf.d/*: " + english("keepalived.include_unsupported")),
+        ("~SEQ(N, 1, 3) a $N", "line 1: ~SEQ(N, 1, 3) a $N: " + english("keepalived.sequence_unsupported")),
+        ("$A=1", "line 1: $A=1: " + english("keepalived.unused_definition", name="A")),
+        (
+            "vrrp_instance A { }\nvrrp_instance A {\n vrf b }",
+            "line 3: vrf b: " + english("keepalived.duplicate_block", name="A", line=1),
+        ),
+        (
+            "vrrp_instance A { }\nvrrp_sync_group G { group { A\nB } }",
+            "line 3: group: B: " + english("keepalived.instance_not_found", name="B", hint=""),
+        ),
         (
             "vrrp_instance A { }\nvrrp_script s { script /a }\nvrrp_script s {\n script /b }",
-            "line 4: script /b: s stands on line 2 already",
+            "line 4: script /b: " + english("keepalived.duplicate_block", name="s", line=2),
         ),
-        ("vrrp_sync_group G { group { A }\nnotify_master /x }", "line 2: notify_master /x: there is no instance left"),
+        (
+            "vrrp_sync_group G { group { A }\nnotify_master /x }",
+            "line 2: notify_master /x: " + english("keepalived.empty_sync_group"),
+        ),
     ],
 )
 def test_unparsable_input_is_reported_with_line_number(text: str, fault: str) -> None:
@@ -187,7 +200,7 @@ def test_generic_notify_script_gets_state_and_runs_as_script_user() -> None:
 def test_first_duplicate_notify_script_wins_as_in_keepalived() -> None:
     result = import_instance("notify_master /a\nnotify_master /b")
     assert specs(result)["Command/notify"]["run"] == {"command": ["/a"]}
-    assert result.skipped == ["line 6: notify_master /b: keepalived takes the one on line 5 alone"]
+    assert result.skipped == ["line 6: notify_master /b: " + english("keepalived.duplicate_setting", line=5)]
 
 
 # ---------------------------------------------------------------- Node preference.
@@ -208,7 +221,7 @@ def test_priority_state_and_preemption_determine_preferred_node_and_failback(
     group = specs(result)["Group/vi-1"]
     assert [node["priority"] for node in group["nodes"]] == priorities
     assert group.get("failover") == (None if failback is None else {"failback": {"quiet": failback}})
-    notes = [note for note in result.notes if "goes back to the preferred node" in note]
+    notes = [note for note in result.notes if has_message(note, "keepalived.no_failback")]
     assert bool(notes) == (failback is None and "nopreempt" not in body)
     assert result.skipped == []
     assert validation_errors(result) == []
@@ -227,12 +240,13 @@ def test_address_options_other_than_interface_and_prefix_are_reported() -> None:
     assert imported["VirtualIP/ip-192-0-2-11"]["interface"] == "eth1"
     assert imported["VirtualIP/ip-192-0-2-12"]["interface"] == "eth2"
     assert [line.partition(": virtual_ipaddress: ")[2] for line in result.skipped] == [
-        "192.0.2.11/24 dev eth1 label eth1:1 scope global: carried over without label eth1:1",
-        "192.0.2.12/24 noprefixroute home -nodad use_vmac dev eth2: carried over without noprefixroute, home, -nodad,"
-        " use_vmac",
-        "192.0.2.10: the address stands on line 4 already",
-        "192.0.2.255/24: 192.0.2.255 is the broadcast address of 192.0.2.0/24: use an address inside it",
-        "${VIP}/24: a placeholder stands there: fill it in first",
+        "192.0.2.11/24 dev eth1 label eth1:1 scope global: "
+        + english("keepalived.options_dropped", options="label eth1:1"),
+        "192.0.2.12/24 noprefixroute home -nodad use_vmac dev eth2: "
+        + english("keepalived.options_dropped", options="noprefixroute, home, -nodad, use_vmac"),
+        "192.0.2.10: " + english("keepalived.duplicate_address", line=4),
+        "192.0.2.255/24: " + english("format.broadcast_address", address="192.0.2.255", network="192.0.2.0/24"),
+        "${VIP}/24: " + english("keepalived.placeholder"),
     ]
 
 
@@ -240,8 +254,8 @@ def test_interface_name_can_differ_per_node() -> None:
     result = import_instance("@n1 interface ens3\n@n2 interface ens5\n@n2 notify_master /x\n@main advert_int 1")
     assert specs(result)["VirtualIP/ip-192-0-2-10"]["interface"] == {"n1": "ens3", "n2": "ens5"}
     assert [line for line in result.skipped if "@" in line] == [
-        "line 7: @n2 notify_master /x: it is for n2 alone, and a group is the same on every node",
-        "line 8: @main advert_int 1: it is for a machine that keepalived calls main: write @n1 there if n1 is meant",
+        "line 7: @n2 notify_master /x: " + english("keepalived.host_specific", host="n2"),
+        "line 8: @main advert_int 1: " + english("keepalived.unknown_host", host="main", node="n1"),
     ]
 
 
@@ -287,11 +301,11 @@ vrrp_script idle { script /bin/true }"""
     assert imported["Monitor/eth2"]["network"] == {"interfaces": ["eth2"]}
     assert "Monitor/eth0" not in imported, "the interface of an address is watched anyway"
     assert [line.partition(": ")[2] for line in result.skipped] == [
-        "vrrp_script idle: no instance tracks it: keepalived does not look either",
-        "script /bin/true: no instance tracks it: keepalived does not look either",
-        "track_script: lost: nothing in this file has that name: keepalived ignores it",
+        "vrrp_script idle: " + english("keepalived.not_tracked"),
+        "script /bin/true: " + english("keepalived.not_tracked"),
+        "track_script: lost: " + english("keepalived.tracked_not_defined"),
     ]
-    line = next(note for note in result.notes if "weights are not added up" in note).partition(":")[0]
+    line = next(note for note in result.notes if has_message(note, "keepalived.weights_not_summed")).partition(":")[0]
     assert line == "line 14"  # The line that tracks the script.
     assert validation_errors(result) == []
 
@@ -348,8 +362,8 @@ def test_virtual_server_becomes_load_balancer_that_starts_before_its_address() -
     }
     assert imported["VirtualIP/ip-192-0-2-10"]["after"] == ["balancer-443"]
     assert [line.partition(": ")[2] for line in result.skipped] == [
-        "sorry_server 127.0.0.1 443: when no server is well, clients get no answer",
-        "SSL_GET: delay_before_retry 3: each server is looked at where the group runs, always after the same time",
+        "sorry_server 127.0.0.1 443: " + english("keepalived.sorry_server"),
+        "SSL_GET: delay_before_retry 3: " + english("keepalived.check_schedule"),
     ]
     assert validation_errors(result) == []
 
@@ -384,11 +398,17 @@ def test_virtual_server_group_becomes_one_load_balancer_per_port() -> None:
 @pytest.mark.parametrize(
     ("server", "reason"),
     [
-        ("fwmark 3 {\n real_server 192.0.2.60 80 { }\n }", "its address and port"),
-        ("192.0.2.10 80 {\n protocol SCTP\n real_server 192.0.2.60 80 { }\n }", "neither TCP nor UDP"),
-        ("192.0.2.10 80 {\n lb_algo loadbalance\n real_server 192.0.2.60 80 { }\n }", "its lb_algo"),
-        ("192.0.2.10 80 {\n lb_kind DR\n real_server 192.0.2.60 81 { }\n }", "another port"),
-        ("192.0.2.10 80 {\n }", "its real servers"),
+        ("fwmark 3 {\n real_server 192.0.2.60 80 { }\n }", english("keepalived.frontend_not_in_instance")),
+        (
+            "192.0.2.10 80 {\n protocol SCTP\n real_server 192.0.2.60 80 { }\n }",
+            english("keepalived.unsupported_protocol"),
+        ),
+        (
+            "192.0.2.10 80 {\n lb_algo loadbalance\n real_server 192.0.2.60 80 { }\n }",
+            english("keepalived.unknown_algorithm"),
+        ),
+        ("192.0.2.10 80 {\n lb_kind DR\n real_server 192.0.2.60 81 { }\n }", english("keepalived.port_needs_nat")),
+        ("192.0.2.10 80 {\n }", english("keepalived.invalid_real_servers")),
     ],
 )
 def test_untranslatable_virtual_server_keeps_running_under_keepalived(server: str, reason: str) -> None:
@@ -411,7 +431,7 @@ def test_director_without_vrrp_gets_a_group_with_its_addresses() -> None:
         "interface": "eth0",
         "after": ["balancer-443", "balancer-80"],
     }
-    assert len([note for note in result.notes if "Take it out of the machines' own network settings" in note]) == 1
+    assert len([note for note in result.notes if has_message(note, "keepalived.address_without_instance")]) == 1
     assert validation_errors(result) == []
 
 
@@ -428,7 +448,7 @@ def test_static_address_moves_with_the_group() -> None:
 def test_virtual_server_without_address_is_reported_with_advice() -> None:
     result = keepalived.translate("virtual_server fwmark 3 {\n real_server 192.0.2.60 80 {\n weight 1 } }", NODES)
     (line,) = result.skipped
-    assert line.endswith("add a vrrp_instance with the one that clients use, and import again")
+    assert ends_with_message(line, "keepalived.server_without_address")
     assert result.objects == []
 
 
@@ -436,21 +456,24 @@ def test_virtual_server_without_address_is_reported_with_advice() -> None:
 @pytest.mark.parametrize(
     ("body", "reason"),
     [
-        ("advert_int 1", "the cluster's profile"),
-        ("smtp_alert", "events tell of it"),
-        ("garp_master_delay 5", "addresses are announced"),
-        ("use_vmac vrrp.51", "addresses stand on the interface itself"),
-        ("unicast_src_ip 192.0.2.1", "the members' addresses are in node.yaml"),
-        ("unicast_peer { 192.0.2.2 }", "unicast_peer: 192.0.2.2: the members' addresses are in node.yaml"),
-        ("track_file { f weight 1 }", "track_file: f weight 1: a Monitor 'script' can read the file"),
-        ("track_bfd { b }", "track_bfd: b: BFD is not spoken"),
-        ("notify_fault /fault.sh", "notify_fault /fault.sh: when a fault ends the group"),
-        ("notify_stop /stop.sh", "notify_stop /stop.sh: when the group stops in order"),
-        ("prioritiy 100", "keepalived has no such setting: did you mean priority?"),
-        ("priority ${PRIORITY}", "priority ${PRIORITY}: a placeholder stands there"),
-        ("priority 300", "expected a number from 1 to 255"),
-        ("state MASTER priority 100", "keepalived reads one setting a line: write 'priority' on a line of its own"),
-        ("track_interface { eth2 weight 5 reverse }", "eth2 weight 5 reverse: 'reverse' cannot be said"),
+        ("advert_int 1", english("keepalived.advert_interval")),
+        ("smtp_alert", english("keepalived.notifications")),
+        ("garp_master_delay 5", english("keepalived.gratuitous_arp")),
+        ("use_vmac vrrp.51", english("keepalived.virtual_mac")),
+        ("unicast_src_ip 192.0.2.1", english("keepalived.unicast_peers")),
+        ("unicast_peer { 192.0.2.2 }", "unicast_peer: 192.0.2.2: " + english("keepalived.unicast_peers")),
+        ("track_file { f weight 1 }", "track_file: f weight 1: " + english("keepalived.track_file")),
+        ("track_bfd { b }", "track_bfd: b: " + english("keepalived.no_bfd")),
+        ("notify_fault /fault.sh", "notify_fault /fault.sh: " + english("keepalived.notify_fault")),
+        ("notify_stop /stop.sh", "notify_stop /stop.sh: " + english("keepalived.notify_stop")),
+        ("prioritiy 100", english("keepalived.similar_setting", name="priority")),
+        ("priority ${PRIORITY}", "priority ${PRIORITY}: " + english("keepalived.placeholder")),
+        ("priority 300", english("keepalived.invalid_priority")),
+        ("state MASTER priority 100", english("keepalived.one_setting_per_line", setting="'priority'")),
+        (
+            "track_interface { eth2 weight 5 reverse }",
+            "eth2 weight 5 reverse: " + english("keepalived.reverse_interface"),
+        ),
     ],
 )
 def test_unsupported_setting_is_reported_with_line_and_reason(body: str, reason: str) -> None:
@@ -512,11 +535,15 @@ def test_command_prints_manifest_and_reports_skipped_lines_on_stderr(tmp_path: P
     file.write_text(FULL_CONFIG, "utf-16")
     result = CliRunner().invoke(app, ["import", "keepalived", str(file), "--node", "n1", "--node", "n2=30"])
     assert result.exit_code == 0
-    assert "not translated: line 3: global_defs: router_id LVS_1: settings of keepalived itself" in result.stderr
+    assert has_message(
+        result.stderr,
+        "cli_import.skipped",
+        message="line 3: global_defs: router_id LVS_1: " + english("keepalived.global_settings"),
+    )
     assert "kind: VirtualIP" in result.stdout
     result = CliRunner().invoke(app, ["import", "keepalived", str(file), "--node", "N_1"])
     assert result.exit_code == 2
     file.write_text("#" * (256 * 1024 + 1))
     result = CliRunner().invoke(app, ["import", "keepalived", str(file), "--node", "n1"])
     assert result.exit_code == 1
-    assert "expected one settings file of at most 256 KiB" in result.stderr
+    assert has_message(result.stderr, "cli_import.invalid_input", limit=256)

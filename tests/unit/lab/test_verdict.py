@@ -70,7 +70,7 @@ def test_outage_net_of_probe_pause_is_never_negative() -> None:
 
 
 def test_outage_requires_an_earlier_response() -> None:
-    with pytest.raises(ValueError, match="did not run"):
+    with pytest.raises(ValueError, match="was not running yet"):
         outage(answered_requests(1, 2), start=0.5, end=2)
 
 

@@ -14,6 +14,7 @@ from hasys.lease.holder_state import HolderState, PlannedGroup
 from hasys.lease.wire import MAX_DATAGRAM_BYTES, Grant, KeepAlive, LeaderHint, encode
 from hasys.model.timing import LEGACY_PROFILES
 from tests.proofs import proves
+from tests.support.messages import english, has_message, pattern
 
 TIMING = LEGACY_PROFILES["default"]
 """Round numbers that never change, so that the times written out in these tests stay correct."""
@@ -84,7 +85,10 @@ def test_only_group_missing_from_newest_grant_is_revoked_immediately() -> None:
     holder.register_plan("db", 4, 1, 10.0)
     holder.on_grant(grant_for(send_keepalive(holder, 10.1), ("web", 1, 7), ("db", 4, 1)), 10.1)
     effects = holder.on_grant(grant_for(send_keepalive(holder, 10.2), ("db", 4, 1), version=2), 10.2)
-    assert effects == [Revoke("web", 1, "revoked by n2 in term 1"), Extend({"db": approx(11.15)})]
+    assert effects == [
+        Revoke("web", 1, english("lease.revoked", en_phrase="revoked by", node="n2", term=1)),
+        Extend({"db": approx(11.15)}),
+    ]
     assert holder.epochs.fencing == {"web": 1}
 
 
@@ -121,7 +125,7 @@ def test_revocation_starts_one_fence_budget_before_expiry() -> None:
     holder = holder_with_web()
     revokes_at = 10.95 - TIMING.fence_budget
     assert holder.expire(revokes_at - 0.001) == []
-    assert holder.expire(revokes_at) == [Revoke("web", 1, "lease ended")]
+    assert holder.expire(revokes_at) == [Revoke("web", 1, english("lease.expired"))]
 
 
 def test_holder_that_woke_late_revokes_before_accepting_new_grant() -> None:
@@ -130,18 +134,18 @@ def test_holder_that_woke_late_revokes_before_accepting_new_grant() -> None:
     effects = holder.on_grant(grant_for(keepalive, ("web", 1, 7)), 12.0)
     assert [type(e) for e in effects] == [Revoke, LeaseChanged]
     assert isinstance(effects[0], Revoke)
-    assert "overslept by 1.15s" in effects[0].reason
+    assert has_message(effects[0].reason, "lease.late_wakeup", duration="1.15s")
     assert holder.on_grant(grant_for(send_keepalive(holder, 12.1), ("web", 1, 7)), 12.1) == [LeaseChanged(True)]
 
 
 def test_revoked_group_is_never_permitted_again_at_same_epoch() -> None:
     holder = holder_with_web()
     holder.expire(10.9)
-    with pytest.raises(StaleEpoch, match="is being fenced"):
+    with pytest.raises(StaleEpoch, match=pattern("lease.epoch_being_fenced")):
         holder.register_plan("web", 1, 7, 10.9)
     holder.on_released("web", 1, 11.0)
     for epoch in (0, 1):
-        with pytest.raises(StaleEpoch, match="was released"):
+        with pytest.raises(StaleEpoch, match=pattern("lease.epoch_released")):
             holder.permit_state("web", epoch, 11.0)
     holder.on_grant(grant_for(send_keepalive(holder, 11.1), ("web", 1, 7)), 11.1)
     assert holder.holdings() == {}
@@ -158,7 +162,7 @@ def test_newer_epoch_waits_until_older_epoch_is_fenced() -> None:
 def test_plan_for_older_epoch_is_refused() -> None:
     holder = make_holder()
     holder.register_plan("web", 5, 1, 1.0)
-    with pytest.raises(StaleEpoch, match="older than the plan's 5"):
+    with pytest.raises(StaleEpoch, match=pattern("lease.epoch_older_than_plan", planned=5)):
         holder.register_plan("web", 4, 1, 1.0)
 
 
@@ -166,7 +170,7 @@ def test_plan_after_lease_expiry_is_pending_and_group_is_revoked() -> None:
     holder = holder_with_web()
     state, effects = holder.register_plan("web", 1, 8, 11.0)
     assert state == "pending"
-    assert Revoke("web", 1, "lease ended, overslept by 150ms") in effects
+    assert Revoke("web", 1, english("lease.expired") + english("lease.late_wakeup", duration="150ms")) in effects
 
 
 def test_keepalive_reports_held_released_and_confirmed() -> None:
@@ -268,13 +272,13 @@ def test_timing_from_grant_takes_effect_immediately() -> None:
     assert holder.next_wakeup(10.0) == approx(10.02)
     holder.register_plan("web", 1, 7, 10.02)
     holder.on_grant(grant_for(send_keepalive(holder, 10.02), ("web", 1, 7)), 10.02)
-    assert holder.expire(10.02 + 0.95 - 0.3) == [Revoke("web", 1, "lease ended")]
+    assert holder.expire(10.02 + 0.95 - 0.3) == [Revoke("web", 1, english("lease.expired"))]
 
 
 def test_restarted_holder_keeps_groups_live_in_kernel_and_revokes_the_rest() -> None:
     state = HolderState({"old": 9}, {"web": PlannedGroup(1, 7), "db": PlannedGroup(4, 1)})
     holder = make_holder(state, {"web": 10.6})
-    assert holder.expire(10.0) == [Revoke("db", 4, "lease ended")]
+    assert holder.expire(10.0) == [Revoke("db", 4, english("lease.expired"))]
     assert send_keepalive(holder, 10.0).held == (("web", 1),)
     assert holder.permit_state("web", 1, 10.0) == "permitted"
     assert holder.on_grant(grant_for(send_keepalive(holder, 10.1), ("web", 1, 7)), 10.1) == [

@@ -20,6 +20,7 @@ from hasys.lease.wire import Grant, KeepAlive, decode, encode
 from hasys.model.errors import Refused
 from hasys.model.timing import LEGACY_PROFILES, with_drift
 from hasys.store.interfaces import LeadershipProof
+from tests.support.messages import pattern
 
 TIMING = LEGACY_PROFILES["default"]
 """Round numbers that never change, so that the times written out in these tests stay correct."""
@@ -105,7 +106,7 @@ def test_override_is_renewed_by_ttl_of_newest_grant_when_shorter() -> None:
 def test_override_is_refused_while_leader_answers() -> None:
     holder = make_holder()
     holder.on_grant(grant_for(tick(holder, 10.0)), 10.0)
-    with pytest.raises(Refused, match="there is a majority"):
+    with pytest.raises(Refused, match=pattern("lease.quorum_exists")):
         holder.start_override("web", 5, 10.5)
     holder.expire(12.0)
     holder.start_override("web", 5, 12.0)
@@ -327,7 +328,7 @@ def test_adopted_override_expires_with_its_last_grant() -> None:
     assert leader.receive("n2", expires_at + 0.01).groups == (("web", 4, 7),)
 
 
-@pytest.mark.parametrize("candidates", [{"n1", "n2"}, {"n2"}], ids=["kept", "only-counted"])
+@pytest.mark.parametrize("candidates", [{"n1", "n2"}, {"n2"}], ids=["still a candidate", "no longer a candidate"])
 def test_overrun_is_waited_for_after_override_ends(candidates: set[str]) -> None:
     leader = LeaderHarness(replace(WEB, node_overruns={"n1": 10.5}, candidates=frozenset(candidates)))
     leader.receive("n1", LATE, override=5, term=None)

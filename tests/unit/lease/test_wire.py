@@ -17,6 +17,7 @@ from hasys.model.errors import Refused
 from hasys.model.farm_names import MAX_INSTANCES_PER_NODE
 from hasys.model.network_faults import FaultLevel, InterfaceFault
 from tests.proofs import proves
+from tests.support.messages import pattern
 
 SECRET = bytes(range(32))
 KEY = derive_key(SECRET, "n1")
@@ -209,7 +210,7 @@ def test_keys_differ_by_node_and_by_cluster() -> None:
 def test_secret_must_be_64_hex_digits() -> None:
     assert wire.parse_secret(b"ab" * 32 + b"\n") == bytes([0xAB]) * 32
     for content in (b"", b"xyz", b"ab" * 31, b"ab" * 33, b"\xff" * 64, "\u0661".encode() * 64):
-        with pytest.raises(Refused, match="64 hexadecimal"):
+        with pytest.raises(Refused, match=pattern("lease.invalid_secret")):
             wire.parse_secret(content)
 
 

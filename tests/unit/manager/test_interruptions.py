@@ -61,7 +61,8 @@ SITE_TAKEOVER = [
         ([SITE_TAKEOVER[0], web_event("GroupStopped", 200, 2), web_event("GroupRunning", 230, REMOTE_EPOCH)],
          REMOTE_EPOCH, 30),
     ],
-    ids=["disaster", "first site yields", "second site yields", "later fault at home", "later fault there", "no rival"],
+    ids=["disaster", "first site steps down", "second site steps down", "later fault at first site",
+         "later fault at second site", "no overlap"],
 )  # fmt: skip
 def test_group_at_two_sites_is_down_only_when_neither_runs_it(events, epoch, down) -> None:
     assert (
@@ -91,12 +92,14 @@ DEGRADED, RESTORED = web_event("GroupDegraded", 100.1), web_event("GroupRestored
 @pytest.mark.parametrize(
     ("events", "down"),
     [
-        pytest.param([CRASH, DEGRADED, RESTORED, web_event("GroupRunning", 130.1)], 30, id="it starts again"),
+        pytest.param([CRASH, DEGRADED, RESTORED, web_event("GroupRunning", 130.1)], 30, id="restarts"),
         pytest.param([CRASH, DEGRADED, RESTORED], 30, id="another fault keeps the group degraded"),
         pytest.param([web_event("GroupDegraded", 50), CRASH, RESTORED], 30, id="the group was degraded before"),
-        pytest.param([CRASH, DEGRADED], HOUR - 100, id="it is still starting"),
+        pytest.param([CRASH, DEGRADED], HOUR - 100, id="still starting"),
         pytest.param(
-            [CRASH, DEGRADED, web_event("GroupFailed", 160), web_event("GroupRunning", 170)], 70, id="it gives up"
+            [CRASH, DEGRADED, web_event("GroupFailed", 160), web_event("GroupRunning", 170)],
+            70,
+            id="restarts are exhausted",
         ),
         pytest.param(
             [CRASH, web_event("Retrying", 101, 2), web_event("GroupDegraded", 160, 2)], 60, id="retry on another node"

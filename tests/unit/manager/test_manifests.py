@@ -12,6 +12,7 @@ from hasys.manager.services.manifests import Manifests
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Refused
 from hasys.v1 import objects_pb2 as objects
+from tests.support.messages import has_message, pattern
 
 pytestmark = pytest.mark.anyio
 
@@ -59,7 +60,7 @@ async def test_write_omits_status_and_server_metadata() -> None:
         "apiVersion: hasys/v1\nkind: Delay\nmetadata:\n  name: rest\n  group: web\n"
         "spec:\n  duration: 3s\n  onStartFailure: Stop\n"
     )
-    with pytest.raises(Refused, match="an object has no kind"):
+    with pytest.raises(Refused, match=pattern("manager_api.object_without_kind")):
         await Manifests().write(pb.WriteRequest(objects=[objects.Object()]), REQUESTER)
 
 
@@ -69,11 +70,11 @@ async def test_keepalived_config_is_translated_and_unsupported_lines_are_listed(
     result = await Manifests().translate(request, REQUESTER)
     assert [item.WhichOneof("kind") for item in result.manifest.objects] == ["group", "virtual_ip"]
     assert any("strange" in line for line in result.left)
-    assert any("keepalived must not run beside it" in line for line in result.notes)
+    assert any(has_message(line, "keepalived.disable_first") for line in result.notes)
 
 
 async def test_translation_is_refused_when_nodes_are_missing_or_invalid() -> None:
-    with pytest.raises(Refused, match="name the nodes"):
+    with pytest.raises(Refused, match=pattern("manager_api.nodes_missing")):
         await Manifests().translate(pb.TranslateRequest(product="keepalived"), REQUESTER)
     with pytest.raises(Refused, match="0 to 1000"):
         await Manifests().translate(pb.TranslateRequest(product="keepalived", nodes=["n1=high"]), REQUESTER)

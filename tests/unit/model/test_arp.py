@@ -39,7 +39,7 @@ FRAME = arp.build_frame(REPLY, MAC, IP, IP)
         FRAME[:18] + b"\x08" + FRAME[19:],
         arp.build_frame(REQUEST, MAC, PROBE_SENDER, IP),
     ],
-    ids=["cut", "no ARP", "no Ethernet", "long addresses", "nobody's question"],
+    ids=["truncated", "not ARP", "not Ethernet", "long addresses", "probe"],
 )
 def test_malformed_frame_or_probe_yields_no_claim(data: bytes) -> None:
     assert arp.parse_claim(data) is None

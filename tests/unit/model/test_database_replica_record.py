@@ -5,6 +5,7 @@ import pytest
 from hasys.model.database_replica_record import Begin, Lead, Pair, ReplicaRecord, apply_change
 from hasys.model.errors import Refused
 from tests.proofs import proves
+from tests.support.messages import pattern
 
 pytestmark = proves("J4")
 
@@ -45,23 +46,23 @@ def test_timeline_number_is_never_reused_even_if_allocated_elsewhere():
 
 
 @pytest.mark.parametrize(
-    ("change", "node", "epoch", "reason"),
+    ("change", "node", "epoch", "code"),
     [
-        (Begin(1), "n3", 2, "may be older"),
-        (Lead(2, "7002", 300), "n2", 2, "another database cluster"),
-        (Lead(1, "7001", 300), "n2", 2, "not the last to begin"),
-        (Pair("n3", 300), "n2", 2, "does not lead"),
-        (Pair("n3", 300), "n1", 2, "does not lead"),
-        (Pair("n1", 300), "n1", 1, "its own partner"),
+        (Begin(1), "n3", 2, "replica_record.outdated"),
+        (Lead(2, "7002", 300), "n2", 2, "replica_record.different_cluster"),
+        (Lead(1, "7001", 300), "n2", 2, "replica_record.timeline_not_latest"),
+        (Pair("n3", 300), "n2", 2, "replica_record.not_primary"),
+        (Pair("n3", 300), "n1", 2, "replica_record.not_primary"),
+        (Pair("n1", 300), "n1", 1, "replica_record.own_standby"),
     ],
 )
-def test_change_that_could_lose_commit_is_refused(change, node, epoch, reason):
-    with pytest.raises(Refused, match=reason):
+def test_change_that_could_lose_commit_is_refused(change, node, epoch, code):
+    with pytest.raises(Refused, match=pattern(code)):
         apply_change(WITH_SYNC_STANDBY, change, node, epoch, WITH_SYNC_STANDBY.generation)
 
 
 def test_change_based_on_stale_generation_is_refused():
-    with pytest.raises(Refused, match="has changed"):
+    with pytest.raises(Refused, match=pattern("replica_record.changed")):
         apply_change(WITH_SYNC_STANDBY, Pair("", 300), "n1", 1, PRIMARY_ONLY.generation)
 
 

@@ -6,6 +6,7 @@ import pytest
 
 from hasys.model.encodings import decode
 from hasys.model.errors import Refused
+from tests.support.messages import english, pattern
 
 TEXT = "# ＨＡ 하트비트 간격(초) → 1\nname: 웹\n"
 
@@ -18,7 +19,9 @@ def test_text_is_decoded_identically_for_every_encoding_and_line_ending(codec: s
     warnings: list[str] = []
     text = "kind: Group\nspec: {nodes: []}\n" + TEXT
     assert decode("f", text.replace("\n", newline).encode(codec), warnings.append) == text
-    assert warnings == (["f: read as Korean text (CP949)"] if codec in ("cp949", "euc-kr") else [])
+    assert warnings == (
+        [english("encoding.inferred_korean", path="f", encoding="CP949")] if codec in ("cp949", "euc-kr") else []
+    )
 
 
 def test_byte_order_marks_of_concatenated_files_are_removed() -> None:
@@ -34,12 +37,12 @@ def test_byte_order_marks_of_concatenated_files_are_removed() -> None:
     ],
 )  # fmt: skip
 def test_ambiguous_code_page_is_refused_with_line_cause_and_fix(codec: str, text: str) -> None:
-    with pytest.raises(Refused, match=r"^f:2: not UTF-8, nor certainly Korean .*: save it as UTF-8.* iconv"):
+    with pytest.raises(Refused, match="^" + pattern("encoding.unknown", path="f", line=2)):
         decode("f", b"a: b\n" + text.encode(codec))
 
 
 def test_truncated_utf16_and_binary_files_are_reported() -> None:
-    with pytest.raises(Refused, match="f: UTF-16 text that is cut or damaged: save it again, as UTF-8"):
+    with pytest.raises(Refused, match=pattern("encoding.damaged", path="f", encoding="UTF-16")):
         decode("f", "ab".encode("utf-16")[:-1])
-    with pytest.raises(Refused, match="f: not a text file"):
+    with pytest.raises(Refused, match=pattern("encoding.not_text", path="f")):
         decode("f", b"PK\3\4\0\0\xff\xfe")

@@ -22,6 +22,7 @@ from hasys.model.in_sync_set import (
     merge_offline_changes,
     resolve_divergence,
 )
+from tests.support.messages import pattern
 
 RECORD = CopySet({"n1": "a", "n2": "b"}, writer="n1", epoch=4, begun=7, generation=9, line="old")
 
@@ -33,7 +34,7 @@ def _apply(change: Change, record: CopySet = RECORD, node: str = "n1", epoch: in
 def test_change_increments_generation_and_stale_change_is_refused() -> None:
     updated = _apply(Add("n3", "c"))
     assert (updated.generation, set(updated.members)) == (10, {"n1", "n2", "n3"})
-    with pytest.raises(Refused, match="generation 10, not 9"):
+    with pytest.raises(Refused, match=pattern("in_sync_set.changed", generation=10, expected=9)):
         apply_change(updated, Drop(("n2",)), "n1", 4, 9)
 
 
@@ -43,12 +44,12 @@ def test_settle_only_increments_generation_to_invalidate_earlier_requests() -> N
 
 def test_only_current_primary_in_its_epoch_can_change_set() -> None:
     for node, epoch in (("n2", 4), ("n1", 3)):
-        with pytest.raises(Refused, match="n1 does"):
+        with pytest.raises(Refused, match=pattern("in_sync_set.not_primary", primary="n1")):
             _apply(Settle(), node=node, epoch=epoch)
 
 
 def test_primary_cannot_be_dropped_from_set() -> None:
-    with pytest.raises(Refused, match="n1 writes"):
+    with pytest.raises(Refused, match=pattern("in_sync_set.cannot_drop_primary", node="n1")):
         _apply(Drop(("n1",)))
 
 
@@ -59,7 +60,7 @@ def test_in_sync_replica_becomes_primary_on_same_timeline() -> None:
 
 @pytest.mark.parametrize(("node", "incarnation"), [("n2", "after a reboot"), ("n3", "c"), ("n2", "")])
 def test_replica_that_may_lack_changes_cannot_become_primary(node: str, incarnation: str) -> None:
-    with pytest.raises(Refused, match="may lack confirmed changes"):
+    with pytest.raises(Refused, match=pattern("in_sync_set.replica_may_lack_writes")):
         _apply(Begin(incarnation, "new"), node=node, epoch=5)
 
 
@@ -70,7 +71,7 @@ def test_permitted_rebooted_replica_starts_new_timeline_when_peer_was_unreachabl
 
 
 def test_replica_outside_set_cannot_be_permitted_as_primary() -> None:
-    with pytest.raises(Refused, match="n1, n2 have them"):
+    with pytest.raises(Refused, match=pattern("in_sync_set.replica_lacks_writes", names="n1, n2")):
         RECORD.permit_primary("n3", {"n3": "c"})
 
 
@@ -94,7 +95,7 @@ def test_reported_offline_change_supersedes_late_store_change() -> None:
 def test_diverged_replicas_are_not_merged() -> None:
     offline = apply_offline(RECORD, Drop(("n2",)), "n1", 4)
     other = _apply(Begin("b", "new", on_oath=True), node="n2", epoch=5)
-    with pytest.raises(Refused, match="say whose copy counts"):
+    with pytest.raises(Refused, match=pattern("in_sync_set.two_primaries")):
         apply_change(other, Report(offline, RECORD.begun), "n1", 4, offline.generation)
 
 
@@ -102,12 +103,12 @@ TWO_NODE_RECORD = replace(RECORD, kept=True)
 
 
 def test_two_node_peer_cannot_begin_until_primary_returns_set() -> None:
-    with pytest.raises(Refused, match="n1 may have gone on alone"):
+    with pytest.raises(Refused, match=pattern("in_sync_set.primary_may_have_continued", node="n1")):
         _apply(Begin("b", "new", keeps=True), TWO_NODE_RECORD, "n2", 5)
     offline = apply_offline(TWO_NODE_RECORD, Drop(("n2",)), "n1", 4)
     returned = apply_change(TWO_NODE_RECORD, TWO_NODE_RECORD.give_back(ReplicaMetadata("d", offline)), "n1", 0, 0)
     assert (set(returned.members), returned.kept) == ({"n1"}, False)
-    with pytest.raises(Refused, match="may lack"):
+    with pytest.raises(Refused, match=pattern("in_sync_set.replica_may_lack_writes")):
         _apply(Begin("b", "new", keeps=True), returned, "n2", 5)
     assert (
         _apply(
@@ -122,7 +123,7 @@ def test_late_return_of_set_is_refused_after_primary_has_begun_again() -> None:
         TWO_NODE_RECORD.give_back(ReplicaMetadata("d", TWO_NODE_RECORD)),
         _apply(Begin("a", "new", keeps=True), TWO_NODE_RECORD, "n1", 6),
     )
-    with pytest.raises(Refused, match="nothing to give back"):
+    with pytest.raises(Refused, match=pattern("in_sync_set.nothing_to_return")):
         apply_change(restarted, late, "n1", 0, 0)
 
 
@@ -130,7 +131,7 @@ def test_only_last_primary_can_begin_without_store_even_after_reboot() -> None:
     updated = apply_offline(TWO_NODE_RECORD, Begin("rebooted", "new", keeps=True), "n1", 6)
     assert (updated.members["n1"], updated.line, updated.kept) == ("rebooted", "new", True)
     for record, node in ((TWO_NODE_RECORD, "n2"), (RECORD, "n1")):
-        with pytest.raises(Refused, match="when both nodes see each other"):
+        with pytest.raises(Refused, match=pattern("in_sync_set.not_last_primary")):
             apply_offline(record, Begin("b", "new", keeps=True), node, 6)
 
 
@@ -154,7 +155,7 @@ def test_first_copy_applies_only_when_no_replica_has_metadata() -> None:
 
 def test_metadata_from_two_timelines_requires_operator_decision() -> None:
     other = replace(RECORD, line="other")
-    with pytest.raises(Refused, match="apart from each other"):
+    with pytest.raises(Refused, match=pattern("in_sync_set.diverged")):
         initial_set({"n1": ReplicaMetadata("d", RECORD), "n2": ReplicaMetadata("d", other)})
 
 
@@ -167,7 +168,7 @@ def test_offline_changes_of_failed_primary_supersede_stored_record() -> None:
 
 def test_offline_changes_are_not_merged_when_another_primary_has_begun() -> None:
     offline = apply_offline(RECORD, Drop(("n2",)), "n1", 4)
-    with pytest.raises(Refused, match="n2 began to write while n1 went on alone"):
+    with pytest.raises(Refused, match=pattern("in_sync_set.two_primaries", primary="n2", node="n1")):
         merge_offline_changes(_apply(Begin("b", "new"), node="n2", epoch=5), [ReplicaMetadata("d", offline)])
 
 
@@ -175,7 +176,7 @@ def test_forced_primary_takes_precedence_over_offline_changes() -> None:
     offline = apply_offline(RECORD, Drop(("n2",)), "n1", 4)
     chosen = RECORD.force_primary("n2")
     assert merge_offline_changes(chosen, [ReplicaMetadata("d", offline)]) is chosen
-    with pytest.raises(Refused, match="went on alone"):
+    with pytest.raises(Refused, match=pattern("in_sync_set.two_primaries")):
         merge_offline_changes(_apply(Begin("b", "new"), chosen, "n2", 5), [ReplicaMetadata("d", offline)])
 
 
@@ -183,7 +184,7 @@ def test_assigned_node_wins_after_divergence() -> None:
     on_n1 = apply_offline(RECORD, Drop(("n2",)), "n1", 4)
     on_n2 = apply_offline(apply_offline(RECORD, Begin("b", "new", on_oath=True), "n2", 5), Drop(("n1",)), "n2", 5)
     assert on_n2.line != on_n1.line
-    with pytest.raises(Refused, match="n1 has the group now"):
+    with pytest.raises(Refused, match=pattern("in_sync_set.group_reassigned", assigned="n1")):
         apply_change(RECORD, Report(on_n2, RECORD.begun), "n2", 5, 0, assigned="n1")
     updated = apply_change(RECORD, Report(on_n1, RECORD.begun), "n1", 4, 0, assigned="n1")
     assert set(updated.members) == {"n1"}
@@ -202,7 +203,7 @@ def test_idle_divergence_is_resolved_from_metadata_in_favor_of_last_primary() ->
 
 
 def test_arbiter_disk_winner_stays_on_same_timeline() -> None:
-    with pytest.raises(Refused, match="n2 did not write last"):
+    with pytest.raises(Refused, match=pattern("in_sync_set.not_last_primary", node="n2")):
         apply_offline(replace(RECORD, kept=True), Begin("b", "new"), "n2", 5)
     assert apply_offline(replace(RECORD, kept=True), Begin("b", "new", won=True), "n2", 5).line == "old"
 
@@ -210,6 +211,6 @@ def test_arbiter_disk_winner_stays_on_same_timeline() -> None:
 def test_stale_first_copy_does_not_override_only_replica_modified_since_deletion() -> None:
     unchanged = ReplicaMetadata("d", RECORD, released=True)
     metadata = {"n1": unchanged, "n2": replace(unchanged, modified=True)}
-    with pytest.raises(Refused, match="only the files on n2 changed"):
+    with pytest.raises(Refused, match=pattern("in_sync_set.first_copy_unmodified", names="n2")):
         initial_set(metadata, first="n1")
     assert set(initial_set(metadata, first="n2").members) == {"n2"}

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from hasys.model.telemetry_config import PROMETHEUS_PORT, TelemetryConfig, parse_telemetry
+from tests.support.messages import english, pattern
 
 
 class Refused(Exception):
@@ -35,16 +36,31 @@ def test_otlp_exports_metrics_and_traces_by_default() -> None:
 @pytest.mark.parametrize(
     ("raw", "message"),
     [
-        ({}, "telemetry: set prometheus, otlp or both"),
-        ({"prometheus": 9100}, "telemetry.prometheus: expected a mapping"),
-        ({"prometheus": {"adress": "::1"}}, "telemetry.prometheus.adress: unknown field; known are address, port"),
-        ({"prometheus": {"address": "localhost"}}, "telemetry.prometheus.address: 'localhost' is no IP address"),
-        ({"prometheus": {"port": True}}, "telemetry.prometheus.port: True is no port"),
-        ({"otlp": {}}, "telemetry.otlp.endpoint: None: write it like http://"),
+        ({}, "telemetry: " + english("telemetry_config.empty")),
+        ({"prometheus": 9100}, "telemetry.prometheus: " + english("telemetry_config.not_mapping")),
+        (
+            {"prometheus": {"adress": "::1"}},
+            "telemetry.prometheus.adress: " + english("telemetry_config.unknown_field", names="address, port"),
+        ),
+        (
+            {"prometheus": {"address": "localhost"}},
+            "telemetry.prometheus.address: " + english("telemetry_config.invalid_address", address="'localhost'"),
+        ),
+        (
+            {"prometheus": {"port": True}},
+            "telemetry.prometheus.port: " + english("telemetry_config.invalid_port", port=True),
+        ),
+        ({"otlp": {}}, "telemetry.otlp.endpoint: " + english("telemetry_config.invalid_endpoint", endpoint=None)),
         ({"otlp": {"endpoint": "10.0.0.9:4317"}}, "telemetry.otlp.endpoint"),
         ({"otlp": {"endpoint": "http://c:x"}}, "telemetry.otlp.endpoint"),
-        ({"otlp": {"endpoint": "http://c:1", "traces": "no"}}, "telemetry.otlp.traces: 'no': use true or false"),
-        ({"otlp": {"endpoint": "http://c:1", "traces": False, "metrics": False}}, "telemetry.otlp: neither"),
+        (
+            {"otlp": {"endpoint": "http://c:1", "traces": "no"}},
+            "telemetry.otlp.traces: " + english("telemetry_config.not_boolean", value="'no'"),
+        ),
+        (
+            {"otlp": {"endpoint": "http://c:1", "traces": False, "metrics": False}},
+            "telemetry.otlp: " + english("telemetry_config.no_signals"),
+        ),
     ],
 )
 def test_invalid_settings_are_refused_with_field_and_fix(raw: dict[str, Any], message: str) -> None:
@@ -54,5 +70,7 @@ def test_invalid_settings_are_refused_with_field_and_fix(raw: dict[str, Any], me
 
 
 def test_out_of_range_interval_is_refused() -> None:
-    with pytest.raises(Refused, match=r"interval: use 1s to 3600s"):
+    with pytest.raises(
+        Refused, match="interval: " + pattern("telemetry_config.interval_out_of_range", minimum=1, maximum=3600)
+    ):
         parse({"otlp": {"endpoint": "http://c:1"}}, lambda _: 0.1)

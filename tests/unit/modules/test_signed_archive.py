@@ -9,6 +9,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from hasys.model.errors import Refused
 from hasys.modules import signed_archive
+from tests.support.messages import pattern
 
 FILES = {"module.yaml": "name: shop\n# 가게\n", "objects.yaml": "kind: Group\n", "scripts/a.sh": "exit 0\n"}
 
@@ -26,13 +27,15 @@ def test_modified_byte_is_detected_at_any_position() -> None:
     data = signed_archive.pack(FILES, Ed25519PrivateKey.generate())
     header_end = data.index(b"\n")
     for offset in (20, header_end - 10, header_end + 1, header_end + 600, len(data) - 1):
-        with pytest.raises(Refused, match=r"no module|was changed"):
+        with pytest.raises(
+            Refused, match=pattern("module_archive.not_an_archive") + "|" + pattern("module_archive.bad_signature")
+        ):
             signed_archive.unpack(data[:offset] + bytes([data[offset] ^ 1]) + data[offset + 1 :], "shop.hasys")
 
 
 @pytest.mark.parametrize("data", [b"", b"{}\n", b"[1]\n", b"PK\x03\x04", b'{"format": "hasys-module-1"}\n'])
 def test_other_file_formats_are_refused(data: bytes) -> None:
-    with pytest.raises(Refused, match="shop is no module"):
+    with pytest.raises(Refused, match=pattern("module_archive.not_an_archive", source="shop")):
         signed_archive.unpack(data, "shop")
 
 

@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 from hasys.model.errors import Refused
 from hasys.modules import templates
 from hasys.modules.definition import parse_module
+from tests.support.messages import english
 
 MODULE_YAML = """\
 name: shop
@@ -20,6 +21,9 @@ parameters:
   - {name: port, type: port, default: 80, title: Its port}
   - {name: data, type: choice, of: [here, there], default: here, title: Where}
 """
+MISSPELLED_PARAMETER = english(
+    "module_template.unknown_parameter", name="gretting", advice=english("manifest.suggestion", name="'greeting'")
+)
 
 
 def _render(objects: str, **parameters: str) -> str:
@@ -57,12 +61,20 @@ def test_object_with_unmet_condition_is_omitted() -> None:
 @pytest.mark.parametrize(
     ("objects", "message"),
     [
-        ("a: 1\n---\nb: <gretting>\n", "objects.yaml:3: there is no parameter <gretting>; did you mean 'greeting'"),
-        ("a: <escaped:gretting>\n", "objects.yaml:1: there is no parameter <gretting>; did you mean 'greeting'"),
-        ("a: <file:no.sh>\n", "objects.yaml:1: <file:no.sh>: there is no scripts/no.sh"),
+        ("a: 1\n---\nb: <gretting>\n", "objects.yaml:3: " + MISSPELLED_PARAMETER),
+        ("a: <escaped:gretting>\n", "objects.yaml:1: " + MISSPELLED_PARAMETER),
+        (
+            "a: <file:no.sh>\n",
+            "objects.yaml:1: "
+            + english("module_template.script_missing", name="file:no.sh", directory="scripts/", file="no.sh"),
+        ),
         ("a: 1\n---\n\na: [1\n", "objects.yaml:5: "),
-        ("- a\n", "objects.yaml:1: an object is expected"),
-        ("when: {dada: here}\na: 1\n", "objects.yaml:1: when: there is no parameter 'dada'"),
+        ("- a\n", "objects.yaml:1: " + english("module_template.expected_object")),
+        (
+            "when: {dada: here}\na: 1\n",
+            "objects.yaml:1: "
+            + english("module_template.unknown_condition_parameter", name="when", parameter="'dada'"),
+        ),
     ],
 )
 def test_template_error_names_its_line(objects: str, message: str) -> None:
@@ -78,5 +90,14 @@ def test_all_errors_of_a_module_are_reported_together() -> None:
         parse_module({"module.yaml": wrong, "objects.yaml": ""}, "shop")
     lines = str(refused.value).splitlines()
     assert [line.removeprefix("shop/module.yaml: ").partition(":")[0] for line in lines] == [
-        "'titel' is unknown; did you mean 'title'?", "name", "parameters", "parameters", "parameters",
-    ]  # fmt: skip
+        english(
+            "module_definition.unknown_field",
+            prefix="",
+            name="'titel'",
+            advice=english("manifest.suggestion", name="'title'"),
+        ),
+        "name",
+        "parameters",
+        "parameters",
+        "parameters",
+    ]

@@ -9,6 +9,7 @@ from hasys.monitors.database_replica import ReplicaCheck
 from hasys.resources.postgresql.interfaces import ReplicaState, ReplicaStatus
 from hasys.v1 import monitors_pb2 as mpb
 from tests.proofs import proves
+from tests.support.messages import english
 from tests.support.monitors.fakes import FakeAgentState
 
 pytestmark = pytest.mark.anyio
@@ -20,11 +21,17 @@ pytestmark = pytest.mark.anyio
     [
         (ReplicaStatus(ReplicaState.IN_SYNC, age=0.1), ""),
         (ReplicaStatus(ReplicaState.FOLLOWING, age=10.0), ""),
-        (ReplicaStatus(ReplicaState.FOLLOWING, age=10.1), "the copy of pg is more than 10 s behind"),
-        (ReplicaStatus(ReplicaState.PRIMARY, sync_standby="n2"), "the copy of pg is the primary, and n2 follows"),
+        (ReplicaStatus(ReplicaState.FOLLOWING, age=10.1), english("check.replica_lagging", name="pg", seconds=10)),
+        (
+            ReplicaStatus(ReplicaState.PRIMARY, sync_standby="n2"),
+            english("check.replica_is_primary", name="pg", node="n2"),
+        ),
         (ReplicaStatus(ReplicaState.PRIMARY), ""),
-        (ReplicaStatus(ReplicaState.BROKEN, "its disk is full"), "the copy of pg is Broken: its disk is full"),
-        (None, "this node has no copy of pg of db"),
+        (
+            ReplicaStatus(ReplicaState.BROKEN, "its disk is full"),
+            english("check.replica_state", name="pg", state="Broken") + ": its disk is full",
+        ),
+        (None, english("check.replica_missing", name="pg", group="db")),
     ],
 )
 async def test_replica_serves_reads_when_streaming_with_low_lag(

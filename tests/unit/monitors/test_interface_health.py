@@ -16,6 +16,7 @@ from hasys.monitors.interface_health import (
     InterfaceHealth,
     Neighbor,
 )
+from tests.support.messages import english
 
 GATEWAY, N2, W = Neighbor("10.0.0.254"), Neighbor("10.0.0.2", "n2"), Neighbor("10.0.0.3", "w")
 
@@ -55,7 +56,7 @@ def test_fault_names_neighbors_that_did_not_reply() -> None:
     result = fault_after_probes([GATEWAY, N2, W], [], MAX_MISSED_PROBES + 1)
     assert result is not None
     assert (result.unheard, result.gateway) == (("n2", "w"), True)
-    assert result.text == "nobody answers on eth0, asked were gateway 10.0.0.254, n2, w"
+    assert result.text == english("network_check.no_response", interface="eth0", targets="gateway 10.0.0.254, n2, w")
 
 
 def test_missed_probes_below_limit_are_no_fault() -> None:

@@ -18,6 +18,7 @@ from hasys.monitors.network_monitor import (
     NetworkMonitor,
 )
 from hasys.resources.virtual_ip.addresses import Link
+from tests.support.messages import english
 
 LINKS = {
     "eth0": Link("eth0", 2, b"\x02\0\0\0\0\x01", True, True),
@@ -130,9 +131,9 @@ def test_probe_interval_shortens_after_miss_until_neighbor_is_unreachable(listen
 
 def test_unresponsive_kernel_is_reported_only_as_unsteady(listener: type[FakeArpListener]) -> None:
     harness = MonitorHarness()
-    harness.interfaces.error = "the kernel did not list addresses within 5 s"
+    harness.interfaces.error = "the kernel did not respond"
     harness.run_round()
-    text = "the kernel did not list addresses within 5 s: what is known of interface eth0 may be old"
+    text = english("network_check.stale_state", error="the kernel did not respond", name="eth0")
     assert harness.monitor._faults_to_report == (InterfaceFault("eth0", FaultLevel.UNSTEADY, text),)
     harness.interfaces.error = ""
     harness.run_round()

@@ -12,6 +12,7 @@ from hasys.model.errors import HasysError
 from hasys.monitors.base import Check, CheckResult
 from hasys.monitors.monitor_state_machine import EvaluationPolicy, FailureAction, RestartPolicy, Verdict
 from hasys.monitors.task import CheckSchedule, MonitorCallbacks, MonitorTask
+from tests.support.messages import english
 
 pytestmark = pytest.mark.anyio
 
@@ -124,7 +125,7 @@ async def test_checks_are_aligned_to_interval_and_begin_after_start_delay() -> N
 @pytest.mark.parametrize(
     ("step", "expected"),
     [
-        ("hang", "Failed no answer within 1 s"),
+        ("hang", "Failed " + english("check.timeout", seconds=1)),
         ("raise", "Failed Input/output error"),
         ("bug", "Failed internal error: RuntimeError: oops"),
     ],

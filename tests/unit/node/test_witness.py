@@ -10,6 +10,7 @@ import pytest
 from hasys.cli.witness import USAGE, main
 from hasys.node.init_validation import parse_member, plan_cluster
 from hasys.node.member_directories import write_cluster
+from tests.support.messages import english
 
 
 def test_non_witness_config_is_refused_with_hint_to_use_node_run(
@@ -22,7 +23,9 @@ def test_non_witness_config_is_refused_with_hint_to_use_node_run(
 
     assert main() == 1
 
-    assert capsys.readouterr().err == f"hasys-witness: {node}: n1 is no witness: use 'hasys node run'\n"
+    assert (
+        capsys.readouterr().err == "hasys-witness: " + english("cli_witness.not_a_witness", path=node, node="n1") + "\n"
+    )
 
 
 @pytest.mark.parametrize("arguments", [[], ["--config"], ["run"], ["--config", "a", "b"]])

@@ -21,7 +21,7 @@ async def _awaits_cancelled_future() -> None:
 
 @pytest.mark.parametrize("component", [_returns, _awaits_cancelled_future])
 def test_task_that_exits_on_its_own_raises_error_with_its_name(component: object) -> None:
-    with pytest.raises(UnexpectedExit, match="watch ended"):
+    with pytest.raises(UnexpectedExit, match="watch exited"):
         asyncio.run(run_until_cancelled("watch", component))  # type: ignore[arg-type]
 
 

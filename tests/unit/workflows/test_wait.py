@@ -9,6 +9,7 @@ from hasys.model.errors import HasysError, NoMajority, Refused, TimedOut, Unknow
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.wait import unmet_conditions, wait_until_gone, wait_until_running
 from tests.support.cli.fake_cluster import FakeCluster, deleted, modified, web_group, web_ip
+from tests.support.messages import english, pattern
 
 GROUP, ADDRESS = Ref("Group", "", "web"), Ref("VirtualIP", "web", "web-ip")
 
@@ -25,14 +26,14 @@ async def test_wait_returns_when_group_and_resources_run() -> None:
 async def test_status_of_previous_generation_is_ignored() -> None:
     cluster = FakeCluster()
     cluster.put(web_group(), web_ip("Running", generation=2, observed=1))
-    with pytest.raises(TimedOut, match="VirtualIP/web-ip is waiting for its node"):
+    with pytest.raises(TimedOut, match=pattern("object_wait.waiting_for_node", ref="VirtualIP/web-ip")):
         await wait_until_running(cluster, [GROUP, ADDRESS], 0.01)
 
 
 async def test_wait_fails_when_resource_failed_on_current_spec() -> None:
     cluster = FakeCluster()
     cluster.put(web_group("Failed"), web_ip("Failed", message="no interface eth7"))
-    with pytest.raises(Refused, match="failed on n1: no interface eth7"):
+    with pytest.raises(Refused, match=pattern("object_wait.failed", node="n1", message="no interface eth7")):
         await wait_until_running(cluster, [ADDRESS, GROUP], 5.0)
 
 
@@ -42,7 +43,7 @@ async def test_wait_is_refused_for_group_stopped_by_operator(ref: Ref) -> None:
     group.status.assignment.node, group.status.assignment.stopped = "", True
     group.status.assignment.cause = "stop by kim"
     cluster.put(group, web_ip("Stopped"))
-    with pytest.raises(Refused, match="applied; web is stopped, stop by kim: hasys start web"):
+    with pytest.raises(Refused, match=pattern("object_wait.group_stopped", group="web", cause="stop by kim")):
         await wait_until_running(cluster, [ref], 5.0)
 
 
@@ -81,13 +82,25 @@ async def test_wait_continues_when_failed_resource_can_run_on_next_node() -> Non
         modified(moved_group),
     ]
     warnings = await wait_until_running(cluster, [ADDRESS, GROUP], 5.0)
-    assert warnings == ["Group/web runs on n2: web-ip failed on n1: no interface eth7"]
+    assert warnings == [
+        english(
+            "object_wait.running_after_failure",
+            ref="Group/web",
+            node="n2",
+            message="web-ip failed on n1: no interface eth7",
+        )
+    ]
 
 
 async def test_timeout_reports_resource_status_and_group_reason() -> None:
     cluster = FakeCluster()
     cluster.put(web_group("Blocked", "no node can run it: n1: Lost"), web_ip("Starting", message="eth0 has no carrier"))
-    expected = "Group/web is Blocked: no node can run it: n1: Lost; VirtualIP/web-ip is Starting: eth0 has no carrier"
+    expected = (
+        pattern("object_wait.state", ref="Group/web", state="Blocked")
+        + ": no node can run it: n1: Lost; "
+        + pattern("object_wait.state", ref="VirtualIP/web-ip", state="Starting")
+        + ": eth0 has no carrier"
+    )
     with pytest.raises(TimedOut, match=expected):
         await wait_until_running(cluster, [ADDRESS], 0.01)
 
@@ -95,14 +108,16 @@ async def test_timeout_reports_resource_status_and_group_reason() -> None:
 async def test_timeout_names_group_and_its_reason() -> None:
     cluster = FakeCluster()
     cluster.put(web_group("Blocked", "no node is ready"))
-    with pytest.raises(TimedOut, match="Group/web is Blocked: no node is ready"):
+    with pytest.raises(
+        TimedOut, match=pattern("object_wait.state", ref="Group/web", state="Blocked") + ": no node is ready"
+    ):
         await wait_until_running(cluster, [GROUP], 0.01)
 
 
 async def test_deletion_completes_when_object_is_gone() -> None:
     cluster = FakeCluster()
     cluster.put(web_ip())
-    with pytest.raises(TimedOut, match="VirtualIP/web-ip is being deleted"):
+    with pytest.raises(TimedOut, match=pattern("object_wait.being_deleted", ref="VirtualIP/web-ip")):
         await wait_until_gone(cluster, [ADDRESS], 0.01)
     cluster.changes = [deleted(web_ip())]
     await wait_until_gone(cluster, [ADDRESS], 5.0)
@@ -113,19 +128,23 @@ async def test_deletion_timeout_names_node_that_may_still_hold_object() -> None:
     group = web_group()
     group.status.assignment.previous_node = "n2"
     cluster.put(group, web_ip("Stopped"))
-    expected = "is being deleted: Stopped on n1; n2 had the group before and may still have it"
+    state = english("object_wait.state_on_node", state="Stopped", node="n1")
+    warning = english("object_wait.previous_node_may_hold", node="n2")
+    expected = pattern("object_wait.being_deleted", detail=f": {state}; {warning}")
     with pytest.raises(TimedOut, match=expected):
         await wait_until_gone(cluster, [ADDRESS], 0.01)
 
 
 async def test_missing_object_is_an_unmet_condition() -> None:
-    assert unmet_conditions(ADDRESS, {GROUP: wrap(web_group())}) == [("VirtualIP/web-ip is not there", True)]
+    assert unmet_conditions(ADDRESS, {GROUP: wrap(web_group())}) == [
+        (english("object_wait.missing", ref="VirtualIP/web-ip"), True)
+    ]
 
 
 @pytest.mark.parametrize("error", [NoMajority("no majority"), Unreached("no server"), Unknown("connection reset")])
 async def test_watch_failure_reports_that_change_was_stored(error: HasysError) -> None:
     cluster = FakeCluster(watch_error=error)
-    with pytest.raises(TimedOut, match=f"applied; whether it runs cannot be seen: {error}"):
+    with pytest.raises(TimedOut, match=pattern("object_wait.applied_unconfirmed") + f": {error}"):
         await wait_until_running(cluster, [GROUP], 5.0)
-    with pytest.raises(TimedOut, match=f"the deletion is stored; whether it is done cannot be seen: {error}"):
+    with pytest.raises(TimedOut, match=pattern("object_wait.deletion_unconfirmed") + f": {error}"):
         await wait_until_gone(cluster, [GROUP], 5.0)

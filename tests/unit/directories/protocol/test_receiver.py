@@ -24,6 +24,7 @@ from hasys.directories.protocol.wire import FrameDecoder
 from hasys.model.in_sync_set import CopySet, ReplicaMetadata
 from tests.sim.directories.filesystem import Disk, FakeObjectStore
 from tests.sim.directories.metadata import FakeMetadataFiles, MetadataDirectory
+from tests.support.messages import english
 
 COPY_SET = CopySet({"n1": "a"}, "n1", 1, 3, 5, "line")
 
@@ -83,7 +84,7 @@ def test_primary_with_stale_generation_is_rejected() -> None:
 def test_primary_of_other_directories_is_rejected() -> None:
     receiver, link, _ = _receiver(lambda seconds, callback: callback())
     receiver.on_message(link, 0, Hello("mail", COPY_SET, ()))
-    assert (link.sent, link.close_reason) == ([], "this is a copy of other directories")
+    assert (link.sent, link.close_reason) == ([], english("directory_replica.identity_mismatch"))
 
 
 def test_replica_is_marked_inconsistent_before_resync_changes_anything() -> None:

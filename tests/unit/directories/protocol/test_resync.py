@@ -30,6 +30,7 @@ from hasys.directories.protocol.resync_sender import ResyncSender
 from hasys.directories.protocol.storage_interfaces import EXTENT_BYTES, ApplyError, DigestDepth, DirEntry
 from tests.proofs import proves
 from tests.sim.directories.filesystem import Disk, FakeObjectStore
+from tests.support.messages import pattern
 
 FIRST_ID, SECOND_ID = b"1" * 16, b"2" * 16
 NEWEST_ID = b"9" * 16
@@ -52,7 +53,7 @@ def _store_with(*names: bytes) -> FakeObjectStore:
 )
 def test_change_to_another_object_with_the_same_name_is_rejected(change: Change) -> None:
     objects = _store_with(b"a")
-    with pytest.raises(ApplyError, match="belongs to something else"):
+    with pytest.raises(ApplyError, match=pattern("directory_replica.name_taken")):
         ResyncReceiver(objects, LocatedObjects(objects), preserve_all=False).apply(change)
     assert [entry.name for entry in objects.entries(ROOT)] == [b"a"]
 

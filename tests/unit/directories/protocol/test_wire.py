@@ -79,14 +79,14 @@ def test_retained_message_keeps_its_data() -> None:
 def test_oversized_frame_length_is_rejected_before_reading() -> None:
     frame = bytearray(_encode(Applied()))
     pack_into(">I", frame, 0, LARGEST + 1)
-    with pytest.raises(Malformed, match=f"{LARGEST} are allowed"):
+    with pytest.raises(Malformed, match=f"exceeds the limit of {LARGEST}"):
         list(FrameDecoder().feed(bytes(frame)))
 
 
 def test_frame_cannot_announce_more_items_than_it_holds() -> None:
     frame = bytearray(_encode(IntentRecords((IntentRecord(ID),))))
     pack_into(">I", frame, 13, 1 << 31)
-    with pytest.raises(Malformed, match="more than it can hold"):
+    with pytest.raises(Malformed, match="element count exceeds the size of the frame"):
         list(FrameDecoder().feed(bytes(frame)))
 
 

@@ -9,6 +9,7 @@ import pytest
 from hasys.linux.disks import non_process_holders
 from hasys.linux.disks.process_holders import OpenFile, _is_dead_or_hung
 from hasys.model.mount_table import parse_mountinfo
+from tests.support.messages import english
 
 
 def test_attached_loop_image_is_reported_with_detach_command(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -17,8 +18,8 @@ def test_attached_loop_image_is_reported_with_detach_command(tmp_path: Path, mon
         (tmp_path / loop / "loop/backing_file").write_text(f"{image}\n")
     monkeypatch.setattr(non_process_holders, "BLOCK", tmp_path)
     assert list(non_process_holders.loop_devices("8:16", ["/srv/data"])) == [
-        "in.img on this disk is /dev/loop7: losetup -d /dev/loop7"
-    ]  # fmt: skip
+        english("disk_holder.loop_device", image="in.img", name="loop7")
+    ]
 
 
 def test_only_swap_files_on_the_disk_are_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -27,25 +28,25 @@ def test_only_swap_files_on_the_disk_are_reported(tmp_path: Path, monkeypatch: p
     monkeypatch.setattr(non_process_holders, "SWAPS", tmp_path / "swaps")
     monkeypatch.setattr(non_process_holders, "stat_link", lambda path: OpenFile("8:16", 1, "0:0"))
     assert list(non_process_holders.swap_files("8:16", ["/srv/data"])) == [
-        "/srv/data/my swap is swap: swapoff /srv/data/my swap"
+        english("disk_holder.swap_file", path="/srv/data/my swap")
     ]
     assert list(non_process_holders.swap_files("8:32", ["/srv/data"])) == []
 
 
 @pytest.mark.parametrize(
-    ("line", "expected"),
+    ("line", "source"),
     [
-        ("/dev/sdb /srv/data ext4 defaults 0 2", "/dev/sdb is in {}: take that line out"),
-        ('UUID="a-b" /mnt ext4 defaults', 'UUID="a-b" is in {}: take that line out'),
-        ("/dev/sdc /srv/data ext4 noauto,x-systemd.automount", "/dev/sdc is in {}: take that line out"),
+        ("/dev/sdb /srv/data ext4 defaults 0 2", "/dev/sdb"),
+        ('UUID="a-b" /mnt ext4 defaults', 'UUID="a-b"'),
+        ("/dev/sdc /srv/data ext4 noauto,x-systemd.automount", "/dev/sdc"),
         ("/dev/sdb /srv/data ext4 noauto 0 0", ""),
         ("# /dev/sdb /srv/data ext4", ""),
         ("/dev/sdc /srv ext4 defaults", ""),
-        ("/dev/sdc /srv/data/ ext4 defaults", "/dev/sdc is in {}: take that line out"),
+        ("/dev/sdc /srv/data/ ext4 defaults", "/dev/sdc"),
     ],
 )
 def test_fstab_line_that_mounts_the_disk_is_reported(
-    line: str, expected: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    line: str, source: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     fstab = tmp_path / "fstab"
     fstab.write_text(f"proc /proc proc defaults 0 0\n\n{line}\n")
@@ -53,7 +54,7 @@ def test_fstab_line_that_mounts_the_disk_is_reported(
     numbers = {"/dev/sdb": "8:16", "/dev/disk/by-uuid/a-b": "8:16"}
     monkeypatch.setattr(non_process_holders, "number_of", lambda path: numbers.get(path, ""))
     messages = list(non_process_holders.automatic_mounts("8:16", "/srv/data", ()))
-    assert messages == ([expected.format(fstab)] if expected else [])
+    assert messages == ([english("disk_holder.in_fstab", source=source, path=fstab)] if source else [])
 
 
 def test_mount_point_with_space_is_found_in_fstab(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -79,8 +80,8 @@ def test_automount_at_mount_point_is_reported(tmp_path: Path, monkeypatch: pytes
     monkeypatch.setattr(non_process_holders, "FSTAB", tmp_path / "none")
     table = parse_mountinfo("30 22 0:40 / /srv/data rw - autofs systemd-1 rw\n")
     assert list(non_process_holders.automatic_mounts("8:16", "/srv/data", table)) == [
-        "/srv/data is an automount: stop and disable it"
-    ]  # fmt: skip
+        english("disk_holder.automount", path="/srv/data")
+    ]
 
 
 @pytest.mark.parametrize(

@@ -13,6 +13,7 @@ from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.event_catalog import CATALOG, Severity
 from tests.support.manager.notifications.event_builders import event, failover, incident
 from tests.support.manager.notifications.harness import NOON, mail_contact
+from tests.support.messages import has_message
 
 MANAGER_URL = "https://manager.example:7443"
 
@@ -33,9 +34,10 @@ def test_message_starts_with_cause_and_advice_and_ends_with_link() -> None:
     assert message.text.splitlines() == [
         "web failed: db failed everywhere",
         "Cause: exit status 1",
-        "What to do: `hasys describe` the failed resource: exit status and output. Mend it, then `hasys retry web`.",
+        "What to do: Run `hasys describe` on the failed resource to see its exit status and output. "
+        "Fix the problem, then run `hasys retry web`.",
         "",
-        "What happened, Asia/Seoul time:",
+        "Events (Asia/Seoul time):",
         "21:00:00  db failed on n1: exit status 1",
         "21:00:01  web failed: db failed everywhere",
         "",
@@ -55,7 +57,7 @@ def test_failover_is_headline_even_when_redundancy_is_lost_afterwards() -> None:
     redundancy_lost = event("RedundancyLost", NOON + 2, node="n2", cause="n1 is lost")
     lost = incident(event("NodeLost", NOON - 1, cause="no keep-alive"))
     message = _format_message(lost, incident(*failover(NOON), redundancy_lost))
-    assert message.subject == "[Warning] web runs on n2 after a failover, and 1 more - factory"
+    assert message.subject == "[Warning] web is running on n2 after a failover, and 1 more - factory"
 
 
 def test_control_characters_in_event_text_are_escaped() -> None:
@@ -75,7 +77,7 @@ def test_message_length_is_bounded_for_huge_incidents() -> None:
     assert len(message.subject) < MAX_SUBJECT_LENGTH + 60
     assert len(message.text) < 40_000
     assert len(message.brief) <= 300
-    assert "and 80 more: see the page" in message.text
+    assert has_message(message.text, "notification.omitted", count=80)
 
 
 @pytest.mark.parametrize("language", ["en", "ko"])

@@ -9,6 +9,7 @@ from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Refused
 from tests.proofs import proves
 from tests.support.manager.notifications.event_builders import MONDAY, event, incident
+from tests.support.messages import pattern
 
 HOUR = 3600.0
 pytestmark = proves("F6")
@@ -81,19 +82,19 @@ def test_silence_covers_its_scope_until_it_expires() -> None:
 
 
 @pytest.mark.parametrize(
-    ("rule", "expected_error"),
+    ("rule", "code"),
     [
-        (_rule(contacts=[]), "contacts"),
-        (_rule(grade="Loud"), "Normal, Warning or Critical"),
-        (_rule(labels=["paint"]), "KEY=VALUE"),
-        (_rule(hours=pb.Hours(begin="8 Uhr")), "like 08:00"),
-        (_rule(hours=pb.Hours(begin="25:00")), "like 08:00"),
-        (_rule(hours=pb.Hours(begin="08:00", end="08:00")), "leave both out"),
-        (_rule(hours=pb.Hours(time_zone="Asia/Soeul")), "like Asia/Seoul"),
-        (_rule(hours=pb.Hours(time_zone="../../etc/passwd")), "like Asia/Seoul"),
-        (_rule(hours=pb.Hours(days=[0])), "Monday"),
+        (_rule(contacts=[]), "notification_rule.contacts_missing"),
+        (_rule(grade="Loud"), ("notification_rule.severity_invalid")),
+        (_rule(labels=["paint"]), "notification_rule.label_invalid"),
+        (_rule(hours=pb.Hours(begin="8 Uhr")), "notification_rule.time_invalid"),
+        (_rule(hours=pb.Hours(begin="25:00")), "notification_rule.time_invalid"),
+        (_rule(hours=pb.Hours(begin="08:00", end="08:00")), "notification_rule.hours_empty"),
+        (_rule(hours=pb.Hours(time_zone="Asia/Soeul")), "notification_rule.time_zone_unknown"),
+        (_rule(hours=pb.Hours(time_zone="../../etc/passwd")), "notification_rule.time_zone_unknown"),
+        (_rule(hours=pb.Hours(days=[0])), "notification_rule.days_invalid"),
     ],
 )
-def test_invalid_rule_is_refused_with_reason(rule: pb.Rule, expected_error: str) -> None:
-    with pytest.raises(Refused, match=expected_error):
+def test_invalid_rule_is_refused_with_reason(rule: pb.Rule, code: str) -> None:
+    with pytest.raises(Refused, match=pattern(code)):
         check_rule(rule)

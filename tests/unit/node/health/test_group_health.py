@@ -20,7 +20,7 @@ def make_farm(buckets: str) -> dict[str, pb.Group]:
 
 
 PERMITTED = GroupPermit(3, permitted=True)
-ELSEWHERE, FORBIDDEN = "it does not run here", "this node may not serve it now"
+ELSEWHERE, FORBIDDEN = "the group is not running on this node", "this node has no permit for the group"
 
 
 @pytest.mark.parametrize(
@@ -28,16 +28,16 @@ ELSEWHERE, FORBIDDEN = "it does not run here", "this node may not serve it now"
     [
         ({"web": make_group("web", "n1")}, {"web": PERMITTED}, ""),
         ({"web": make_group("web", "n1", phase="Degraded")}, {"web": PERMITTED}, ""),
-        ({"web": make_group("web", "n1", phase="Starting")}, {"web": PERMITTED}, "it is Starting"),
+        ({"web": make_group("web", "n1", phase="Starting")}, {"web": PERMITTED}, "the group is Starting"),
         ({"web": make_group("web", "n1")}, {"web": GroupPermit(3, permitted=False)}, FORBIDDEN),
         ({"web": make_group("web", "n1")}, {}, FORBIDDEN),
         ({"web": make_group("web", "n2")}, {}, ELSEWHERE),
         ({"web": make_group("web", "n2", 4)}, {"web": PERMITTED}, ELSEWHERE),
         ({"web": make_group("web", "n1", 4)}, {"web": PERMITTED}, ELSEWHERE),
         ({"web": make_group("web", "n2")}, {"web": GroupPermit(4, permitted=True)}, ""),  # a quorum override
-        ({}, {"web": PERMITTED}, "it is not known here"),
+        ({}, {"web": PERMITTED}, "the group is unknown on this node"),
         (make_farm("0" * 63 + "1"), {"web@n1": PERMITTED}, ""),
-        (make_farm("0" * 64), {"web@n1": PERMITTED}, "it gets no new clients here"),
+        (make_farm("0" * 64), {"web@n1": PERMITTED}, "this node receives no new clients"),
         (make_farm("f" * 64), {"web@n1": GroupPermit(3, permitted=False)}, FORBIDDEN),
         (make_farm("f" * 64), {"web": PERMITTED}, FORBIDDEN),
     ],
@@ -49,4 +49,7 @@ def test_group_is_healthy_only_where_it_runs_and_guard_permits_it(
 
 
 def test_farm_instance_name_is_reported_as_unknown() -> None:
-    assert unhealthy_reason("web@n1", "n1", make_farm("f" * 64), {"web@n1": PERMITTED}) == "it is not known here"
+    assert (
+        unhealthy_reason("web@n1", "n1", make_farm("f" * 64), {"web@n1": PERMITTED})
+        == "the group is unknown on this node"
+    )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from hasys.node.telemetry.traces import build_move_spans, build_reconcile_spans, span_id, trace_id
 from tests.support.api.failover_events import event, failover_timeline, lost_node_events
+from tests.support.messages import english
 
 
 def test_trace_id_depends_only_on_cluster_group_and_epoch() -> None:
@@ -35,7 +36,8 @@ def test_spans_are_failover_phases_nested_within_their_parents() -> None:
     for span in spans:
         parent = by_id.get(span.parent, span)
         assert parent.begin <= span.begin <= span.end <= parent.end
-    assert "granted: the lease of n1 is over" in [text for text, _ in spans[0].events]
+    (cause,) = [item.cause for item in lost_node_events() if item.reason == "GroupGranted"]
+    assert f"{english('failover_timeline.granted')}: {cause}" in [text for text, _ in spans[0].events]
 
 
 def test_reconcile_without_move_is_own_trace_with_cause_and_start_spans() -> None:
