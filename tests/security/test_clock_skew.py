@@ -12,6 +12,7 @@ import pytest
 from hasys.node.pki import CertificateAuthority
 from hasys.store.log.connections import describe_validity_error, tls_context
 from hasys.util.certificate_validity import read_validity
+from tests.support.messages import starts_with_message
 
 
 def write_tls_files(path: Path, issuer: CertificateAuthority, name: str) -> tuple[Path, Path, Path]:
@@ -90,8 +91,8 @@ def test_both_ends_describe_certificate_date_error(tmp_path: Path, monkeypatch: 
     client_end.do_handshake()  # With TLS 1.3 the client finishes before the server has checked its certificate.
     with pytest.raises(ssl.SSLError) as refusal:
         server_end.do_handshake()
-    assert describe_validity_error(refusal.value).startswith("by this clock its certificate has ended")
+    assert starts_with_message(describe_validity_error(refusal.value), "store_transport.peer_certificate_expired")
     with pytest.raises(ssl.SSLError) as alert:
         client_end.read(1)
-    assert describe_validity_error(alert.value).startswith("by its clock this certificate has ended")
+    assert starts_with_message(describe_validity_error(alert.value), "store_transport.own_certificate_expired")
     assert describe_validity_error(ConnectionResetError()) == describe_validity_error(None) == ""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import stat
 from pathlib import Path
 
@@ -17,6 +18,7 @@ from hasys.store.log.file_operations import LogDirectory
 from hasys.util.files import ensure_private_directory
 from tests.proofs import proves
 from tests.support.cli.fixtures import Run, cluster_dir, hasys  # noqa: F401  (fixtures)
+from tests.support.messages import pattern
 
 
 @proves("T53")
@@ -27,7 +29,9 @@ from tests.support.cli.fixtures import Run, cluster_dir, hasys  # noqa: F401  (f
 def test_node_secret_readable_by_others_is_refused(cluster_dir: Path, file: str, setting: str, mode: int) -> None:  # noqa: F811
     load(cluster_dir / "n1")
     (cluster_dir / "n1" / file).chmod(mode)
-    with pytest.raises(ConfigRefused, match=rf"{setting}: .*{file} can be read by others .*chmod 600"):
+    with pytest.raises(
+        ConfigRefused, match=f"{setting}: " + pattern("private_file.accessible", path=re.compile(f".*{file}"))
+    ):
         load(cluster_dir / "n1")
 
 
@@ -35,7 +39,7 @@ def test_node_secret_readable_by_others_is_refused(cluster_dir: Path, file: str,
 def test_client_key_readable_by_others_is_refused(cluster_dir: Path) -> None:  # noqa: F811
     load_context(cluster_dir / "client")
     (cluster_dir / "client" / "client.key").chmod(0o644)
-    with pytest.raises(ConfigRefused, match=r"client\.key can be read by others"):
+    with pytest.raises(ConfigRefused, match=pattern("private_file.accessible", path=re.compile(r".*client\.key"))):
         load_context(cluster_dir / "client")
 
 
@@ -43,7 +47,7 @@ def test_client_key_readable_by_others_is_refused(cluster_dir: Path) -> None:  #
 def test_ca_key_readable_by_others_is_refused(cluster_dir: Path) -> None:  # noqa: F811
     CertificateAuthority.load(cluster_dir / "ca")
     (cluster_dir / "ca" / "ca.key").chmod(0o644)
-    with pytest.raises(ConfigRefused, match=r"ca\.key can be read by others"):
+    with pytest.raises(ConfigRefused, match=pattern("private_file.accessible", path=re.compile(r".*ca\.key"))):
         CertificateAuthority.load(cluster_dir / "ca")
 
 
@@ -96,16 +100,16 @@ def test_run_directory_is_created_private(tmp_path: Path) -> None:
 def test_run_directory_that_is_symlink_or_controlled_by_others_is_refused(tmp_path: Path) -> None:
     (tmp_path / "elsewhere").mkdir()
     (tmp_path / "link").symlink_to(tmp_path / "elsewhere")
-    with pytest.raises(ConfigRefused, match="link is a symbolic link"):
+    with pytest.raises(ConfigRefused, match=pattern("private_file.directory_is_link", path=tmp_path / "link")):
         ensure_private_directory(tmp_path / "link")
     (tmp_path / "open").mkdir()
     (tmp_path / "open").chmod(0o777)
-    with pytest.raises(ConfigRefused, match="can be written by others"):
+    with pytest.raises(ConfigRefused, match=pattern("private_file.directory_writable")):
         ensure_private_directory(tmp_path / "open")
     if os.geteuid() == 0:
         (tmp_path / "theirs").mkdir()
         os.chown(tmp_path / "theirs", 65534, 65534)
-        with pytest.raises(ConfigRefused, match="belongs to another user"):
+        with pytest.raises(ConfigRefused, match=pattern("private_file.directory_foreign_owner")):
             ensure_private_directory(tmp_path / "theirs")
 
 

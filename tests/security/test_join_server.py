@@ -7,6 +7,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
+import re
 import socket
 import ssl
 from collections.abc import AsyncIterator, Callable
@@ -25,6 +26,7 @@ from hasys.node import invitations, join_server
 from hasys.node.init_validation import parse_member, plan_cluster
 from hasys.node.member_directories import write_cluster
 from tests.proofs import proves
+from tests.support.messages import pattern
 
 pytestmark = pytest.mark.anyio
 
@@ -118,7 +120,7 @@ async def test_man_in_the_middle_can_neither_obtain_nor_supply_files(server: Inv
     async with await asyncio.start_server(relay, "127.0.0.1", 0, ssl=tls) as proxy:
         port = proxy.sockets[0].getsockname()[1]
         saved = SavedFiles()
-        with pytest.raises(Refused, match="does not know this token"):
+        with pytest.raises(Refused, match=pattern("join_client.unknown_token")):
             await fetch_files(JoinToken("127.0.0.1", port, server.token.secret), saved.handler())
     assert (dict(saved), server.is_unclaimed) == ({}, True)
     assert b"proof" in relayed
@@ -139,7 +141,7 @@ async def test_server_that_does_not_know_secret_is_rejected(server: InvitedServe
     async with await asyncio.start_server(impostor, "127.0.0.1", 0, ssl=tls) as fake_server:
         port = fake_server.sockets[0].getsockname()[1]
         saved = SavedFiles()
-        with pytest.raises(Refused, match="it does not know the token's secret"):
+        with pytest.raises(Refused, match=pattern("join_client.invalid_proof")):
             await fetch_files(JoinToken("127.0.0.1", port, server.token.secret), saved.handler())
     assert not saved
 
@@ -172,9 +174,9 @@ async def test_replayed_proof_is_rejected(server: InvitedServer) -> None:
 async def test_wrong_tokens_are_limited_per_address_until_new_invitation(server: InvitedServer) -> None:
     wrong = join_token.create_token("127.0.0.1", server.token.port)
     for _ in range(join_server.MAX_FAILURES_PER_ADDRESS):
-        with pytest.raises(Refused, match="does not know this token"):
+        with pytest.raises(Refused, match=pattern("join_client.unknown_token")):
             await fetch_files(wrong, SavedFiles().handler())
-    with pytest.raises(Unreached, match="too many wrong tokens came from here"):
+    with pytest.raises(Unreached, match=pattern("join_client.connection_closed")):
         await fetch_files(server.token, SavedFiles().handler())
     saved = SavedFiles()
     await fetch_files(server.invite(), saved.handler())
@@ -211,7 +213,12 @@ async def test_server_error_is_reported_to_joining_machine_and_token_stays_valid
 
     with monkeypatch.context() as patched:
         patched.setattr(invitations, "write", raise_disk_full)
-        with pytest.raises(Refused, match=r"127\.0\.0\.1 cannot hand the folder out: .*No space left on device"):
+        with pytest.raises(
+            Refused,
+            match=pattern(
+                "join_client.server_error", address="127.0.0.1", cause=re.compile(".*No space left on device")
+            ),
+        ):
             await fetch_files(server.token, SavedFiles().handler())
     assert server.is_unclaimed
     await fetch_files(server.token, SavedFiles().handler())
@@ -272,7 +279,7 @@ async def test_file_name_outside_member_directory_is_refused(
 ) -> None:
     monkeypatch.setattr(join_server, "_read_member_files", lambda home, member: {"n2/node.yaml": "", name: "x"})
     saved = SavedFiles()
-    with pytest.raises(HasysError, match="a folder came that is none of hasys"):
+    with pytest.raises(HasysError, match=pattern("join_client.unexpected_files")):
         await fetch_files(server.token, saved.handler())
     assert not saved
 

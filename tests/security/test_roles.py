@@ -13,6 +13,7 @@ from hasys.api.server import maintenance_service
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.support.api.cluster import Cluster
+from tests.support.messages import english, pattern
 from tests.support.store.builders import group
 
 pytestmark = pytest.mark.anyio
@@ -24,11 +25,17 @@ pytestmark = pytest.mark.anyio
 async def test_member_certificate_cannot_change_or_delete_objects(api_cluster: Cluster, server: str, name: str) -> None:
     """This includes a witness (n3 here). It has a node certificate, so it may only read and report for itself."""
     client = await api_cluster.client("node", name, server)
-    with pytest.raises(Denied, match="may not apply"):
+    with pytest.raises(
+        Denied, match=pattern("authorization.admin_required", action=re.compile(pattern("permission.apply") + ".*"))
+    ):
         await client.apply([group()])
-    with pytest.raises(Denied, match="may not delete"):
+    with pytest.raises(
+        Denied, match=pattern("authorization.admin_required", action=re.compile(pattern("permission.delete") + ".*"))
+    ):
         await client.delete(Ref("Node", "", "n1"))
-    with pytest.raises(Denied, match="may not report for node 'n1'"):
+    with pytest.raises(
+        Denied, match=pattern("authorization.other_node", action=english("permission.report"), node="'n1'")
+    ):
         await client.report("n1", events=[pb.Event(reason="Started")])
     assert api_cluster.machine.group("web") is None
 
@@ -56,10 +63,10 @@ async def test_member_certificate_cannot_issue_operator_confirmations(api_cluste
     """Only an operator can know that a node is off or which replica is authoritative, even for the calling node."""
     client = await api_cluster.client("node", "n3", "n1")
     for kind in (pb.OperationSpec.FenceConfirm, pb.OperationSpec.Resolve):
-        with pytest.raises(Denied, match="administrator"):
+        with pytest.raises(Denied, match=pattern("authorization.operation_administrator_only")):
             await client.create_operation(pb.OperationSpec(type=kind, node="n3", group="web", reason="x"))
     forced = pb.OperationSpec(type=pb.OperationSpec.Failover, node="n3", group="web", force=True)
-    with pytest.raises(Denied, match="administrator"):
+    with pytest.raises(Denied, match=pattern("authorization.operation_administrator_only")):
         await client.create_operation(forced)
 
 
@@ -67,9 +74,9 @@ async def test_member_certificate_cannot_issue_operator_confirmations(api_cluste
 async def test_member_certificate_cannot_run_commands_even_on_its_own_node(api_cluster: Cluster) -> None:
     client = await api_cluster.client("node", "n3", "n1")
     for node in ("n1", "n3"):
-        with pytest.raises(Denied, match="run commands"):
+        with pytest.raises(Denied, match=pattern("permission.run_commands")):
             await client.create_operation(pb.OperationSpec(type=pb.OperationSpec.Run, node=node, command=["true"]))
         restart = pb.OperationSpec(type=pb.OperationSpec.RestartProcess, node=node, role="guard")
-        with pytest.raises(Denied, match="restart processes"):
+        with pytest.raises(Denied, match=pattern("permission.restart_processes")):
             await client.create_operation(restart)
     assert api_cluster.machine.list("Operation") == []

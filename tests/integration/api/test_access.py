@@ -29,6 +29,7 @@ from hasys.v1 import objects_pb2 as pb
 from tests import ROOT
 from tests.proofs import proves
 from tests.support.api.cluster import Cluster
+from tests.support.messages import english, has_message, pattern
 from tests.support.store.builders import CommandLog, group, vip
 
 pytestmark = pytest.mark.anyio
@@ -219,9 +220,20 @@ async def test_operation_actor_names_user_and_manager(two_groups: Cluster, serve
     for name in ("김철수", normalize("NFD", "김철수")):  # macOS uses NFD
         operation = await office.on_behalf(name).create_operation(switchover())
         assert operation.spec.actor == f"{name} via office"
-    with pytest.raises(Denied, match=r"^manager/office may not move groups: it takes the role Operator in group web$"):
+    with pytest.raises(
+        Denied,
+        match="^"
+        + pattern(
+            "authorization.role_required",
+            actor="manager/office",
+            action=english("permission.switchover"),
+            role="Operator",
+            scope=english("authorization.scope_group", group="web"),
+        )
+        + "$",
+    ):
         await office.create_operation(switchover())
-    with pytest.raises(Denied, match=r"^park via office has no access here"):
+    with pytest.raises(Denied, match="^" + pattern("authorization.no_access", actor="park via office")):
         await office.on_behalf("park").list("Group")
 
 
@@ -259,15 +271,26 @@ async def test_other_groups_are_hidden_from_user(two_groups: Cluster, server: st
             kim.list("", group_name),
             kim.status(group_name),
         ):
-            with pytest.raises(NotFound, match=rf"^Group '{group_name}' does not exist, or is not yours to see$"):
+            with pytest.raises(
+                NotFound, match="^" + pattern("authorization.group_not_visible", group=repr(group_name)) + "$"
+            ):
                 await call
         with pytest.raises(
-            Denied, match=f"^kim via office may not move groups: it takes the role Operator in group {group_name}$"
+            Denied,
+            match="^"
+            + pattern(
+                "authorization.role_required",
+                actor="kim via office",
+                action=english("permission.switchover"),
+                role="Operator",
+                scope=english("authorization.scope_group", group=group_name),
+            )
+            + "$",
         ):
             await kim.create_operation(switchover(group_name))
     with pytest.raises(Invalid) as raised:
         await kim.apply([vip("mine", "web", "10.77.0.200/24")])
-    assert "belongs to VirtualIP/(hidden) of group '(hidden)' already" in str(raised.value)
+    assert has_message(str(raised.value), "validation.already_claimed", other="VirtualIP/(hidden)", group="'(hidden)'")
     assert "db" not in str(raised.value.faults)
 
 
@@ -292,15 +315,17 @@ async def test_editor_can_change_settings_but_not_what_nodes_execute(two_groups:
         change(desired.application.spec)
         with pytest.raises(Invalid) as raised:
             await kim.apply([desired])
-        assert str(raised.value) == f"Application/shop: {field}: decides what the nodes run: an administrator writes it"
+        assert str(raised.value) == f"Application/shop: {field}: " + english(
+            "authorization.field_administrator_only", en_phrase="an administrator writes it"
+        )
     web = await kim.get("Group", "web")
     web.group.metadata.labels["team"] = "b"
-    with pytest.raises(Invalid, match=r"metadata\.labels\.team: decides who has rights here"):
+    with pytest.raises(Invalid, match=r"metadata\.labels\.team: " + pattern("authorization.label_administrator_only")):
         await kim.apply([web])
     monitor = pb.Object()
     monitor.monitor.metadata.CopyFrom(pb.Metadata(name="look", group="web"))
     monitor.monitor.spec.group.name = "db"
-    with pytest.raises(Invalid, match="group 'db' does not exist, or is not yours to see"):
+    with pytest.raises(Invalid, match=pattern("authorization.group_not_visible", group="'db'")):
         await kim.apply([monitor])
     await kim.apply([group("new")])
     await kim.delete(Ref("Application", "web", "shop"))
@@ -329,21 +354,34 @@ async def test_editor_gets_filtered_inventory_and_cannot_try_script_monitor(two_
     assert try_monitor is not None
     expected = api.InventoryResponse(node="n1", interfaces=[api.InterfaceFacts(name="eth0", link=True)])
     assert await get_inventory(api.InventoryRequest(node="n1"), kim) == expected
-    with pytest.raises(Denied, match=r"the role Editor in a group that can run there$"):
+    with pytest.raises(
+        Denied,
+        match=pattern("authorization.role_required", role="Editor", scope=english("authorization.scope_node_any"))
+        + "$",
+    ):
         await get_inventory(api.InventoryRequest(node="n2"), kim)
     try_request = api.TryMonitorRequest(node="n1", group="web", name="x")
     try_request.spec.tcp.port = 80
     await try_monitor(try_request, kim)
     try_request.spec.script.command.append("/bin/id")
-    with pytest.raises(Invalid, match="decides what the nodes run"):
+    with pytest.raises(Invalid, match=pattern("authorization.field_administrator_only")):
         await try_monitor(try_request, kim)
 
 
 @pytest.mark.parametrize(
     ("later_access", "reason"),
     [
-        ([], "kim via office has no access here"),
-        ([access("kim", Role.VIEWER, "web")], "may not move groups: it takes the role Operator in group web"),
+        ([], english("authorization.no_access", actor="kim via office")),
+        (
+            [access("kim", Role.VIEWER, "web")],
+            english(
+                "authorization.role_required",
+                actor="kim via office",
+                action=english("permission.switchover"),
+                role="Operator",
+                scope=english("authorization.scope_group", group="web"),
+            ),
+        ),
         ([access("kim", Role.EDITOR, "web")], ""),
     ],
 )
@@ -364,7 +402,7 @@ async def test_scheduled_operation_is_authorized_again_when_it_starts(
     assert reason in server.denial_reason(scheduled)
     assert bool(reason) == bool(server.denial_reason(scheduled))
     await admin.delete(Ref("Manager", "", "office"))
-    assert "manager 'office' is not let in here" in server.denial_reason(scheduled)
+    assert has_message(server.denial_reason(scheduled), "authorization.manager_not_enrolled", name="'office'")
     spec.ClearField("author")
     assert not (await admin.create_operation(spec)).spec.HasField("author"), "a certificate alone gives these rights"
 
@@ -390,7 +428,15 @@ async def test_manager_is_limited_by_its_ceiling_and_is_never_administrator(two_
     await admin.apply([access("kim", Role.ADMINISTRATOR)])
     kim = (await enroll_manager(two_groups, Role.OPERATOR)).on_behalf("kim")
     await kim.create_operation(switchover())
-    with pytest.raises(Denied, match="may not delete objects: it takes the role Editor in group web"):
+    with pytest.raises(
+        Denied,
+        match=pattern(
+            "authorization.role_required",
+            action=english("permission.delete"),
+            role="Editor",
+            scope=english("authorization.scope_group", group="web"),
+        ),
+    ):
         await kim.delete(Ref("VirtualIP", "web", "ip"))
     editor = (await enroll_manager(two_groups, Role.EDITOR, name="lab")).on_behalf("kim")
     for spec in (
@@ -399,13 +445,13 @@ async def test_manager_is_limited_by_its_ceiling_and_is_never_administrator(two_
         pb.OperationSpec(type=pb.OperationSpec.FenceConfirm, node="n1", reason="off"),
         pb.OperationSpec(type=pb.OperationSpec.Switchover, group="web", force=True),
     ):
-        with pytest.raises(Denied, match="it takes the role Administrator"):
+        with pytest.raises(Denied, match=pattern("authorization.role_required", role="Administrator")):
             await editor.create_operation(spec)
     with pytest.raises(Denied):
         await editor.apply([access("kim", Role.ADMINISTRATOR, name="more")])
     with pytest.raises(Denied):
         await editor.delete(Ref("Manager", "", "office"))
-    with pytest.raises(Invalid, match=r"spec\.ceiling: a manager may be an Editor at most"):
+    with pytest.raises(Invalid, match=r"spec\.ceiling: " + pattern("validation.manager_ceiling")):
         await enroll_manager(two_groups, Role.ADMINISTRATOR, name="root")
 
 
@@ -431,10 +477,13 @@ async def test_open_watch_ends_when_manager_is_revoked(two_groups: Cluster, serv
         await admin.delete(Ref("Manager", "", "office"))
         for watch in watches:
             with pytest.raises(
-                Denied, match="manager 'office' is not let in here, or not any more: 'hasys manager invite'"
+                Denied,
+                match=pattern(
+                    "authorization.manager_not_enrolled", name="'office'", advice=english("authorization.enroll_hint")
+                ),
             ):
                 await watch
-    with pytest.raises(Denied, match="not let in"):
+    with pytest.raises(Denied, match=pattern("authorization.manager_not_enrolled")):
         await office.status()
 
 
@@ -444,7 +493,7 @@ async def test_other_certificate_with_manager_name_is_denied(two_groups: Cluster
     files = two_groups.authority.issue("office", MANAGER)
     for server in ("n1", "n2"):
         async with Client(two_groups.context(files, server)) as other:
-            with pytest.raises(Denied, match="not let in"):
+            with pytest.raises(Denied, match=pattern("authorization.manager_not_enrolled")):
                 await other.status()
 
 
@@ -477,7 +526,7 @@ async def test_only_manager_can_impersonate_users(two_groups: Cluster, role: str
     client = await two_groups.client(role, "n3")
     for server in ("n1", "n2"):
         client.set_servers([f"{m.addresses[0]}:{m.api_port}" for m in two_groups.specs if m.name == server])
-        with pytest.raises(Denied, match="may not ask for others: that takes the certificate of a manager"):
+        with pytest.raises(Denied, match=pattern("authentication.impersonation_denied")):
             await client.on_behalf("kim").list("Group")
 
 
@@ -500,7 +549,7 @@ async def test_manager_has_read_only_access_to_everything_during_upgrade(two_gro
     for server in ("n1", "n2"):
         async with Client(two_groups.context(files, server)) as office:
             assert len((await office.on_behalf("kim").list("Group")).objects) == 2
-            with pytest.raises(Denied, match=r"needs every member to run a version that knows it \(level 7\)"):
+            with pytest.raises(Denied, match=pattern("cluster_level.unsupported", level=7)):
                 await office.on_behalf("kim").create_operation(switchover())
 
 
@@ -517,7 +566,7 @@ async def test_only_members_can_forward_caller_identity(two_groups: Cluster, rol
     assert (await client.list("Group")).objects
     for claimed in ("admin/admin", "node/n1", "person/kim", "manager/office"):
         client.metadata = ((FORWARDED_KEY, claimed), (CERTIFICATE_KEY, "0" * 64))
-        with pytest.raises(Denied, match="'office' may not pass on requests of others"):
+        with pytest.raises(Denied, match=pattern("authentication.forwarding_denied", name="'office'")):
             await client.list("Group")
     client.metadata = ((CERTIFICATE_KEY, "0" * 64),)
     assert (await client.list("Group")).objects
@@ -547,7 +596,13 @@ async def test_drain_needs_role_in_every_group_of_node_and_denial_hides_group_na
     assert [obj.operation.metadata.name for obj in listed.objects] == [operation.metadata.name]
     with pytest.raises(Denied) as raised:
         await office.on_behalf("park").create_operation(drain)
-    text = "park via office may not drain nodes: it takes the role Operator in each group that can run there"
+    text = english(
+        "authorization.role_required",
+        actor="park via office",
+        action=english("permission.drain"),
+        role="Operator",
+        scope=english("authorization.scope_node_all"),
+    )
     assert str(raised.value) == text
     assert not (await office.on_behalf("park").list("Operation")).objects
 
@@ -601,4 +656,4 @@ async def test_status_delta_watch_is_filtered_and_relists_when_permissions_chang
 
 def test_administrator_access_limited_to_groups_is_rejected() -> None:
     (fault,) = check_objects([access("kim", Role.ADMINISTRATOR, "web", name="kim")], CommandLog().machine)
-    assert str(fault) == "Access/kim: spec.role: an Administrator is one for everything: leave groups and labels out"
+    assert str(fault) == "Access/kim: spec.role: " + english("validation.administrator_scope")

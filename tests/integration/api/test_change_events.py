@@ -10,6 +10,7 @@ from hasys.api.server.config_audit_events import MAX_EVENTS, describe_diff
 from hasys.v1 import objects_pb2 as pb
 from tests.support.api.cluster import Cluster
 from tests.support.api.objects import group, vip
+from tests.support.messages import english
 
 pytestmark = pytest.mark.anyio
 
@@ -54,7 +55,7 @@ async def test_events_of_one_apply_are_capped_and_summarized(cluster: Cluster) -
     client = await cluster.client()
     await client.apply([group(f"g{number}") for number in range(MAX_EVENTS + 7)])
     assert len(stored_events(cluster)) == MAX_EVENTS + 1
-    assert stored_events(cluster)[-1].message == "admin created, changed or deleted 7 more objects"
+    assert stored_events(cluster)[-1].message == english("event.MoreChanged", actor="admin", count=7)
 
 
 async def test_large_object_is_changed_without_previous_manifest_in_event(cluster: Cluster) -> None:

@@ -5,6 +5,7 @@ The apply is validated against the resulting state, and the claim is never activ
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 
 import pytest
@@ -15,6 +16,7 @@ from hasys.model.errors import NotFound
 from hasys.v1 import api_pb2, store_pb2
 from hasys.v1 import objects_pb2 as pb
 from tests.support.api.cluster import Cluster
+from tests.support.messages import pattern
 from tests.support.store.builders import delay, group, vip
 
 pytestmark = pytest.mark.anyio
@@ -99,7 +101,9 @@ async def test_transfer_between_groups_waits_until_old_resource_is_released(clus
     desired = [group("a", "n1"), group("b", "n2"), make("new", "b"), delay("d", "b", after=["new"])]
     assert actions(await client.apply(desired, prune=True, dry_run=True))["new"] == "created"
     revision = cluster.machine.revision
-    with pytest.raises(Invalid, match="old of group 'a' must be gone first"):
+    with pytest.raises(
+        Invalid, match=pattern("validation.waits_for_deletion", other=re.compile(r"\S*old"), group="'a'")
+    ):
         await client.apply(desired, prune=True)
     assert cluster.machine.revision == revision
     for _ in range(2):
@@ -114,7 +118,11 @@ async def test_transfer_between_groups_waits_until_old_resource_is_released(clus
 async def test_address_is_not_transferred_without_prune(cluster: Cluster) -> None:
     client = await cluster.client()
     await client.apply([group(), vip("ip")])
-    with pytest.raises(Invalid, match=r"belongs to VirtualIP/ip of group 'web' already: .* place of ip, .* --prune"):
+    with pytest.raises(
+        Invalid,
+        match=pattern("validation.address_in_use", other="VirtualIP/ip", group="'web'")
+        + pattern("validation.prune_hint", name="ip"),
+    ):
         await client.apply([group(), vip("new")])
-    with pytest.raises(Invalid, match=r"already: use a free one$"):
+    with pytest.raises(Invalid, match=pattern("validation.address_in_use") + "$"):
         await client.apply([group("db"), vip("new", "db")])

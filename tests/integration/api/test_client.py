@@ -24,6 +24,7 @@ from hasys.v1.api_pb2 import WatchResponse
 from tests.proofs import proves
 from tests.support.api.cluster import Cluster
 from tests.support.api.relay import running_relay
+from tests.support.messages import pattern
 from tests.support.ports import free_port
 from tests.support.store.builders import group
 
@@ -48,7 +49,7 @@ async def test_oversized_request_is_rejected_before_sending_and_error_names_limi
     client = await cluster.client()
     big = group("web")
     big.group.metadata.labels["x"] = "y" * (5 << 20)
-    with pytest.raises(TooLarge, match=r"^the request is 5\.0 MiB large: at most 4 MiB: split it$"):
+    with pytest.raises(TooLarge, match="^" + pattern("api_client.request_too_large", size="5.0", limit=4) + "$"):
         await client.apply([big])
     assert not (await client.list("Group")).objects
 
@@ -71,7 +72,7 @@ async def test_client_skips_older_server_that_does_not_know_caller_role(cluster:
         if remaining:
             assert len((await client.list("Node")).objects) == 3
             assert (await anext(client.watch(["Node"]))).changes
-    with pytest.raises(Denied, match="finish the upgrade first"):
+    with pytest.raises(Denied, match=pattern("authentication.role_unknown_to_server")):
         await client.list("Node")
 
 
@@ -143,7 +144,7 @@ async def test_write_fails_with_reason_when_there_is_no_leader(
     monkeypatch.setattr("hasys.api.server.forwarding.ELECTION_WAIT_SECONDS", 0.0)
     client = await cluster.client()
     cluster.elect(None)
-    with pytest.raises((Unavailable, TimedOut), match="no leader"):
+    with pytest.raises((Unavailable, TimedOut), match=pattern("api.no_leader")):
         await client.apply([group()], timeout=0.5)
     assert cluster.machine.group("web") is None
 
@@ -266,7 +267,7 @@ async def test_timeout_error_warns_that_write_may_still_complete(cluster: Cluste
     client = await cluster.client()
     await client.list("Node")
     hang_proposals(cluster.members["n1"].engine)
-    with pytest.raises(TimedOut, match="may still be done"):
+    with pytest.raises(TimedOut, match=pattern("api_client.deadline_exceeded")):
         await client.apply([group()], timeout=0.2)
 
 

@@ -13,6 +13,7 @@ from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.support.api.assignments import assign
 from tests.support.api.races import ConcurrentWriter, lose_first_response
+from tests.support.messages import english, pattern
 from tests.support.store.builders import group
 
 pytestmark = [pytest.mark.anyio, proves("J4")]
@@ -59,7 +60,9 @@ async def test_active_node_becomes_primary_and_sets_synchronous_standby(node, cl
 async def test_node_that_lost_group_cannot_drop_synchronous_standby(node, cluster, concurrent):
     await start_primary(node)
     assign(concurrent, cluster, "n2", 2)
-    with pytest.raises(Refused, match="web is not on n1 at epoch 1: n2 has epoch 2"):
+    with pytest.raises(
+        Refused, match=pattern("api.not_assigned", group="web", node="n1", epoch=1, holder="n2", current_epoch=2)
+    ):
         await node.change_copies(change_request(generation=3, pair={"partner": "", "floor": 20}))
 
 
@@ -73,7 +76,7 @@ async def test_change_is_refused_when_group_moves_concurrently(node, cluster, co
     """The record and the assignment are in one object, so the second of two writes is validated again."""
     await start_primary(node)
     lose_first_response(cluster, lambda: assign(concurrent, cluster, "n2", 2), commit=False)
-    with pytest.raises(Exception, match="n2 has epoch 2"):
+    with pytest.raises(Exception, match=pattern("api.not_assigned", holder="n2", current_epoch=2)):
         await node.change_copies(change_request(generation=3, pair={"partner": "", "floor": 20}))
     assert cluster.machine.group("web").status.copies["db"].partner == "n2"
 
@@ -88,12 +91,14 @@ async def test_standby_can_be_dropped_when_commits_must_wait_for_one(node, clust
 
 async def test_only_configured_first_replica_can_initialize_record(node, cluster):
     await (await cluster.client()).apply([database(first_copy="n2")])
-    with pytest.raises(Refused, match="the first copy is that on n2, not on n1"):
+    with pytest.raises(Refused, match=pattern("api.wrong_first_replica", first="n2", node="n1")):
         await node.change_copies(change_request())
 
 
 async def test_node_cannot_change_record_for_another_node(node):
-    with pytest.raises(Exception, match="may not change copies for node 'n2'"):
+    with pytest.raises(
+        Exception, match=pattern("authorization.other_node", action=english("permission.change_replicas"), node="'n2'")
+    ):
         await node.change_copies(change_request(node="n2"))
 
 
@@ -128,7 +133,7 @@ async def test_replicated_volume_has_replica_record_that_resets_when_recreated(c
     def outdated_reason():
         return group_view(cluster.machine.group("web"), cluster.machine.members_of("web")).outdated_reason("n2")
 
-    assert outdated_reason() == "db: only the copy on n1 has everything"
+    assert outdated_reason() == "db: " + english("placement.only_replica_in_sync", node="n1")
     earlier = pb.Object(group=cluster.machine.group("web"))
     earlier.group.status.copies["db"].system, earlier.group.status.copies["db"].primary = "an earlier one", "n2"
     concurrent.write(store_pb2.Mutation(put_status=earlier))

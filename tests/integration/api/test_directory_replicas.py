@@ -12,6 +12,7 @@ from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.support.api.assignments import assign
 from tests.support.api.races import ConcurrentWriter
+from tests.support.messages import english, has_message, pattern
 from tests.support.store.builders import group
 
 pytestmark = [pytest.mark.anyio, proves("D6")]
@@ -44,12 +45,14 @@ async def test_active_node_becomes_primary_and_adds_in_sync_replica(node, cluste
 
 async def test_refusal_returns_current_record(node, cluster):
     wrong_epoch = await node.change_copy_set(change_request(epoch=7))
-    assert "is not on n1 at epoch 7" in wrong_epoch.refused
+    assert has_message(wrong_epoch.refused, "api.not_assigned", node="n1", epoch=7)
     wrong_generation = await node.change_copy_set(change_request(generation=0))
-    assert "generation 1, not 0" in wrong_generation.refused
+    assert has_message(wrong_generation.refused, "in_sync_set.changed", generation=1, expected=0)
     assert wrong_epoch.copies == wrong_generation.copies == cluster.machine.group("web").status.directories
 
 
 async def test_node_cannot_change_record_for_another_node(node):
-    with pytest.raises(Exception, match="may not change copies for node 'n2'"):
+    with pytest.raises(
+        Exception, match=pattern("authorization.other_node", action=english("permission.change_replicas"), node="'n2'")
+    ):
         await node.change_copy_set(change_request(node="n2"))

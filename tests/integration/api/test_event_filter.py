@@ -6,6 +6,7 @@ A client that resumes from a cursor receives the events that it missed, or the n
 from __future__ import annotations
 
 import asyncio
+import re
 
 import pytest
 from google.protobuf.timestamp_pb2 import Timestamp
@@ -18,6 +19,7 @@ from hasys.store import state_machine
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.support.api.cluster import Cluster
+from tests.support.messages import pattern
 
 pytestmark = pytest.mark.anyio
 
@@ -67,13 +69,21 @@ def test_group_filter_matches_group_and_its_resources() -> None:
     assert passes(event(regarding=pb.Key(kind="VirtualIP", group="web", name="ip")))
 
 
-@pytest.mark.parametrize("fields", [{"after": "1234"}, {"before": "e"}, {"types": ["Bad"]}], ids=str)
-async def test_invalid_filter_is_rejected(cluster: Cluster, fields: dict[str, object]) -> None:
+@pytest.mark.parametrize(
+    ("fields", "expected_error"),
+    [
+        ({"after": "1234"}, pattern("event_filter.invalid_cursor", text="'1234'")),
+        ({"before": "e"}, pattern("event_filter.invalid_cursor", text="'e'")),
+        ({"types": ["Bad"]}, pattern("event_filter.unknown_type", name="'Bad'", names=re.compile("Normal"))),
+    ],
+    ids=["after", "before", "types"],
+)
+async def test_invalid_filter_is_rejected(cluster: Cluster, fields: dict[str, object], expected_error: str) -> None:
     client = await cluster.client()
     invalid = api.EventFilter(**fields)  # type: ignore[arg-type]
-    with pytest.raises(Invalid, match=r"as in e1234|use one of Normal"):
+    with pytest.raises(Invalid, match=expected_error):
         await client.list("Event", events=invalid)
-    with pytest.raises(Invalid, match=r"as in e1234|use one of Normal"):
+    with pytest.raises(Invalid, match=expected_error):
         await anext(client.watch(["Event"], events=invalid))
 
 
@@ -125,7 +135,7 @@ async def test_cursor_returns_missed_events_and_counts_discarded_ones(
 async def test_cursor_from_another_history_is_rejected(cluster: Cluster) -> None:
     await report_events(cluster, "A")
     client = await cluster.client()
-    with pytest.raises(Invalid, match="e99 was never written here"):
+    with pytest.raises(Invalid, match=pattern("event_filter.cursor_ahead", name="e99")):
         await client.list("Event", events=api.EventFilter(after="e99"))
 
 

@@ -24,6 +24,7 @@ from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.support.api.cluster import Cluster, running_cluster
 from tests.support.api.pki import CertificateAuthority, TlsFiles
+from tests.support.messages import pattern
 from tests.support.store.builders import group
 
 pytestmark = pytest.mark.anyio
@@ -91,7 +92,7 @@ async def test_expired_certificate_is_rejected_by_tls(cluster: Cluster) -> None:
 async def test_certificate_with_other_cluster_id_is_denied(cluster: Cluster) -> None:
     other = cluster.authority.issue("admin", "admin", cluster_id="other")
     async with Client(cluster.context(other)) as client:
-        with pytest.raises(Denied, match="another cluster"):
+        with pytest.raises(Denied, match=pattern("authentication.other_cluster")):
             await client.list("Node")
 
 

@@ -7,6 +7,7 @@ import pytest
 from hasys.api.client.impersonation import ON_BEHALF_KEY, UserIdentity, decode_user
 from hasys.api.schema.errors import Denied, Invalid
 from tests.support.api.cluster import Cluster
+from tests.support.messages import pattern
 
 pytestmark = pytest.mark.anyio
 
@@ -35,7 +36,7 @@ def test_invalid_identity_metadata_is_rejected_with_one_line_error(value: str) -
 async def test_impersonating_client_shares_connections_and_leaves_them_open(cluster: Cluster) -> None:
     client = await cluster.client()
     async with client.on_behalf("kim", ["ops"]) as kim:
-        with pytest.raises(Denied, match=r"^kim via admin has no access"):
+        with pytest.raises(Denied, match="^" + pattern("authorization.no_access", actor="kim via admin")):
             await kim.list("Node")
         assert kim.servers is client.servers
         assert dict(kim.metadata) == {ON_BEHALF_KEY: '{"person":"kim","groups":["ops"]}'}
@@ -46,5 +47,5 @@ async def test_impersonating_client_shares_connections_and_leaves_them_open(clus
 
 async def test_user_with_too_many_groups_is_rejected_before_sending(cluster: Cluster) -> None:
     client = await cluster.client()
-    with pytest.raises(Invalid, match="groups are too many"):
+    with pytest.raises(Invalid, match=pattern("authentication.too_many_user_groups")):
         client.on_behalf("kim", [f"group-of-a-directory-{number}" for number in range(2000)])

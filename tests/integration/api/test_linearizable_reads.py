@@ -14,6 +14,7 @@ from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.support.api.cluster import Cluster
+from tests.support.messages import english, pattern
 
 pytestmark = pytest.mark.anyio
 
@@ -37,7 +38,7 @@ class DeposedLeader:
 
     async def confirm(self, *, timeout: float) -> None:
         self.confirm_calls += 1
-        raise Unavailable("this member does not lead any more")
+        raise Unavailable(english("consensus.no_longer_leader"))
 
 
 async def test_deposed_leader_serves_no_read_from_stale_state(cluster: Cluster) -> None:
@@ -67,11 +68,11 @@ async def test_deposed_leader_reports_unknown_outcome_as_unknown(cluster: Cluste
     client = await cluster.client("admin", "admin", "n1", follow_leader=False)
 
     async def propose(command: bytes, *, timeout: float) -> ApplyResult:
-        raise Unknown("the leader changed before it answered: the change may have been made")
+        raise Unknown(english("proposal.leader_changed"))
 
     setattr(cluster.members["n1"].engine, "propose", propose)  # noqa: B010  # replaces a method
     DeposedLeader(cluster)
-    with pytest.raises(Unknown, match="may have been made"):
+    with pytest.raises(Unknown, match=pattern("proposal.leader_changed")):
         await client.apply([group("web")])
 
 

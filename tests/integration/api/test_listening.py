@@ -13,6 +13,7 @@ from hasys.api.server import grpc_server
 from hasys.model.errors import Refused
 from tests.support import waiting
 from tests.support.api.cluster import running_cluster
+from tests.support.messages import pattern
 
 pytestmark = pytest.mark.anyio
 
@@ -32,7 +33,7 @@ def test_is_local_address_distinguishes_local_from_foreign_address() -> None:
 
 
 def test_port_in_use_is_refused_and_named_in_error(busy_port: int) -> None:
-    with pytest.raises(Refused, match=f"127.0.0.1 port {busy_port} is in use"):
+    with pytest.raises(Refused, match=pattern("api.port_in_use", address="127.0.0.1", port=busy_port)):
         grpc_server.is_local_address("127.0.0.1", busy_port)
 
 

@@ -13,6 +13,7 @@ from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2
 from tests.support.api.cluster import Cluster
+from tests.support.messages import pattern
 from tests.support.store.builders import group, vip
 
 pytestmark = pytest.mark.anyio
@@ -49,9 +50,9 @@ async def test_apply_wait_is_bounded_and_skipped_for_lost_node(
     client = await cluster.client()
     objects = [group("web", "n1"), without_interface()]
     monkeypatch.setattr(resources_service, "REPORT_WAIT_SECONDS", 1000)
-    with pytest.raises(Invalid, match="n1 has no interface"):
+    with pytest.raises(Invalid, match=pattern("validation.no_interface_in_network", node="n1")):
         await client.apply(objects)
     monkeypatch.setattr(resources_service, "REPORT_WAIT_SECONDS", 0.01)
     mark_ready(cluster, "n1")
-    with pytest.raises(Invalid, match="n1 has no interface"):
+    with pytest.raises(Invalid, match=pattern("validation.no_interface_in_network", node="n1")):
         await client.apply(objects)

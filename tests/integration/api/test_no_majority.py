@@ -6,6 +6,7 @@ Writes are refused immediately, and each member serves the status from its local
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import AsyncIterator
 from dataclasses import replace
 from pathlib import Path
@@ -22,6 +23,7 @@ from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.support.api.cluster import Cluster, running_cluster
 from tests.support.memory_engine import MemoryEngine
+from tests.support.messages import english, pattern
 
 pytestmark = pytest.mark.anyio
 
@@ -40,7 +42,10 @@ async def test_write_is_refused_without_majority(leaderless: Cluster) -> None:
     client = await leaderless.client()
     obj = pb.Object()
     obj.group.metadata.name = "web"
-    with pytest.raises(NoMajority, match=r"^no majority: 1 of 1 voters see each other \(n[123]\)$"):
+    with pytest.raises(
+        NoMajority,
+        match="^no majority: " + pattern("api.voters_connected", count=1, total=1, names=re.compile("n[123]")) + "$",
+    ):
         await client.apply([obj])
     with pytest.raises(NoMajority):
         await client.create_operation(pb.OperationSpec(type=pb.OperationSpec.Pause, group="web"))
@@ -49,9 +54,9 @@ async def test_write_is_refused_without_majority(leaderless: Cluster) -> None:
 @pytest.mark.parametrize(
     ("name", "connected", "expected"),
     [
-        ("n1", ("n1", "w", "dr1"), "2 of 3 voters see each other (n1, w)"),
-        ("dr1", ("n2",), "1 of 3 voters see each other (n2)"),
-        ("dr1", (), "dr1 sees none of the 3 voters"),
+        ("n1", ("n1", "w", "dr1"), english("api.voters_connected", count=2, total=3, names="n1, w")),
+        ("dr1", ("n2",), english("api.voters_connected", count=1, total=3, names="n2")),
+        ("dr1", (), english("api.no_voter_reachable", node="dr1", count=3)),
     ],
 )
 def test_no_leader_message_does_not_count_remote_log_replica(
@@ -60,7 +65,7 @@ def test_no_leader_message_does_not_count_remote_log_replica(
     engine = MemoryEngine(StateMachine(), name=name)
     status = replace(engine.status(), leader=None, voters=("n1", "n2", "w"), connected=connected)
     engine.status = lambda: status  # type: ignore[method-assign]
-    assert no_leader_message(engine, name) == f"no leader: {expected}, a majority is needed"
+    assert no_leader_message(engine, name) == english("api.no_leader", cause=expected)
 
 
 async def test_any_member_serves_status_without_leader(leaderless: Cluster) -> None:

@@ -17,6 +17,7 @@ from hasys.model.errors import NotFound, Refused
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 from tests.support.api.cluster import Cluster
+from tests.support.messages import pattern
 from tests.support.store.builders import group, vip
 
 pytestmark = pytest.mark.anyio
@@ -83,12 +84,14 @@ async def test_logs_stream_whole_lines_and_helper_exits_when_reader_leaves(clust
 
 async def test_unanswerable_request_reports_reason(cluster: Cluster) -> None:
     client = await cluster.client()
-    with pytest.raises(NotFound, match="'n9' does not exist"):
+    with pytest.raises(NotFound, match=pattern("api.node_not_found", node="'n9'")):
         await client.inventory("n9")
-    with pytest.raises(Invalid, match="each from / on, not 'etc'"):
+    with pytest.raises(
+        Invalid, match=pattern("api.invalid_inventory_paths") + pattern("api.invalid_inventory_path", path="'etc'")
+    ):
         await client.inventory("n1", ["etc"])
     await cluster.members["n3"].stop()
-    with pytest.raises(Refused, match="n3 does not answer"):
+    with pytest.raises(Refused, match=pattern("api.node_not_responding", node="n3")):
         await client.inventory("n3")
 
 
@@ -96,7 +99,7 @@ async def test_error_names_node_that_runs_older_version(cluster: Cluster) -> Non
     router = cluster.members["n3"].server._router
     for table in (router._leader_handlers, router._follower_handlers):
         del table["/hasys.v1.Nodes/Inventory"]
-    with pytest.raises(Refused, match="n3 runs a version that cannot say this"):
+    with pytest.raises(Refused, match=pattern("api.node_unimplemented", node="n3")):
         await (await cluster.client("admin", "admin", "n1")).inventory("n3")
 
 
@@ -110,7 +113,7 @@ async def test_node_cannot_query_other_nodes(cluster: Cluster) -> None:
 
 async def test_helper_failure_is_reported_as_error(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(node_diagnostics_service, "HELPER_COMMAND", ("false",))
-    with pytest.raises(Refused, match="could not say"):
+    with pytest.raises(Refused, match=pattern("api.inventory_timed_out")):
         await (await cluster.client()).inventory("n1")
 
 
@@ -125,9 +128,9 @@ async def test_try_monitor_runs_stored_or_given_spec_on_named_node(cluster: Clus
     assert response.detail == "monitor group virtual_ip monitor; port 80"
     other = mpb.MonitorSpec(tcp=mpb.TcpMonitor(port=81))
     assert (await admin.try_monitor("n3", "web", "new", other)).detail == "monitor group virtual_ip monitor; port 81"
-    with pytest.raises(NotFound, match="'new' does not exist in group 'web'"):
+    with pytest.raises(NotFound, match=pattern("api.member_object_not_found", name="'new'", group="'web'")):
         await admin.try_monitor("n3", "web", "new")
-    with pytest.raises(Refused, match="web never runs on n2"):
+    with pytest.raises(Refused, match=pattern("api.monitor_test_wrong_node", group="web", node="n2")):
         await admin.try_monitor("n2", "web", "answers")
     with pytest.raises(Invalid, match=r"spec\.tcp\.port"):
         await admin.try_monitor("n3", "web", "new", mpb.MonitorSpec(tcp=mpb.TcpMonitor()))

@@ -14,6 +14,7 @@ from hasys.v1 import api_pb2, store_pb2
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.support.api.cluster import Cluster, running_cluster
+from tests.support.messages import english, pattern
 
 pytestmark = pytest.mark.anyio
 TIMEOUT_SECONDS = 30.0
@@ -45,7 +46,9 @@ async def test_watch_of_member_ends_when_it_is_removed(cluster: Cluster) -> None
     watch = client.watch(["Node"])
     await anext(watch)
     remove_member(cluster, "n3")
-    with pytest.raises(Denied, match="'n3' is no member of this cluster"):
+    with pytest.raises(
+        Denied, match=pattern("authentication.not_a_member", name="'n3'", en_phrase="is no member of this cluster")
+    ):
         await asyncio.wait_for(drain_stream(watch), TIMEOUT_SECONDS)
 
 
@@ -56,9 +59,13 @@ async def test_watch_forwarded_by_removed_member_ends(cluster: Cluster) -> None:
     await anext(watch)
     await anext(status)
     remove_member(cluster, "n3")
-    with pytest.raises(Denied, match="'n3' is no member of this cluster"):
+    with pytest.raises(
+        Denied, match=pattern("authentication.not_a_member", name="'n3'", en_phrase="is no member of this cluster")
+    ):
         await asyncio.wait_for(drain_stream(watch), TIMEOUT_SECONDS)
-    with pytest.raises(Denied, match="'n3' is no member of this cluster"):
+    with pytest.raises(
+        Denied, match=pattern("authentication.not_a_member", name="'n3'", en_phrase="is no member of this cluster")
+    ):
         await asyncio.wait_for(drain_stream(status), TIMEOUT_SECONDS)
 
 
@@ -91,7 +98,7 @@ async def test_member_aware_of_its_removal_serves_only_status(cluster: Cluster) 
     )
     for call in calls:
         assert await call.code() is grpc.StatusCode.UNAVAILABLE
-        assert await call.details() == "n3 is no member of the cluster any more: ask another server"
+        assert await call.details() == english("api.server_removed", node="n3")
     assert (await client.status()).cluster.name == "demo"
     assert (await anext(client.watch_status())).cluster.name == "demo"
 

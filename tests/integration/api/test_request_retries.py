@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -17,6 +19,7 @@ from hasys.v1 import store_pb2
 from tests.proofs import proves
 from tests.support.api.cluster import Cluster
 from tests.support.api.races import ConcurrentWriter, lose_first_response
+from tests.support.messages import pattern
 from tests.support.store.builders import group
 
 pytestmark = [pytest.mark.anyio, proves("S2")]
@@ -88,7 +91,9 @@ async def test_conflict_after_lost_attempt_reports_unknown_outcome(cluster: Clus
     desired.group.metadata.labels["value"] = "new"
     theirs = store_pb2.Mutation(put_spec=labeled_group("web", "theirs"))
     lose_first_response(cluster, lambda: concurrent.write(theirs), commit=False)
-    with pytest.raises(TimedOut, match=r"may have been done.*changed since version"):
+    with pytest.raises(
+        TimedOut, match=pattern("api_client.retry_refused", error=re.compile(pattern("api.changed_since_version")))
+    ):
         await client.apply([desired])
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import time
 
 import pytest
@@ -12,6 +13,7 @@ from hasys.api.schema.errors import Invalid
 from hasys.model.cluster_level import SCHEDULED_OPERATIONS
 from hasys.v1 import objects_pb2 as pb
 from tests.support.api.cluster import Cluster
+from tests.support.messages import english, pattern
 from tests.support.store.builders import group
 
 pytestmark = pytest.mark.anyio
@@ -25,14 +27,30 @@ def from_now(seconds: float) -> Timestamp:
 @pytest.mark.parametrize(
     ("spec", "message"),
     [
-        (Spec(type=Spec.Switchover, at=from_now(-3600)), "spec.at: is over: here it is"),
-        (Spec(type=Spec.Switchover, at=from_now(400 * 86400)), "more than a year"),
-        (Spec(type=Spec.Pause, until=from_now(-3600)), "spec.until: is over"),
-        (Spec(type=Spec.Stop, at=from_now(60)), "belongs to the type Switchover alone"),
-        (Spec(type=Spec.Resume, lasts=Duration(seconds=60)), "belongs to the types Pause and Stop alone"),
-        (Spec(type=Spec.Cancel), "spec.cancels: is missing"),
-        (Spec(type=Spec.Cancel, cancels="move-1"), "web has no operation 'move-1'"),
-        (Spec(type=Spec.Pause, cancels="move-1"), "belongs to the type Cancel alone"),
+        (Spec(type=Spec.Switchover, at=from_now(-3600)), "spec.at: " + pattern("validation.time_in_past")),
+        (Spec(type=Spec.Switchover, at=from_now(400 * 86400)), pattern("validation.time_too_far")),
+        (Spec(type=Spec.Pause, until=from_now(-3600)), "spec.until: " + pattern("validation.time_in_past")),
+        (Spec(type=Spec.Stop, at=from_now(60)), pattern("validation.operation_type_only", en_s="", names="Switchover")),
+        (
+            Spec(type=Spec.Resume, lasts=Duration(seconds=60)),
+            pattern("validation.operation_type_only", en_s="s", names="Pause, Stop"),
+        ),
+        (Spec(type=Spec.Cancel), "spec.cancels: " + pattern("field.missing")),
+        (
+            Spec(type=Spec.Cancel, cancels="move-1"),
+            pattern("validation.unknown_operation", group="web", name="'move-1'"),
+        ),
+        (Spec(type=Spec.Pause, cancels="move-1"), pattern("validation.operation_type_only", en_s="", names="Cancel")),
+    ],
+    ids=[
+        "past start",
+        "distant start",
+        "past end",
+        "scheduled stop",
+        "resume with duration",
+        "cancel without target",
+        "unknown target",
+        "pause with target",
     ],
 )
 async def test_invalid_schedule_is_rejected(cluster: Cluster, spec: Spec, message: str) -> None:
@@ -41,7 +59,7 @@ async def test_invalid_schedule_is_rejected(cluster: Cluster, spec: Spec, messag
     spec.group = "web"
     with pytest.raises(Invalid) as raised:
         await client.create_operation(spec)
-    assert message in "".join(f"{fault.field}: {fault.message}" for fault in raised.value.faults)
+    assert re.search(message, "".join(f"{fault.field}: {fault.message}" for fault in raised.value.faults))
 
 
 async def test_pause_duration_is_converted_with_server_clock(cluster: Cluster) -> None:
@@ -56,5 +74,8 @@ async def test_scheduling_is_rejected_until_all_members_support_it(cluster: Clus
     client = await cluster.client()
     await client.apply([group()])
     cluster.set_feature_level(SCHEDULED_OPERATIONS - 1)
-    with pytest.raises(Invalid, match="Switchover for a time needs every member"):
+    with pytest.raises(
+        Invalid,
+        match=pattern("cluster_level.unsupported", feature=english("feature.scheduled_operation", type="Switchover")),
+    ):
         await client.create_operation(Spec(type=Spec.Switchover, group="web", at=from_now(60)))

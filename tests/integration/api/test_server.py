@@ -7,12 +7,13 @@ from dataclasses import fields
 
 import pytest
 
-from hasys.api.schema.errors import Denied, Invalid
+from hasys.api.schema.errors import Denied, Invalid, TooLarge
 from hasys.api.schema.kinds import Ref
 from hasys.api.schema.protobuf_conversion import duration, timing_of
 from hasys.api.schema.supported_level import LEVEL
 from hasys.model.cluster_level import BASE_LEVEL
 from hasys.model.errors import Conflict, NotFound
+from hasys.model.text import messages_in
 from hasys.model.timing import PROFILES, Timing
 from hasys.v1 import api_pb2
 from hasys.v1 import monitors_pb2 as mpb
@@ -20,6 +21,7 @@ from hasys.v1 import objects_pb2 as pb
 from hasys.v1.api_pb2 import WatchResponse
 from tests.support.api.cluster import Cluster
 from tests.support.api.objects import group, vip
+from tests.support.messages import english, pattern
 
 pytestmark = pytest.mark.anyio
 
@@ -78,6 +80,18 @@ async def test_follower_forwards_requests_with_caller_identity(cluster: Cluster)
     assert operation.status.state == "Pending"
 
 
+async def test_state_machine_refusal_keeps_its_code_when_forwarded_by_follower(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Only the state machine checks the size of the store, so the API's validation cannot refuse this request first."""
+    monkeypatch.setattr("hasys.store.transaction.MAX_STATE_BYTES", 0)
+    client = await cluster.client("admin", "admin", "n2", follow_leader=False)
+    with pytest.raises(TooLarge) as raised:
+        await client.apply([group("web")])
+    messages = [(message.code, message.arguments) for message in messages_in(str(raised.value))]
+    assert messages == [("transaction.store_full", {"ref": "Group/web", "size": "0"})]
+
+
 async def test_invalid_apply_lists_every_fault_and_changes_nothing(cluster: Cluster) -> None:
     client = await cluster.client()
     revision = cluster.machine.revision
@@ -103,17 +117,19 @@ async def test_new_features_are_rejected_until_all_members_are_upgraded(cluster:
     await client.apply([group("web")])
     cluster.set_feature_level(BASE_LEVEL)
     revision = cluster.machine.revision
-    with pytest.raises(Invalid, match="Fencing needs every member to run a version that knows it"):
+    with pytest.raises(
+        Invalid, match=pattern("cluster_level.unsupported", feature=english("feature.kind", kind="Fencing"))
+    ):
         await client.apply([group("web"), fencing])
     prefer_monitor = pb.Object()
     prefer_monitor.monitor.metadata.MergeFrom(pb.Metadata(name="near", group="web"))
     prefer_monitor.monitor.spec.MergeFrom(mpb.MonitorSpec(cpu=mpb.LoadMonitor(limit=9), action="Prefer", on="All"))
-    with pytest.raises(Invalid, match="this monitor needs every member to run a version that knows it"):
+    with pytest.raises(Invalid, match=pattern("cluster_level.unsupported", feature=english("feature.monitor"))):
         await client.apply([group("web"), prefer_monitor])
-    with pytest.raises(Invalid, match="RestartProcess needs every member to run a version that knows it"):
+    with pytest.raises(Invalid, match=pattern("cluster_level.unsupported", feature="RestartProcess")):
         await client.create_operation(restart)
     for operation_type in (pb.OperationSpec.Stop, pb.OperationSpec.Start):
-        with pytest.raises(Invalid, match=r"needs every member to run a version that knows it \(level 6\)"):
+        with pytest.raises(Invalid, match=pattern("cluster_level.unsupported", level=6)):
             await client.create_operation(pb.OperationSpec(type=operation_type, group="web"))
     assert cluster.machine.revision == revision
     cluster.set_feature_level(LEVEL)

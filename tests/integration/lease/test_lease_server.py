@@ -17,6 +17,7 @@ from hasys.lease.wire import Grant, LeaderHint, derive_key, encode
 from hasys.model.buckets import ALL_BUCKETS
 from tests.proofs import proves
 from tests.support.lease.server_harness import NETWORKS, SECRET, TIMING, FakeGuard, running_server
+from tests.support.messages import has_message
 
 pytestmark = pytest.mark.anyio
 
@@ -199,6 +200,6 @@ async def test_two_machines_with_same_node_name_are_reported(tmp_path: Path) -> 
                 harness.n1.send_keepalive()
                 await clone.request_grant()  # accepted, like a restarted guard
             health = harness.server.facts(harness.n1.now())["n1"].health
-            assert (health.armed, "two machines run as n1" in health.message) == (False, True)
+            assert (health.armed, has_message(health.message, "node_condition.duplicate", node="n1")) == (False, True)
         finally:
             clone.close()

@@ -17,6 +17,7 @@ from hasys.manager.database import Database
 from hasys.manager.database.tables import METADATA
 from hasys.model.errors import Conflict, Refused, Unavailable
 from tests.proofs import proves
+from tests.support.messages import pattern
 
 pytestmark = pytest.mark.anyio
 PASSWORD = "horse battery"
@@ -45,12 +46,12 @@ async def accounts(database, clock):
 async def test_bootstrap_link_creates_one_administrator_and_works_once(database, clock):
     accounts = AccountStore(database, clock, clock)
     link = await accounts.create_bootstrap_link()
-    with pytest.raises(Refused, match="at least 8"):
+    with pytest.raises(Refused, match=pattern("account.password_too_short", limit=8)):
         await accounts.redeem_link(link, "kim", "short")
     first = await accounts.redeem_link(link, "kim", PASSWORD)
     assert first.administrator
     assert await accounts.create_bootstrap_link() == ""
-    with pytest.raises(Denied, match="was used"):
+    with pytest.raises(Denied, match=pattern("login.link_invalid")):
         await accounts.redeem_link(link, "lee", PASSWORD)
 
 
@@ -72,7 +73,7 @@ async def test_invitation_link_sets_password_only_for_invited_user(accounts):
 async def test_invitation_link_expires_after_one_day(accounts, clock):
     link = await accounts.invite("kim")
     clock.now += 24 * 3600 + 1
-    with pytest.raises(Denied, match="too old"):
+    with pytest.raises(Denied, match=pattern("login.link_invalid")):
         await accounts.redeem_link(link, "", PASSWORD)
 
 
@@ -87,9 +88,9 @@ async def test_unknown_user_gets_same_error_as_wrong_password(accounts):
 
 async def test_throttled_login_is_refused_even_with_correct_password(accounts, clock):
     for _ in range(FREE_ATTEMPTS):
-        with pytest.raises(Denied, match="is wrong"):
+        with pytest.raises(Denied, match=pattern("login.bad_credentials")):
             await accounts.login("kim", "wrong words", "there")
-    with pytest.raises(Denied, match="too many"):
+    with pytest.raises(Denied, match=pattern("login.throttled")):
         await accounts.login("kim", PASSWORD, "elsewhere")
     clock.now += MAX_DELAY_SECONDS
     assert await accounts.login("kim", PASSWORD, "elsewhere")
@@ -109,7 +110,7 @@ def test_login_delay_doubles_per_failure_up_to_maximum(clock):
 async def test_last_usable_administrator_cannot_be_removed(accounts):
     await accounts.put(User("lee", administrator=True))  # has no password yet, so cannot log in
     for change in (accounts.delete("kim"), accounts.put(User("kim")), accounts.put(User("kim", True, locked=True))):
-        with pytest.raises(Conflict, match="nobody who can administer"):
+        with pytest.raises(Conflict, match=pattern("account.last_administrator")):
             await change
     assert [user.name for user in await accounts.list_users() if user.administrator] == ["kim", "lee"]
 

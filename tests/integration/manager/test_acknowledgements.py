@@ -21,6 +21,7 @@ from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import NotFound, Refused
 from hasys.v1 import api_pb2 as api
 from tests.support.manager.event_builders import T0, event
+from tests.support.messages import pattern
 
 pytestmark = pytest.mark.anyio
 
@@ -137,7 +138,7 @@ async def test_only_operator_of_group_can_acknowledge(database: Database) -> Non
     await EventStore(database).add("a", EVENTS)
     restricted = AcknowledgementHarness(database, Permissions(Role.NOBODY, {"web": Role.OPERATOR, "db": Role.VIEWER}))
     restricted.set_phases(web="Failed", db="Failed")
-    with pytest.raises(Denied, match="those who may operate db"):
+    with pytest.raises(Denied, match=pattern("acknowledgement.denied_for_group", group="db")):
         await restricted.service.put(ack_request("e3"), KIM)
     await restricted.service.put(ack_request("e2"), KIM)
     assert (restricted.acknowledged_by(), restricted.acknowledged_by("db")) == ("kim", "")
@@ -149,5 +150,5 @@ async def test_unknown_target_and_multiline_comment_are_refused(
 ) -> None:
     with pytest.raises(NotFound):
         await harness.service.put(request_, KIM)
-    with pytest.raises(Refused, match="one line"):
+    with pytest.raises(Refused, match=pattern("acknowledgement.comment_invalid")):
         await harness.service.put(ack_request("e1", "a\nb"), KIM)

@@ -23,6 +23,7 @@ from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.support.full_disk import limit_file_size
 from tests.support.manager.event_builders import T0, event
+from tests.support.messages import has_message
 
 pytestmark = pytest.mark.anyio
 
@@ -97,7 +98,7 @@ async def test_full_disk_loses_no_event(database: Database) -> None:
         await recorder.on_events(cluster, cluster.add_events(50))  # type: ignore[arg-type]
         await recorder.catch_up()
         assert await stored_numbers(database) == [1, 2]
-        assert "cannot be used now" in recorder.error  # The web UI shows this error.
+        assert has_message(recorder.error, "manager_database.unavailable")  # The web UI shows this error.
     await recorder.catch_up()
     assert await stored_numbers(database) == list(range(1, 53))
 

@@ -32,6 +32,7 @@ from hasys.v1 import objects_pb2 as objects
 from tests.support.manager.notifications.event_builders import event
 from tests.support.manager.notifications.harness import NotificationHarness, mail_contact
 from tests.support.manager.statuses import with_majority, without_majority
+from tests.support.messages import pattern
 
 pytestmark = pytest.mark.anyio
 NOTIFIERS = ("n1", "n2")
@@ -236,9 +237,9 @@ async def test_notifier_gets_only_contacts_of_its_cluster_and_none_when_revoked(
 async def test_replaced_token_is_refused(senders: Senders) -> None:
     new = parse_token(senders.registry.invite("n1", "c1", "", 7444).token())
     assert (await senders.sync(new, pb.SenderState())).settings.contacts
-    with pytest.raises(Denied, match="does not know this notifier"):
+    with pytest.raises(Denied, match=pattern("fallback_notifier.not_registered")):
         await senders.sync(senders.invitations["n1"], pb.SenderState())
-    with pytest.raises(Refused, match="not valid"):
+    with pytest.raises(Refused, match=pattern("fallback_notifier.token_invalid")):
         parse_token(new.token()[:-20])
 
 

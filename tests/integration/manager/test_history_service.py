@@ -32,6 +32,7 @@ from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as objects
 from tests.proofs import proves
 from tests.support.manager.event_builders import T0, event
+from tests.support.messages import pattern
 
 pytestmark = pytest.mark.anyio
 
@@ -205,12 +206,17 @@ def test_export_escapes_full_width_formula_prefixes(first: str) -> None:
     [
         ("events", pb.EventsRequest(text="grade:loud"), "grade:loud"),
         ("events", pb.EventsRequest(after="x"), "after"),
-        ("events", pb.EventsRequest(text="a " * 60), "at most 50"),
+        ("events", pb.EventsRequest(text="a " * 60), pattern("event_history.too_many_terms", limit=50)),
         ("availability", pb.AvailabilityRequest(month="2026-13"), "2026-12"),
-        ("availability", pb.AvailabilityRequest(month="2026-12", time_zone="Mars"), "Asia/Seoul"),
+        (
+            "availability",
+            pb.AvailabilityRequest(month="2026-12", time_zone="Mars"),
+            pattern("notification_rule.time_zone_unknown", text="'Mars'"),
+        ),
         ("export", pb.ExportRequest(format="pdf"), "xlsx"),
-        ("keep", pb.KeepRequest(days=0), "1 to 3650"),
+        ("keep", pb.KeepRequest(days=0), pattern("event_history.retention_invalid", limit=3650)),
     ],
+    ids=["severity", "cursor", "too many terms", "month", "time zone", "format", "retention"],
 )
 async def test_invalid_request_error_describes_valid_input(
     database: Database, call: str, request_: Any, expected_error: str

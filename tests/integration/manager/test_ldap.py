@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shutil
 import socket
 import subprocess
@@ -17,6 +18,7 @@ from hasys.manager.auth.sso import ExternalIdentity, SingleSignOn
 from hasys.manager.data_directory import DataDirectory
 from hasys.manager.database import Database
 from hasys.model.errors import Unavailable
+from tests.support.messages import pattern
 
 pytestmark = [pytest.mark.anyio, pytest.mark.filterwarnings("ignore:.*deprecated")]  # raised by ldap3
 LDIF = """\
@@ -121,7 +123,7 @@ async def test_password_is_sent_to_remote_server_only_after_starttls(
     assert await configure_sso(tmp_path, plain, certificate).authenticate("kim", "horse battery") == ExternalIdentity(
         "kim", ("operators",)
     )
-    with pytest.raises(Unavailable, match="does not say who you are"):
+    with pytest.raises(Unavailable, match=pattern("ldap.server_unavailable")):
         await configure_sso(tmp_path, plain, None).authenticate("kim", "horse battery")
 
 
@@ -145,7 +147,7 @@ async def test_password_is_not_sent_when_certificate_name_mismatches(server: tup
 
 
 async def test_password_is_not_sent_when_certificate_is_untrusted(server: tuple[str, Path], tmp_path: Path) -> None:
-    with pytest.raises(Unavailable, match=r"does not say who you are.*certificate"):
+    with pytest.raises(Unavailable, match=pattern("ldap.server_unavailable", output=re.compile(".*certificate"))):
         await configure_sso(tmp_path, server[0], None).authenticate("kim", "horse battery")
 
 
@@ -156,11 +158,11 @@ async def test_ldap_users_and_local_users_share_one_login(
     accounts = AccountStore(database, time.time, time.monotonic, sso.authenticate)
     await accounts.redeem_link(await accounts.create_bootstrap_link(), "lee", "other words here")
     assert (await accounts.login("kim", "horse battery", "here")).groups == ("operators",)
-    with pytest.raises(Denied, match="is wrong"):
+    with pytest.raises(Denied, match=pattern("login.bad_credentials")):
         await accounts.login("kim", "wrong words", "here")
     with socket.create_server(("127.0.0.1", 0)) as sock:
         port = sock.getsockname()[1]
     configure_sso(tmp_path, f"ldaps://127.0.0.1:{port}", server[1])  # a closed port: the LDAP server is down
-    with pytest.raises(Unavailable, match="does not say who you are"):
+    with pytest.raises(Unavailable, match=pattern("ldap.server_unavailable")):
         await accounts.login("kim", "horse battery", "here")
     assert (await accounts.login("lee", "other words here", "here")).name == "lee"

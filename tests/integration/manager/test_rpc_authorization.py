@@ -18,6 +18,7 @@ from hasys.manager.database import Database
 from hasys.manager.notifications.contacts import Vault
 from hasys.manager.routes import CSRF_HEADER, SESSION_COOKIE, Routes
 from hasys.manager.server import Manager, ManagerSettings
+from tests.support.messages import english
 
 pytestmark = pytest.mark.anyio
 PASSWORD = "horse battery"
@@ -114,11 +115,11 @@ async def test_each_rpc_requires_its_access_level(manager: Manager, app: Any) ->
     for path in sorted(for_users | for_admins):
         assert (await anonymous.call(path))[0] == 401, path
         status, response = await lee.call(path)
-        refused = status == 403 and response["message"] == "that is for administrators of the manager"
+        refused = status == 403 and response["message"] == english("manager_api.administrator_required")
         assert refused == (path in for_admins), (path, response)
         status, response = await kim.call(path)
         assert status not in (401, 500), (path, response)
-        assert response.get("message") != "that is for administrators of the manager", path
+        assert response.get("message") != english("manager_api.administrator_required"), path
 
 
 async def test_notifier_sync_is_denied_to_unknown_caller(app: Any) -> None:

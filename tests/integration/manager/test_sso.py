@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
 import socket
 import ssl
 import time
@@ -29,6 +30,7 @@ from hasys.manager.services.login import Door
 from hasys.manager.services.users import People
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import ConfigRefused, Refused, Unavailable
+from tests.support.messages import english, pattern
 from tests.support.oidc import provider
 
 pytestmark = [
@@ -99,17 +101,17 @@ async def test_oidc_user_logs_in_with_groups(login_service: Door, accounts: Acco
 async def test_oidc_callback_is_bound_to_browser_and_works_once(login_service: Door) -> None:
     callback = await log_in_at_provider(login_service)
     forged = pb.SignedRequest(state=callback.state, kept="another", code=callback.code)
-    with pytest.raises(Denied, match="not begun in this browser"):
+    with pytest.raises(Denied, match=pattern("oidc.login_expired")):
         await login_service.signed(forged, Requester("there"))
     await login_service.signed(callback, Requester("here"))
-    with pytest.raises(Denied, match="not begun in this browser"):
+    with pytest.raises(Denied, match=pattern("oidc.login_expired")):
         await login_service.signed(callback, Requester("here"))
 
 
 async def test_oidc_login_expires(login_service: Door, clock: FakeClock) -> None:
     callback = await log_in_at_provider(login_service)
     clock.now += LOGIN_TIMEOUT_SECONDS + 1
-    with pytest.raises(Denied, match="too long ago"):
+    with pytest.raises(Denied, match=pattern("oidc.login_expired")):
         await login_service.signed(callback, Requester("here"))
 
 
@@ -125,16 +127,17 @@ async def test_id_token_with_wrong_audience_expiry_or_nonce_is_refused(
     monkeypatch.setattr(
         joserfc.jwt, "encode", lambda header, claims, *args: encode(header, {**claims, claim: value}, *args)
     )
-    with pytest.raises(Denied, match=f"does not prove who you are.*{expected_error}"):
+    with pytest.raises(Denied, match=pattern("oidc.response_invalid", error=re.compile(f".*{expected_error}"))):
         await login_service.signed(callback, Requester("here"))
 
 
 @pytest.mark.parametrize(
     ("claims", "warning"),
     [
-        ({"groups": None, "_claim_names": {"groups": "src1"}}, "sent no groups for kim"),
-        ({"groups": ["0760b6cf-170e-4a14-91b3-4b78e0739963"]}, "sent IDs instead of group names for kim"),
+        ({"groups": None, "_claim_names": {"groups": "src1"}}, english("oidc.too_many_groups", user="kim")),
+        ({"groups": ["0760b6cf-170e-4a14-91b3-4b78e0739963"]}, english("oidc.group_ids", user="kim")),
     ],
+    ids=["too many groups", "group IDs"],
 )
 async def test_administrators_are_warned_when_group_claim_is_unusable(
     database: Database, accounts: AccountStore, sso_file: Path, clock: FakeClock, monkeypatch: pytest.MonkeyPatch,
@@ -188,7 +191,7 @@ async def test_password_login_works_when_provider_is_down(
     with socket.create_server(("127.0.0.1", 0)) as sock:
         port = sock.getsockname()[1]  # a free port that is closed again
     _write(sso_file, f"openid: {{issuer: 'http://127.0.0.1:{port}', client: hasys}}")
-    with pytest.raises(Unavailable, match=r"gives no answer .* log in with a password"):
+    with pytest.raises(Unavailable, match=pattern("oidc.provider_unreachable")):
         await login_service.sign_on(pb.SignOnRequest(back=REDIRECT_URL), Requester("here"))
     assert (
         await login_service.login(pb.LoginRequest(name="lee", password="horse battery"), Requester("here"))
@@ -197,7 +200,7 @@ async def test_password_login_works_when_provider_is_down(
 
 async def test_sso_identity_cannot_take_over_local_account(accounts: AccountStore) -> None:
     await accounts.redeem_link(await accounts.create_bootstrap_link(), "kim", "horse battery")
-    with pytest.raises(Denied, match="kim has a password here"):
+    with pytest.raises(Denied, match=pattern("login.local_account_exists", user="kim")):
         await accounts.admit_external(ExternalIdentity("kim", ("operators",)))
     assert (await accounts.find("kim")).groups == ()
 
@@ -205,10 +208,10 @@ async def test_sso_identity_cannot_take_over_local_account(accounts: AccountStor
 async def test_sso_account_stays_locked_and_has_no_local_password(accounts: AccountStore) -> None:
     await accounts.redeem_link(await accounts.create_bootstrap_link(), "boss", "horse battery")
     await accounts.admit_external(ExternalIdentity("kim"))
-    with pytest.raises(Refused, match="is not kept here"):
+    with pytest.raises(Refused, match=pattern("account.password_external")):
         await accounts.change_password("kim", "", "horse battery", "here")
     await accounts.put(User("kim", locked=True))
-    with pytest.raises(Denied, match="locked"):
+    with pytest.raises(Denied, match=pattern("account.locked")):
         await accounts.admit_external(ExternalIdentity("kim"))
 
 
@@ -227,12 +230,16 @@ async def test_sso_session_expires_after_max_age(login_service: Door, database: 
 @pytest.mark.parametrize(
     ("text", "expected_error"),
     [
-        ("openid: {issuer: 'http://login.example.com', client: hasys}", "openid.issuer.*https://"),
-        ("openid: {issuer: 'https://login.example.com'}", "openid.client: missing"),
-        ("ldap: {server: ldaps://ldap.example.com, user: uid=kim, base: dc=x}", "ldap.user.*{name}"),
-        ("ldap: {serv: ldaps://ldap.example.com}", "ldap.serv: unknown field"),
-        ("openid: {", "cannot be read"),
+        ("openid: {issuer: 'http://login.example.com', client: hasys}", pattern("sso.issuer_not_https")),
+        ("openid: {issuer: 'https://login.example.com'}", pattern("sso.field_missing", section="openid", key="client")),
+        (
+            "ldap: {server: ldaps://ldap.example.com, user: uid=kim, base: dc=x}",
+            pattern("sso.ldap_user_invalid", marker="{name}"),
+        ),
+        ("ldap: {serv: ldaps://ldap.example.com}", pattern("sso.field_unknown", section="ldap", key="serv")),
+        ("openid: {", pattern("sso.file_unreadable")),
     ],
+    ids=["plain HTTP issuer", "missing field", "no name marker", "unknown field", "invalid YAML"],
 )
 async def test_invalid_sso_file_gives_one_line_error_and_passwords_still_work(
     login_service: Door, accounts: AccountStore, sso_file: Path, text: str, expected_error: str
@@ -242,7 +249,7 @@ async def test_invalid_sso_file_gives_one_line_error_and_passwords_still_work(
     with pytest.raises(ConfigRefused, match=expected_error) as refused:
         await login_service.sign_on(pb.SignOnRequest(back=REDIRECT_URL), Requester("here"))
     assert "\n" not in str(refused.value)
-    with pytest.raises(Denied, match="is wrong"):  # as for any unknown user
+    with pytest.raises(Denied, match=pattern("login.bad_credentials")):  # as for any unknown user
         await login_service.login(pb.LoginRequest(name="park", password="horse battery"), Requester("here"))
     assert (
         await login_service.login(pb.LoginRequest(name="lee", password="horse battery"), Requester("here"))

@@ -20,6 +20,7 @@ from hasys.manager.services.users import People
 from hasys.manager.v1 import manager_pb2 as manager_pb
 from hasys.v1 import objects_pb2 as pb
 from tests.support.manager.cluster_objects import apply_objects, cluster_state
+from tests.support.messages import english, has_message
 
 __all__ = ["cluster_state"]
 pytestmark = pytest.mark.anyio
@@ -108,9 +109,9 @@ async def test_audit_log_records_only_actual_changes(users: People) -> None:
     await users.put(manager_pb.Person(name="lee", locked=True), KIM)
     log = (await users.log(manager_pb.LogRequest(), KIM)).deeds
     assert [entry.what for entry in reversed(log)] == [
-        "added lee; made lee administrator",
-        "took administration from lee",
-        "locked lee",
+        english("audit.user_added", user="lee") + "; " + english("audit.administrator_granted", user="lee"),
+        english("audit.administrator_revoked", user="lee"),
+        english("audit.user_locked", user="lee"),
     ]
 
 
@@ -123,9 +124,17 @@ async def test_audit_log_is_paginated(users: People, monkeypatch: pytest.MonkeyP
         response = await users.log(manager_pb.LogRequest(before=before), KIM)
         pages.append([entry.what for entry in response.deeds])
         before = response.before
-    assert (pages, before) == ([["added d", "added c"], ["added b", "added a"]], "")
+    assert (pages, before) == (
+        [
+            [english("audit.user_added", user="d"), english("audit.user_added", user="c")],
+            [english("audit.user_added", user="b"), english("audit.user_added", user="a")],
+        ],
+        "",
+    )
 
 
 async def test_user_list_reports_sso_configuration_error(users: People, tmp_path: Path) -> None:
     (tmp_path / "sign-on.yaml").write_text("ldap: {serv: ldaps://ldap.example.com}")
-    assert "ldap.serv: unknown field" in (await users.list(manager_pb.ListPeopleRequest(), KIM)).trouble
+    assert has_message(
+        (await users.list(manager_pb.ListPeopleRequest(), KIM)).trouble, "sso.field_unknown", section="ldap", key="serv"
+    )

@@ -30,6 +30,7 @@ from hasys.monitors.threads import ThreadRunner
 from hasys.monitors.traffic import TrafficCheck
 from hasys.v1 import monitors_pb2 as mpb
 from tests.proofs import proves
+from tests.support.messages import english
 from tests.support.monitors.fakes import FakeAgentState, StubRunner, SubprocessRunner
 
 pytestmark = pytest.mark.anyio
@@ -76,7 +77,9 @@ async def test_process_is_matched_by_command_line_pattern_until_it_dies(
     while not is_zombie(sleeper.pid):
         await anyio.lowlevel.checkpoint()
     check = ProcessCheck(mpb.ProcessMonitor(patterns=[f"*time.sleep(600)*{PROCESS_MARKER}"]), process_table())
-    assert (await check.run()).error == f"no process *time.sleep(600)*{PROCESS_MARKER}"  # a zombie
+    assert (await check.run()).error == english(
+        "check.process_missing", pattern=f"*time.sleep(600)*{PROCESS_MARKER}"
+    )  # a zombie
 
 
 @pytest.mark.parametrize(
@@ -102,7 +105,9 @@ async def test_process_name_is_matched_up_to_kernel_length_limit(own_process_nam
         else own_process_name + "-and-more"
     )
     spec = mpb.ProcessMonitor(names=[own_process_name, "no-such-program"])
-    assert (await ProcessCheck(spec, process_table()).run()).error == "no process no-such-program"
+    assert (await ProcessCheck(spec, process_table()).run()).error == english(
+        "check.process_missing", pattern="no-such-program"
+    )
     spec.need = mpb.Any
     assert (await ProcessCheck(spec, process_table()).run()).ok
     assert (await ProcessCheck(mpb.ProcessMonitor(names=[long_name]), process_table()).run()).ok == (
@@ -113,9 +118,18 @@ async def test_process_name_is_matched_up_to_kernel_length_limit(own_process_nam
 async def test_process_count_is_checked_against_bounds(sleeper: subprocess.Popen[bytes]) -> None:
     few = mpb.ProcessCountMonitor(pattern=f"*{PROCESS_MARKER}", minimum=2)
     result = await ProcessCountCheck(few, process_table()).run()
-    assert (result.error, result.value) == (f"fewer than 2 processes *{PROCESS_MARKER}", 1.0)
+    assert (result.error, result.value) == (
+        english(
+            "check.process_count",
+            bound=english("check.below_minimum", en_less="fewer", limit=2, unit=""),
+            pattern=f"*{PROCESS_MARKER}",
+        ),
+        1.0,
+    )
     many = mpb.ProcessCountMonitor(pattern=f"*{PROCESS_MARKER}", maximum=0)
-    assert (await ProcessCountCheck(many, process_table()).run()).error == f"more than 0 processes *{PROCESS_MARKER}"
+    assert (await ProcessCountCheck(many, process_table()).run()).error == english(
+        "check.process_count", bound=english("check.above_maximum", limit=0, unit=""), pattern=f"*{PROCESS_MARKER}"
+    )
     assert (
         await ProcessCountCheck(mpb.ProcessCountMonitor(pattern=f"*{PROCESS_MARKER}", minimum=1), process_table()).run()
     ).ok
@@ -187,8 +201,15 @@ async def test_title_changed_during_disk_wait_is_read_once_process_runs(tmp_path
 async def test_network_check_requires_all_or_any_interfaces_and_addresses() -> None:
     spec = mpb.NetworkMonitor(interfaces=["eth0", "eth1", "eth2", "eth9"], addresses=["10.0.1.9", "10.9.9.9"])
     assert (await NetworkCheck(spec, FakeAgentState()).run()).error == (
-        "interface eth1 is down; interface eth2 has no carrier; interface eth9 does not exist;"
-        " interface eth2 has no carrier; address 10.9.9.9 is not on this node"
+        "; ".join(
+            [
+                english("check.interface_down", name="eth1"),
+                english("check.interface_no_carrier", name="eth2"),
+                english("check.interface_missing", name="eth9"),
+                english("check.interface_no_carrier", name="eth2"),
+                english("check.address_missing", address="10.9.9.9"),
+            ]
+        )
     )
     spec.need = mpb.Any
     assert (await NetworkCheck(spec, FakeAgentState()).run()).ok
@@ -198,17 +219,19 @@ async def test_ip_checks_require_address_on_node() -> None:
     assert (await IpCheck(mpb.IpMonitor(addresses=["10.0.0.9"]), FakeAgentState()).run()).ok
     assert (await VirtualIPCheck(mpb.VirtualIPMonitor(resources=["ip"]), FakeAgentState(), "web").run()).ok
     lost = await VirtualIPCheck(mpb.VirtualIPMonitor(), FakeAgentState(), "web").run()
-    assert lost.error == "address 10.0.0.8 is not on this node"
+    assert lost.error == english("check.address_missing", address="10.0.0.8")
 
 
 async def test_ip_checks_fail_when_interface_of_address_is_unusable() -> None:
     agent = FakeAgentState()
     agent.address_interfaces = {"10.0.0.9": "eth1", "10.0.0.8": "eth2"}
     result = await VirtualIPCheck(mpb.VirtualIPMonitor(), agent, "web").run()
-    assert result.error == "10.0.0.9: interface eth1 is down; 10.0.0.8: interface eth2 has no carrier"
+    assert result.error == "10.0.0.9: " + english("check.interface_down", name="eth1") + "; 10.0.0.8: " + english(
+        "check.interface_no_carrier", name="eth2"
+    )
     assert (await IpCheck(mpb.IpMonitor(addresses=["10.0.0.8"]), agent).run()).ok, "it is there"
     down = await IpCheck(mpb.IpMonitor(addresses=["10.0.0.9"]), agent).run()
-    assert down.error == "10.0.0.9: interface eth1 is down"
+    assert down.error == "10.0.0.9: " + english("check.interface_down", name="eth1")
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="raw sockets need root")
@@ -226,7 +249,7 @@ async def test_ping_check_distinguishes_reachable_and_unreachable_hosts(monkeypa
     spec = mpb.PingMonitor(addresses=["127.0.0.1", "192.0.2.1"], need=mpb.Any)
     assert (await PingCheck(spec).run()).ok
     spec = mpb.PingMonitor(addresses=["192.0.2.1"])
-    assert (await PingCheck(spec).run()).error == "192.0.2.1 does not answer"
+    assert (await PingCheck(spec).run()).error == english("check.no_response", target="192.0.2.1")
 
 
 async def test_gateway_ping_requires_ipv4_default_gateway(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -234,7 +257,7 @@ async def test_gateway_ping_requires_ipv4_default_gateway(monkeypatch: pytest.Mo
     monkeypatch.setattr(default_gateways, "read_gateways", lambda: {"eth0": ("127.0.0.1", "fe80::fe")})
     assert (await check.run()).ok
     monkeypatch.setattr(default_gateways, "read_gateways", lambda: {"eth0": ("fe80::fe",)})
-    assert (await check.run()).error == "this node has no default gateway"
+    assert (await check.run()).error == english("check.no_default_gateway")
 
 
 @proves("C7")
@@ -246,10 +269,14 @@ async def test_traffic_is_rate_between_two_samples(monkeypatch: pytest.MonkeyPat
     missing = TrafficCheck(mpb.TrafficMonitor(interface="eth7", minimum=1))
     counters["eth0"] = (10**9, 10**9)
     await anyio.lowlevel.checkpoint()
-    assert (await over.run()).error == "more than 1 B/s through eth0"
-    assert (await missing.run()).error == "interface eth7 does not exist"
+    assert (await over.run()).error == english(
+        "check.traffic", bound=english("check.above_maximum", limit=1, unit=" B/s"), name="eth0"
+    )
+    assert (await missing.run()).error == english("check.interface_missing", name="eth7")
     await under.run()
-    assert (await under.run()).error == f"less than {10**12} B/s through eth0"
+    assert (await under.run()).error == english(
+        "check.traffic", bound=english("check.below_minimum", en_less="less", limit=10**12, unit=" B/s"), name="eth0"
+    )
 
 
 # ---------------------------------------------------------------- load
@@ -261,11 +288,13 @@ async def test_cpu_and_memory_usage_are_compared_with_limits(monkeypatch: pytest
     monkeypatch.setattr(cpu_memory_check, "_read_cpu_times", lambda: next(readings))
     check = CpuCheck(mpb.LoadMonitor(limit=90))
     over, under, again = [await check.run() for _ in range(3)]
-    assert (over.error, over.value) == ("processor use is at or over 90 %", 95.0)
+    assert (over.error, over.value) == (english("check.usage_limit", metric=english("check.cpu_usage"), limit=90), 95.0)
     assert (under.error, under.value) == ("", 5.0)
     assert again == CheckResult()  # No time has passed, so there is no value.
     monkeypatch.setattr(cpu_memory_check, "memory_percent", lambda: 91.0)
-    assert (await MemoryCheck(mpb.LoadMonitor(limit=91)).run()).error == "memory use is at or over 91 %"
+    assert (await MemoryCheck(mpb.LoadMonitor(limit=91)).run()).error == english(
+        "check.usage_limit", metric=english("check.memory_usage"), limit=91
+    )
     assert (await MemoryCheck(mpb.LoadMonitor(limit=92)).run()).ok
 
 
@@ -309,16 +338,24 @@ async def test_mount_and_volume_checks_fail_when_disk_is_removed(mount_table: st
         MountCheck(mpb.MountMonitor(paths=["/data"], read_only_allowed=True), thread_runner(), mount_table),
         VolumeCheck(mpb.VolumeMonitor(path="/data"), StubRunner("1000 60 50 100 90"), thread_runner(), mount_table),
     ):
-        assert (await check.run()).error == "the disk behind /data is gone"
+        assert (await check.run()).error == english("check.mount_disk_gone", path="/data")
 
 
 async def test_mount_check_names_missing_and_read_only_mounts(mount_table: str) -> None:
     spec = mpb.MountMonitor(paths=["/", "/data/", "/hurt", "/with space", "/lost"])
     assert (await MountCheck(spec, thread_runner(), mount_table).run()).error == (
-        "/hurt is read-only; /with space is read-only; nothing is mounted at /lost"
+        "; ".join(
+            [
+                english("check.mount_read_only", path="/hurt"),
+                english("check.mount_read_only", path="/with space"),
+                english("check.not_mounted", path="/lost"),
+            ]
+        )
     )
     spec.read_only_allowed = True
-    assert (await MountCheck(spec, thread_runner(), mount_table).run()).error == "nothing is mounted at /lost"
+    assert (await MountCheck(spec, thread_runner(), mount_table).run()).error == english(
+        "check.not_mounted", path="/lost"
+    )
 
 
 async def test_mount_point_can_be_symlink(tmp_path: Path) -> None:
@@ -330,12 +367,12 @@ async def test_mount_point_can_be_symlink(tmp_path: Path) -> None:
     path = f"{tmp_path}/link"
     assert (await MountCheck(mpb.MountMonitor(paths=[path]), thread_runner(), str(table)).run()).ok
     unwanted = await MountCheck(mpb.MountMonitor(paths=[path], unmounted=True), thread_runner(), str(table)).run()
-    assert unwanted.error == f"something is mounted at {path}"
+    assert unwanted.error == english("check.unexpectedly_mounted", path=path)
     assert (await VolumeCheck(mpb.VolumeMonitor(path=path), SubprocessRunner(), thread_runner(), str(table)).run()).ok
 
 
 async def test_checks_fail_when_kernel_stopped_file_system_that_is_listed_rw(mount_table: str) -> None:
-    expected_error = "/stopped was stopped by the kernel after an error"
+    expected_error = english("check.mount_shut_down", path="/stopped")
     for allowed in (False, True):
         mount = mpb.MountMonitor(paths=["/stopped"], read_only_allowed=allowed)
         assert (await MountCheck(mount, thread_runner(), mount_table).run()).error == expected_error
@@ -363,14 +400,14 @@ async def test_volume_check_reports_usage_and_writes_probe(tmp_path: Path) -> No
 async def test_volume_check_distinguishes_full_read_only_and_io_error(mount_table: str) -> None:
     full = StubRunner("1000 60 50 100 90")
     result = await VolumeCheck(mpb.VolumeMonitor(path="/data", used_limit=90), full, thread_runner(), mount_table).run()
-    assert (result.error, round(result.value or 0)) == ("/data is at or over 90 % full", 95)
+    assert (result.error, round(result.value or 0)) == (english("check.file_system_full", path="/data", limit=90), 95)
     inodes = StubRunner("1000 900 900 100 5")
     result = await VolumeCheck(
         mpb.VolumeMonitor(path="/data", used_limit=90), inodes, thread_runner(), mount_table
     ).run()
-    assert result.error == "/data is at or over 90 % full"
+    assert result.error == english("check.file_system_full", path="/data", limit=90)
     read_only = await VolumeCheck(mpb.VolumeMonitor(path="/hurt"), full, thread_runner(), mount_table).run()
-    assert read_only.error == "/hurt is read-only"
+    assert read_only.error == english("check.mount_read_only", path="/hurt")
     with pytest.raises(HasysError, match="Input/output error"):
         await VolumeCheck(
             mpb.VolumeMonitor(path="/data"), StubRunner("stat: Input/output error", 1), thread_runner(), mount_table
@@ -409,8 +446,8 @@ def test_self_connection_counts_as_connection_refused() -> None:
         check=False,
     )
     assert completed.stdout.splitlines() == [
-        "127.0.0.1 port 40000 takes no connection | Connection refused",
-        "http://127.0.0.1:40000/ does not answer | [Errno 111] Connection refused",
+        english("check.connection_failed", target="127.0.0.1 port 40000") + " | Connection refused",
+        english("check.no_response", target="http://127.0.0.1:40000/") + " | [Errno 111] Connection refused",
     ], completed.stderr
 
 
@@ -423,11 +460,11 @@ async def test_device_is_read_with_direct_io(tmp_path: Path) -> None:
     empty = await VolumeCheck(
         mpb.VolumeMonitor(device=str(tmp_path / "gone")), SubprocessRunner(), thread_runner()
     ).run()
-    assert empty.error == f"{tmp_path}/gone has no data: the disk behind it is gone"
+    assert empty.error == english("check.device_empty", device=tmp_path / "gone")
     broken = await VolumeCheck(
         mpb.VolumeMonitor(device=str(tmp_path / "none")), SubprocessRunner(), thread_runner()
     ).run()
-    assert broken.error == f"{tmp_path}/none cannot be read"
+    assert broken.error == english("check.device_unreadable", device=tmp_path / "none")
 
 
 # ---------------------------------------------------------------- scripts, services, groups, hasys
@@ -439,10 +476,10 @@ async def test_device_is_read_with_direct_io(tmp_path: Path) -> None:
     [
         ("checking\n99.5 %\n", "", 99.5),
         ("95", "", 95.0),
-        ("94.9", "sync-state: less than 95", 94.9),
-        ("101", "sync-state: more than 100", 101.0),
-        ("", "sync-state: its last line is no number", None),
-        ("in sync", "sync-state: its last line is no number", None),
+        ("94.9", "sync-state: " + english("check.below_minimum", en_less="less", limit=95, unit=""), 94.9),
+        ("101", "sync-state: " + english("check.above_maximum", limit=100, unit=""), 101.0),
+        ("", english("check.output_not_numeric", command="sync-state"), None),
+        ("in sync", english("check.output_not_numeric", command="sync-state"), None),
     ],
 )
 async def test_a15_script_value_must_be_within_bounds(output: str, expected_error: str, value: float | None) -> None:
@@ -453,7 +490,9 @@ async def test_a15_script_value_must_be_within_bounds(output: str, expected_erro
 
 async def test_a15_mount_check_names_mount_that_must_be_absent(mount_table: str) -> None:
     spec = mpb.MountMonitor(paths=["/data", "/lost"], unmounted=True)
-    assert (await MountCheck(spec, thread_runner(), mount_table).run()).error == "something is mounted at /data"
+    assert (await MountCheck(spec, thread_runner(), mount_table).run()).error == english(
+        "check.unexpectedly_mounted", path="/data"
+    )
     spec = mpb.MountMonitor(paths=["/lost"], unmounted=True)
     assert (await MountCheck(spec, thread_runner(), mount_table).run()).ok
 
@@ -461,7 +500,7 @@ async def test_a15_mount_check_names_mount_that_must_be_absent(mount_table: str)
 async def test_script_check_reports_exit_status_and_last_line() -> None:
     spec = mpb.ScriptMonitor(command=["sh", "-c", 'echo "$A $HASYS_GROUP"; exit 3'], env={"A": "no"})
     result = await ScriptCheck(spec, SubprocessRunner(), {"HASYS_GROUP": "web"}).run()
-    assert (result.error, result.detail) == ("sh: exit status 3", "no web")
+    assert (result.error, result.detail) == ("sh: " + english("check.exit_status", status=3), "no web")
     assert (await ScriptCheck(mpb.ScriptMonitor(command=["true"]), SubprocessRunner(), {}).run()).ok
 
 
@@ -469,7 +508,9 @@ async def test_script_not_ready_status_is_inconclusive() -> None:
     for command, code in ((["/opt/ask"], 75), (["pg_isready", "-q"], 1)):
         result = await ScriptCheck(mpb.ScriptMonitor(command=command), StubRunner("", code), {}).run()
         assert result.inconclusive
-        assert result.error == f"{command[0]}: exit status {code}: not yet: it starts or recovers"
+        assert result.error == f"{command[0]}: " + english(
+            "check.still_starting", outcome=english("check.exit_status", status=code)
+        )
 
 
 def systemctl_stub(active: str, sub: str = "", result: str = "success", loaded: str = "loaded") -> StubRunner:
@@ -481,28 +522,64 @@ def systemctl_stub(active: str, sub: str = "", result: str = "success", loaded: 
     ("runner", "expected_error", "action"),
     [
         (systemctl_stub("active", "running"), "", None),
-        (systemctl_stub("inactive", "dead"), "a.service is not started", mpb.MonitorSpec.Restart),
-        (systemctl_stub("inactive", loaded="not-found"), "a.service does not exist", mpb.MonitorSpec.Restart),
-        (systemctl_stub("failed", "failed", "core-dump"), "a.service crashed (core-dump)", mpb.MonitorSpec.Failover),
-        (systemctl_stub("failed", "failed", "watchdog"), "a.service hung (watchdog)", mpb.MonitorSpec.Stop),
-        (systemctl_stub("deactivating", "stop-post", "signal"), "a.service crashed (signal)", mpb.MonitorSpec.Failover),
         (
-            systemctl_stub("deactivating", "stop-watchdog", "watchdog"),
-            "a.service hung (watchdog)",
+            systemctl_stub("inactive", "dead"),
+            english("check.unit_not_started", unit="a.service"),
+            mpb.MonitorSpec.Restart,
+        ),
+        (
+            systemctl_stub("inactive", loaded="not-found"),
+            english("check.unit_missing", unit="a.service"),
+            mpb.MonitorSpec.Restart,
+        ),
+        (
+            systemctl_stub("failed", "failed", "core-dump"),
+            english("check.unit_crashed", unit="a.service", result="core-dump"),
+            mpb.MonitorSpec.Failover,
+        ),
+        (
+            systemctl_stub("failed", "failed", "watchdog"),
+            english("check.unit_hung", unit="a.service", result="watchdog"),
             mpb.MonitorSpec.Stop,
         ),
-        (systemctl_stub("deactivating", "stop-sigterm"), "a.service is not started", mpb.MonitorSpec.Restart),
-        (systemctl_stub("activating", "auto-restart", "timeout"), "a.service is started again by systemd (timeout)", 3),
+        (
+            systemctl_stub("deactivating", "stop-post", "signal"),
+            english("check.unit_crashed", unit="a.service", result="signal"),
+            mpb.MonitorSpec.Failover,
+        ),
+        (
+            systemctl_stub("deactivating", "stop-watchdog", "watchdog"),
+            english("check.unit_hung", unit="a.service", result="watchdog"),
+            mpb.MonitorSpec.Stop,
+        ),
+        (
+            systemctl_stub("deactivating", "stop-sigterm"),
+            english("check.unit_not_started", unit="a.service"),
+            mpb.MonitorSpec.Restart,
+        ),
+        (
+            systemctl_stub("activating", "auto-restart", "timeout"),
+            english("check.unit_restarting", unit="a.service", result="timeout"),
+            3,
+        ),
         (systemctl_stub("activating", "auto-restart", "exit-code"), "", None),
         (
             systemctl_stub("activating", "auto-restart-queued", "timeout"),
-            "a.service is started again by systemd (timeout)",
+            english("check.unit_restarting", unit="a.service", result="timeout"),
             3,
         ),
         (systemctl_stub("refreshing", "refresh-extensions"), "", None),
-        (systemctl_stub("maintenance", "cleaning"), "a.service is not started", mpb.MonitorSpec.Restart),
-        (systemctl_stub("inactive", loaded="masked"), "a.service is masked", mpb.MonitorSpec.Restart),
-        (systemctl_stub("asleep"), "a.service is in an unknown state (asleep)", None),
+        (
+            systemctl_stub("maintenance", "cleaning"),
+            english("check.unit_not_started", unit="a.service"),
+            mpb.MonitorSpec.Restart,
+        ),
+        (
+            systemctl_stub("inactive", loaded="masked"),
+            english("check.unit_masked", unit="a.service"),
+            mpb.MonitorSpec.Restart,
+        ),
+        (systemctl_stub("asleep"), english("check.unit_unknown_state", unit="a.service", active_state="asleep"), None),
     ],
 )
 async def test_each_service_fault_has_its_own_action(
@@ -537,17 +614,17 @@ async def test_unit_without_process_is_as_healthy_as_its_instances() -> None:
 
 async def test_service_check_is_inconclusive_when_systemd_does_not_respond() -> None:
     result = await ServiceCheck(mpb.ServiceMonitor(unit="a.service"), StubRunner("no bus\n", 1)).run()
-    assert (result.error, result.inconclusive) == ("systemctl does not answer: no bus", True)
+    assert (result.error, result.inconclusive) == (english("check.systemctl_failed", error="no bus"), True)
 
 
 @pytest.mark.parametrize(
     ("spec", "expected_error"),
     [
         (mpb.GroupMonitor(name="db"), ""),
-        (mpb.GroupMonitor(name="db", same_node=True), "group db is on n1"),
-        (mpb.GroupMonitor(name="off"), "group off is Stopped"),
+        (mpb.GroupMonitor(name="db", same_node=True), english("check.group_elsewhere", name="db", node="n1")),
+        (mpb.GroupMonitor(name="off"), english("check.group_phase", name="off", phase="Stopped")),
         (mpb.GroupMonitor(name="off", phases=["Stopped"]), ""),
-        (mpb.GroupMonitor(name="none"), "group none does not exist"),
+        (mpb.GroupMonitor(name="none"), english("check.group_missing", name="none")),
     ],
 )
 async def test_group_check_verifies_phase_and_node(spec: mpb.GroupMonitor, expected_error: str) -> None:
@@ -555,7 +632,7 @@ async def test_group_check_verifies_phase_and_node(spec: mpb.GroupMonitor, expec
 
 
 async def test_hasys_check_reports_failed_hasys_processes() -> None:
-    assert (await HasysCheck(mpb.HasysMonitor(), FakeAgentState()).run()).error == "the guard does not answer"
+    assert (await HasysCheck(mpb.HasysMonitor(), FakeAgentState()).run()).error == english("check.guard_unresponsive")
     store = mpb.HasysMonitor(processes=[mpb.HasysMonitor.Store])
     assert (await HasysCheck(store, FakeAgentState()).run()).ok
 

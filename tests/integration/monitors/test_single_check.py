@@ -11,6 +11,7 @@ import pytest
 from hasys.monitors.check_dry_run import try_monitor
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
+from tests.support.messages import english
 from tests.support.store.builders import group, vip
 from tests.support.store.controller_harness import config
 
@@ -39,4 +40,7 @@ async def test_single_check_returns_error_and_detail(tmp_path: Path) -> None:
 
 async def test_single_check_samples_rate_over_short_interval(tmp_path: Path) -> None:
     error, detail = await check_once(mpb.MonitorSpec(cpu=mpb.LoadMonitor(limit=100)), tmp_path)
-    assert (error in ("", "processor use is at or over 100 %"), detail.endswith(" %")) == (True, True)
+    assert (
+        error in ("", english("check.usage_limit", metric=english("check.cpu_usage"), limit=100)),
+        detail.endswith(" %"),
+    ) == (True, True)

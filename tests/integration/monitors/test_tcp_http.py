@@ -15,6 +15,7 @@ from hasys.monitors.name_resolution import HostResolver
 from hasys.monitors.tcp import TcpCheck
 from hasys.monitors.threads import PreviousCallHung, ThreadRunner
 from hasys.v1 import monitors_pb2 as mpb
+from tests.support.messages import english, has_message, pattern
 from tests.support.monitors.servers import free_port, web_port
 
 __all__ = ["free_port", "web_port"]
@@ -29,14 +30,17 @@ def make_resolver(host: str = "127.0.0.1", timeout: float = 5.0) -> HostResolver
 async def test_tcp_check_reports_open_and_closed_port(web_port: int, free_port: int) -> None:
     assert (await TcpCheck(mpb.TcpMonitor(port=web_port), make_resolver()).run()).ok
     closed = await TcpCheck(mpb.TcpMonitor(port=free_port), make_resolver()).run()
-    assert (closed.error, closed.detail) == (f"127.0.0.1 port {free_port} takes no connection", "Connection refused")
+    assert (closed.error, closed.detail) == (
+        english("check.connection_failed", target=f"127.0.0.1 port {free_port}"),
+        "Connection refused",
+    )
 
 
 async def test_tcp_check_matches_expected_response(web_port: int) -> None:
     request = "GET / HTTP/1.0\r\n\r\n"
     assert (await TcpCheck(mpb.TcpMonitor(port=web_port, send=request, expect="all is well"), make_resolver()).run()).ok
     other = await TcpCheck(mpb.TcpMonitor(port=web_port, send=request, expect="nothing like it"), make_resolver()).run()
-    assert other.error == f"127.0.0.1 port {web_port} does not answer as expected"
+    assert other.error == english("check.unexpected_response", target=f"127.0.0.1 port {web_port}")
 
 
 async def test_http_check_verifies_status_and_content(web_port: int, free_port: int) -> None:
@@ -49,10 +53,10 @@ async def test_http_check_verifies_status_and_content(web_port: int, free_port: 
 
     assert await check_error("/") == ""
     assert await check_error("/?a=b", contains="at /?a=b") == ""
-    assert await check_error("/busy") == " answers with status 503"
+    assert await check_error("/busy") == english("check.http_status", url="", status=503)
     assert await check_error("/busy", statuses=[503]) == ""
-    assert await check_error("/", contains="sick") == " does not contain the expected text"
-    assert await check_error("/", free_port) == " does not answer"
+    assert await check_error("/", contains="sick") == english("check.http_content", url="")
+    assert await check_error("/", free_port) == english("check.no_response", target="")
 
 
 @pytest.mark.parametrize("hangs", [False, True])
@@ -76,8 +80,12 @@ async def test_resolution_failure_is_inconclusive_and_names_the_host(
         1.0,
     )
     for result in (await tcp.run(), await tcp.run(), await http.run()):
-        assert result.error.startswith("the name db.test ")
-        assert ("not resolved within 0.05 s" if hangs else "Temporary failure") in result.error
+        assert has_message(
+            result.error, "check.resolution_timeout" if hangs else "check.resolution_failed", host="db.test"
+        )
+        assert (
+            english("check.resolution_timeout", host="db.test", seconds="0.05") if hangs else "Temporary failure"
+        ) in result.error
         assert result.inconclusive
     finished.set()
 
@@ -110,7 +118,7 @@ async def test_hung_call_is_abandoned_and_blocks_new_calls_until_it_returns() ->
     runner = ThreadRunner(anyio.CapacityLimiter(2))
     with anyio.move_on_after(0.05):
         await runner.call(lambda: release.wait(10), "x")
-    with pytest.raises(PreviousCallHung, match="x: the last look still hangs"):
+    with pytest.raises(PreviousCallHung, match=pattern("check.previous_call_hung", subject="x")):
         await runner.call(lambda: True, "x")
     release.set()
     with anyio.fail_after(5):

@@ -9,6 +9,7 @@ import pytest
 
 from hasys.monitors import udp
 from hasys.monitors.base import Check, CheckResult
+from tests.support.messages import english
 
 pytestmark = pytest.mark.anyio
 
@@ -34,7 +35,7 @@ async def test_udp_port_is_healthy_while_bound_and_refusal_counts_until_it_expir
         assert (await check.run()).ok
         assert (await udp.UdpCheck(address, port, StubCheck("it is off")).run()).error == "it is off"
     monkeypatch.setattr(udp, "REFUSAL_VALID_SECONDS", 3600)
-    assert (await check.run()).error == f"127.0.0.1 port {port} refuses datagrams"
+    assert (await check.run()).error == english("check.udp_refused", address="127.0.0.1", port=port)
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as listener:
         listener.bind((address, port))
         assert not (await check.run()).ok

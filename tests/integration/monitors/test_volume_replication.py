@@ -10,6 +10,7 @@ from hasys.monitors.volume_replication import ReplicationCheck
 from hasys.v1 import monitors_pb2 as mpb
 from tests.proofs import proves
 from tests.support.lab.fake_drbd import FakeDrbd
+from tests.support.messages import english
 from tests.support.monitors.fakes import FakeAgentState, SubprocessRunner
 
 pytestmark = pytest.mark.anyio
@@ -19,6 +20,7 @@ STATE = mpb.ReplicationMonitor(volume="data")
 DISCONNECTED = {"state": "WFConnection", "peer_disk": "DUnknown"}
 STANDALONE = {"state": "StandAlone", "peer_disk": "DUnknown"}
 AMOUNT = mpb.ReplicationMonitor(volume="data", in_sync=1, out_of_sync=1 << 20)
+UNNAMED_PEER = english("drbd_status.unnamed_peer")
 
 
 @proves("A15", "C6")
@@ -26,20 +28,39 @@ AMOUNT = mpb.ReplicationMonitor(volume="data", in_sync=1, out_of_sync=1 << 20)
     ("spec", "changes", "expected_error", "value"),
     [
         (STATE, {}, "", 100.0),
-        (STATE, DISCONNECTED, "not connected to the other node (WFConnection)", 100.0),
-        (STATE, STANDALONE, "not connected to the other node (StandAlone)", 100.0),
-        (STATE, {"disk": "Diskless"}, "the local disk is Diskless", 100.0),
-        (STATE, {"state": "SyncSource", "peer_disk": "Inconsistent", "oos": 655},
-         "the disk of the other node is Inconsistent", 99.0005),
+        (
+            STATE,
+            DISCONNECTED,
+            english("check.volume_disconnected", peer=UNNAMED_PEER, connection="WFConnection"),
+            100.0,
+        ),
+        (STATE, STANDALONE, english("check.volume_disconnected", peer=UNNAMED_PEER, connection="StandAlone"), 100.0),
+        (STATE, {"disk": "Diskless"}, english("check.volume_local_disk", disk="Diskless"), 100.0),
+        (
+            STATE,
+            {"state": "SyncSource", "peer_disk": "Inconsistent", "oos": 655},
+            english("check.volume_peer_disk", peer=UNNAMED_PEER, disk="Inconsistent"),
+            99.0005,
+        ),
         (PRECONDITION, {}, "", 100.0),
         (PRECONDITION, {"state": "SyncTarget", "disk": "Inconsistent", "oos": 3276}, "", 95.0012),
-        (PRECONDITION, {"state": "SyncTarget", "disk": "Inconsistent", "oos": 3277}, "less than 95 % in sync", 94.9997),
+        (
+            PRECONDITION,
+            {"state": "SyncTarget", "disk": "Inconsistent", "oos": 3277},
+            english("check.volume_below_in_sync", percent=95),
+            94.9997,
+        ),
         (PRECONDITION, DISCONNECTED, "", 100.0),
-        (PRECONDITION, {"disk": "Outdated", "state": "WFConnection"}, "the local disk is Outdated", 100.0),
+        (
+            PRECONDITION,
+            {"disk": "Outdated", "state": "WFConnection"},
+            english("check.volume_local_disk", disk="Outdated"),
+            100.0,
+        ),
         (AMOUNT, {"oos": 1024}, "", 98.4375),
-        (AMOUNT, {"oos": 1025}, "more than 1048576 bytes out of sync", 98.436),
+        (AMOUNT, {"oos": 1025}, english("check.volume_out_of_sync", bytes=1048576), 98.436),
     ],
-)  # fmt: skip
+)
 async def test_c6_and_a15_check_verifies_disk_connection_and_sync_level(
     tmp_path: Path, spec: mpb.ReplicationMonitor, changes: dict[str, object], expected_error: str, value: float
 ) -> None:
@@ -55,16 +76,22 @@ async def test_c6_detail_names_peer_and_sync_level_with_drbd_9(tmp_path: Path) -
     fake = FakeDrbd(tmp_path / "drbd", 9)
     fake.set(state="SyncTarget", disk="Inconsistent", peer_role="Primary", oos=32768)
     result = await ReplicationCheck(STATE, SubprocessRunner(), FakeAgentState(), "web", fake.kernel).run()
-    assert result.error == "the local disk is Inconsistent"
+    assert result.error == english("check.volume_local_disk", disk="Inconsistent")
     assert result.detail == (
-        "50.00 % in sync, 32768 KiB are not; here: Secondary, Inconsistent; n2: SyncTarget, Primary, UpToDate"
+        english(
+            "check.volume_progress",
+            percent="50.00",
+            kib=32768,
+            states=english("check.volume_local_state", drbd_role="Secondary", disk="Inconsistent")
+            + "; n2: SyncTarget, Primary, UpToDate",
+        )
     )
 
 
 async def test_check_fails_when_group_has_no_such_volume() -> None:
     spec = mpb.ReplicationMonitor(volume="gone")
     assert (await ReplicationCheck(spec, SubprocessRunner(), FakeAgentState(), "web").run()).error == (
-        "the group has no replicated volume gone"
+        english("check.volume_missing", volume="gone")
     )
 
 
@@ -72,4 +99,4 @@ async def test_unparsable_drbd_status_is_inconclusive(tmp_path: Path) -> None:
     fake = FakeDrbd(tmp_path / "drbd")
     fake.kernel.proc.write_text("version: none\n")
     result = await ReplicationCheck(STATE, SubprocessRunner(), FakeAgentState(), "web", fake.kernel).run()
-    assert (result.error, result.inconclusive) == ("/proc/drbd does not tell its version", True)
+    assert (result.error, result.inconclusive) == (english("drbd_status.no_version"), True)

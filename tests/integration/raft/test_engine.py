@@ -31,6 +31,7 @@ from hasys.v1 import raft_pb2 as pb
 from tests.proofs import proves
 from tests.support import waiting
 from tests.support.certs import make_ca
+from tests.support.messages import pattern
 from tests.support.ports import free_ports
 from tests.support.raft.engine_cluster import NAMES, Cluster, RecordingMachine, RunningMember, client_tls_context
 
@@ -195,7 +196,7 @@ async def test_leader_knows_responsive_peers_and_their_connectivity(cluster: Clu
 async def test_proposal_without_quorum_reports_that_nothing_changed(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path)
     running = cluster.start("n1")
-    with pytest.raises(Unavailable, match="nothing changed"):
+    with pytest.raises(Unavailable, match=pattern("proposal.no_leader")):
         await running.engine.propose(b"x", timeout=0.2)
     assert running.engine.leadership_proof() is None
     await cluster.stop()
@@ -203,7 +204,7 @@ async def test_proposal_without_quorum_reports_that_nothing_changed(tmp_path: Pa
 
 @proves("bounds")
 async def test_oversized_command_is_refused(cluster: Cluster) -> None:
-    with pytest.raises(Refused, match="limit"):
+    with pytest.raises(Refused, match=pattern("proposal.too_large")):
         await cluster.running["n1"].engine.propose(bytes(proposals.MAX_COMMAND_BYTES + 1), timeout=1)
 
 
@@ -214,7 +215,7 @@ async def test_proposals_queued_without_leader_are_bounded(tmp_path: Path, monke
     engine = cluster.start("n1").engine
     queued = [asyncio.ensure_future(engine.propose(b"%d" % i, timeout=10)) for i in range(3)]
     await asyncio.sleep(0)
-    with pytest.raises(Unavailable, match="3 changes already wait for a leader"):
+    with pytest.raises(Unavailable, match=pattern("proposal.queue_full", count=3)):
         await engine.propose(b"one more", timeout=10)
     await cluster.stop()
     for task in queued:
@@ -225,7 +226,7 @@ async def test_proposals_queued_without_leader_are_bounded(tmp_path: Path, monke
 async def test_second_engine_on_same_directory_is_refused(cluster: Cluster) -> None:
     config = cluster.config("n1")
     second = RaftEngine(config, PROFILES["default"], RecordingMachine(), data_dir=config.data_dir)
-    with pytest.raises(Refused, match="in use"):
+    with pytest.raises(Refused, match=pattern("raft.data_dir_in_use")):
         await second.run()
 
 
@@ -246,7 +247,7 @@ async def test_full_disk_stops_engine_before_it_acknowledges_anything(
 
     monkeypatch.setattr(os, "fdatasync", fail_with_enospc)
     config = Cluster(tmp_path).config("n1")
-    with pytest.raises(DiskFailed, match="No space left on device: this member cannot keep its log"):
+    with pytest.raises(DiskFailed, match=pattern("raft.disk_failed", output="No space left on device")):
         await RaftEngine(config, PROFILES["default"], RecordingMachine(), data_dir=config.data_dir).run()
     assert not (config.data_dir / "probe").exists()
 
@@ -269,7 +270,7 @@ async def test_missing_certificate_is_named_in_error(tmp_path: Path) -> None:
 def test_engine_refuses_to_run_on_observer(tmp_path: Path) -> None:
     config = Cluster(tmp_path).config("n1")
     observer = replace(config, members=(replace(config.members[0], role="Observer"), *config.members[1:]))
-    with pytest.raises(Refused, match="keeps no log"):
+    with pytest.raises(Refused, match=pattern("raft.observer_has_no_log")):
         RaftEngine(observer, PROFILES["default"], RecordingMachine(), data_dir=tmp_path)
 
 

@@ -17,6 +17,7 @@ from hasys.store.raft.engine import RaftEngine
 from tests.proofs import proves
 from tests.support import waiting
 from tests.support.certs import ClusterCa
+from tests.support.messages import has_message, pattern
 from tests.support.ports import free_ports
 from tests.support.raft.engine_cluster import NAMES, Cluster
 
@@ -134,7 +135,7 @@ async def test_removed_member_stops_dialing_and_reconnects_when_added_again(
     transport = removed.engine._transport
     assert transport is not None
     await cluster.wait_until(lambda: transport.rejected_by == set(NAMES))
-    assert "no member any more" in removed.engine.status().message
+    assert has_message(removed.engine.status().message, "consensus.no_longer_member")
     assert not removed.engine.status().is_member
     await cluster.wait_until(lambda: cluster.leader() is not None)  # a leader steps down if the test disk stalls
     leader = cluster.leader_engine()
@@ -166,18 +167,18 @@ async def test_member_removed_while_down_learns_it_on_first_connection(
     await cluster.remove("n4")
     cluster.start("n4")
     restarted = cluster.running["n4"].engine
-    await cluster.wait_until(lambda: "no member any more" in restarted.status().message)
+    await cluster.wait_until(lambda: has_message(restarted.status().message, "consensus.no_longer_member"))
 
 
 async def test_unsafe_membership_changes_are_refused(cluster: GrowableCluster) -> None:
     await cluster.wait_until(lambda: len(cluster.leader_engine().live_voters()) == 3)
     leader = cluster.leader() or ""
-    with pytest.raises(Unavailable, match="hands over first"):
+    with pytest.raises(Unavailable, match=pattern("consensus.leader_must_transfer")):
         await cluster.leader_engine().remove_member(leader, timeout=1)
-    with pytest.raises(Refused, match="no member"):
+    with pytest.raises(Refused, match=pattern("consensus.unknown_member", node="n9")):
         await cluster.leader_engine().remove_member("n9", timeout=1)
     follower = next(r.engine for n, r in cluster.running.items() if n != leader)
-    with pytest.raises(Unavailable, match="does not lead"):
+    with pytest.raises(Unavailable, match=pattern("raft.not_leader_with_quorum")):
         await follower.add_member(cluster.fourth, timeout=1)
 
 

@@ -28,6 +28,7 @@ from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2
 from tests.proofs import proves
+from tests.support.messages import pattern
 from tests.support.store.backups import EPOCH, TERM, config, make_backup
 
 __all__ = ["config"]
@@ -185,6 +186,6 @@ def test_planned_takeover_starts_only_if_log_has_final_entry(remote_config: Node
 
 
 def test_takeover_is_refused_without_log(config: NodeConfig) -> None:
-    with pytest.raises(Refused, match="no log yet"):
+    with pytest.raises(Refused, match=pattern("site_takeover.no_log")):
         generations.schedule_takeover(LogDirectory(config.data_dir), config)
     assert Member("x", "Observer", ()).has_store is False

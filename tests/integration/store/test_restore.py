@@ -22,6 +22,7 @@ from hasys.store.record_conversion import replica_record_of
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2
+from tests.support.messages import pattern
 from tests.support.store.backups import EPOCH, TERM, config, make_backup
 
 __all__ = ["config"]
@@ -91,7 +92,7 @@ def test_stopped_group_stays_stopped_after_restore(config: NodeConfig) -> None:
 def test_directory_with_existing_log_is_not_overwritten(config: NodeConfig) -> None:
     restore(config, make_backup(config))
     before = {f.name: f.read_bytes() for f in config.data_dir.iterdir()}
-    with pytest.raises(Refused, match="is not empty"):
+    with pytest.raises(Refused, match=pattern("backup_restore.data_dir_not_empty")):
         restore(config, make_backup(config))
     assert {f.name: f.read_bytes() for f in config.data_dir.iterdir()} == before
 
@@ -99,20 +100,20 @@ def test_directory_with_existing_log_is_not_overwritten(config: NodeConfig) -> N
 def test_restore_is_refused_while_another_member_runs(config: NodeConfig) -> None:
     with (
         socket.create_server(("127.0.0.1", config.member("n2").raft_port)),
-        pytest.raises(Refused, match="n2 still runs"),
+        pytest.raises(Refused, match=pattern("backup_restore.member_running", names="n2")),
     ):
         restore(config, make_backup(config))
     assert not config.data_dir.exists()
 
 
 def test_backup_of_another_cluster_is_refused(config: NodeConfig) -> None:
-    with pytest.raises(Refused, match="another cluster"):
+    with pytest.raises(Refused, match=pattern("backup_restore.other_cluster")):
         restore(replace(config, cluster_id="other"), make_backup(config))
 
 
 def test_restore_is_refused_on_observer(config: NodeConfig) -> None:
     observer = replace(config.me, role="Observer")
-    with pytest.raises(Refused, match="observer"):
+    with pytest.raises(Refused, match=pattern("backup_restore.observer")):
         restore(replace(config, members=(observer, config.member("n2"))), make_backup(config))
 
 
@@ -137,6 +138,7 @@ def unusable_state(defect: str) -> store_pb2.Snapshot:
 @pytest.mark.parametrize("defect", ["index", "epoch", "role", "kind", "floor"])
 def test_unusable_backup_with_valid_checksum_is_refused_and_writes_nothing(config: NodeConfig, defect: str) -> None:
     backup = Backup(make_backup(config).header, unusable_state(defect).SerializeToString())
-    with pytest.raises(Refused, match="the backup's state cannot be read"):
+    code = "backup_file.counter_out_of_range" if defect == "floor" else "backup_file.state_unreadable"
+    with pytest.raises(Refused, match=pattern(code)):
         restore(config, decode_backup(encode_backup(backup)))
     assert not config.data_dir.exists() or not list(config.data_dir.iterdir())

@@ -25,6 +25,7 @@ from hasys.store.sites import switchover
 from hasys.util.cancellation import UnexpectedExit
 from hasys.v1 import api_pb2, store_pb2
 from tests.support.certs import CertificateFiles, issue, make_ca
+from tests.support.messages import pattern
 from tests.support.ports import free_ports
 
 pytestmark = pytest.mark.anyio
@@ -114,7 +115,7 @@ async def test_outdated_store_exits_before_applying_entries_of_higher_level(
     with anyio.fail_after(20), pytest.raises(ExceptionGroup) as error:
         await main.serve(config, asyncio.Event())
     assert error.group_contains(
-        Refused, match=f"understands level {supported_level.LEVEL}, the cluster needs {supported_level.LEVEL + 1}"
+        Refused, match=pattern("api.level_unsupported", level=supported_level.LEVEL, required=supported_level.LEVEL + 1)
     )
 
 
@@ -157,7 +158,7 @@ async def test_process_exits_when_a_component_ends(
     with pytest.raises(ExceptionGroup) as error:
         async with asyncio.timeout(20):
             await main.serve(config, asyncio.Event())
-    assert error.group_contains(UnexpectedExit, match="controllers ended")
+    assert error.group_contains(UnexpectedExit, match="controllers exited")
 
 
 def test_log_record_is_formatted_as_one_line() -> None:

@@ -26,6 +26,7 @@ from hasys.manager.v1 import manager_pb2 as pb
 from tests.proofs import proves
 from tests.support.manager.notifications.event_builders import event, failover, incident
 from tests.support.manager.notifications.harness import NOON, NotificationHarness
+from tests.support.messages import english
 
 pytestmark = [
     pytest.mark.anyio,
@@ -149,7 +150,9 @@ async def test_mail_server_reply_is_reported_verbatim(server_context: ssl.SSLCon
 
         assert await send_error(password=pb.Secret(value="wrong")) == "535 5.7.8 Authentication credentials invalid"
         assert await send_error(recipients=["nobody@example.com"]) == "nobody@example.com: 550 no such mailbox"
-        assert await send_error(authority="") == "certificate refused: self-signed certificate"
+        assert await send_error(authority="") == english(
+            "delivery.certificate_rejected", output="self-signed certificate"
+        )
         assert "refused" in await send_error(port=_closed_port())
         mailbox.data_reply = "452 mailbox\tfull"
         assert await send_error() == "452 mailbox full"
@@ -322,7 +325,10 @@ async def test_syslog_receives_one_line_per_event() -> None:
         )
         lines = [received.get_nowait().decode() for _ in range(3)]
     assert lines[0].startswith("<28>1 2025-12-29T12:00:00.000Z ")
-    assert lines[0].endswith(" FailoverStarted - \ufefffactory/web: web fails over from n1 to n2: n1 is lost")
+    assert lines[0].endswith(
+        " FailoverStarted - \ufefffactory/web: "
+        + english("event.FailoverStarted", group="web", previous="n1", node="n2", cause="n1 is lost")
+    )
     assert lines[2].startswith("<29>1 2025-12-29T12:00:01.400Z ")
 
 

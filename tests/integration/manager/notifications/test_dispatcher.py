@@ -16,6 +16,7 @@ from hasys.v1 import api_pb2 as api
 from tests.proofs import proves
 from tests.support.manager.notifications.event_builders import event, failover
 from tests.support.manager.notifications.harness import NOON, NotificationHarness, mail_contact
+from tests.support.messages import english, has_message, starts_with_message
 
 pytestmark = [pytest.mark.anyio, proves("F7")]
 HOUR = 3600.0
@@ -39,7 +40,7 @@ async def world(database: Database, tmp_path: Path) -> NotificationHarness:
 async def test_failover_sends_one_message(world: NotificationHarness) -> None:
     await world.publish(*failover(world.now))
     await world.advance(60)
-    assert world.take_subjects() == ["[Warning] web runs on n2 after a failover - factory"]
+    assert world.take_subjects() == ["[Warning] web is running on n2 after a failover - factory"]
 
 
 async def test_loss_of_node_with_many_groups_sends_one_message(world: NotificationHarness) -> None:
@@ -74,7 +75,7 @@ async def test_message_is_sent_once_when_manager_is_killed_at_any_point(world: N
     await world.start()
     await world.publish(*events)
     await world.advance(600)
-    assert world.take_subjects() == ["[Warning] web runs on n2 after a failover - factory"]
+    assert world.take_subjects() == ["[Warning] web is running on n2 after a failover - factory"]
 
 
 async def test_message_is_resent_with_same_id_when_delivery_was_not_recorded(world: NotificationHarness) -> None:
@@ -146,7 +147,7 @@ async def test_events_during_manager_downtime_are_one_message_marked_late(world:
     (_, message), *others = world.sent
     assert others == []
     assert message.subject == "[Critical] mes failed: full, and 2 more - factory"
-    assert message.text.startswith("This is not new")
+    assert starts_with_message(message.text, "notification.delayed")
 
 
 async def test_event_is_not_marked_late_when_cluster_clock_is_skewed(world: NotificationHarness) -> None:
@@ -223,6 +224,11 @@ async def test_only_unresolved_problems_are_sent_when_silence_ends(world: Notifi
     }
 
 
+def _take_daily_reports(world: NotificationHarness) -> list[str]:
+    codes = ("notification.daily_healthy", "notification.daily_unhealthy")
+    return [subject for subject in world.take_subjects() if any(has_message(subject, code) for code in codes)]
+
+
 async def test_daily_report_is_sent_each_day_and_counts_unhealthy_groups(world: NotificationHarness) -> None:
     world.clusters[0].set_groups(
         api.GroupView(name="web", phase="Running"),
@@ -230,9 +236,7 @@ async def test_daily_report_is_sent_each_day_and_counts_unhealthy_groups(world: 
     )
     world.store.put_contact(mail_contact(daily="13:00", time_zone="UTC"))
     await world.advance(49 * HOUR, 600)
-    assert [subject for subject in world.take_subjects() if "watches" in subject] == [
-        "hasys watches: 2 groups, 1 not well"
-    ] * 3
+    assert _take_daily_reports(world) == [english("notification.daily_unhealthy", count=1, total=2)] * 3
 
 
 async def test_daily_report_is_not_repeated_when_clock_jumps(world: NotificationHarness) -> None:
@@ -241,7 +245,7 @@ async def test_daily_report_is_not_repeated_when_clock_jumps(world: Notification
     for jump in (48 * HOUR, -48 * HOUR):
         world.now += jump
         await world.advance(600, 60)
-    assert len([subject for subject in world.take_subjects() if "watches" in subject]) == 1
+    assert len(_take_daily_reports(world)) == 1
 
 
 async def test_heartbeat_is_sent_each_minute_and_failure_is_reported(world: NotificationHarness) -> None:
@@ -286,7 +290,7 @@ async def test_pending_delivery_shows_why_it_is_waiting(world: NotificationHarne
     } == {
         ("kim", "web failed", "250 OK"),
         ("kim", "db failed", "silenced"),
-        ("lee", "web failed", "waits for the hours of its rule"),
+        ("lee", "web failed", english("delivery.outside_rule_hours")),
         ("lee", "db failed", "silenced"),
     }
 
@@ -301,7 +305,7 @@ async def test_resolution_of_notified_problem_is_sent_after_silence_ends(world: 
     await world.advance(HOUR - 60, 10)
     assert world.take_subjects() == ["[Critical] web failed - factory"]
     await world.advance(120, 10)
-    assert world.take_subjects() == ["[OK] web runs on n1 - factory"]
+    assert world.take_subjects() == ["[OK] web is running on n1 - factory"]
 
 
 async def test_syslog_contact_receives_all_events_during_silence(world: NotificationHarness) -> None:

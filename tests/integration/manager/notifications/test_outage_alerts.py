@@ -11,6 +11,7 @@ from hasys.manager.v1 import manager_pb2 as pb
 from tests.support.manager.notifications.event_builders import event, failover
 from tests.support.manager.notifications.harness import NotificationHarness, mail_contact
 from tests.support.manager.statuses import with_majority, without_majority
+from tests.support.messages import has_message
 
 pytestmark = pytest.mark.anyio
 LOST = "[Critical] cluster factory has no majority: groups down: web; members lost: n1, w, and 1 more - factory"
@@ -88,7 +89,7 @@ async def test_critical_rule_for_one_group_gets_its_outage_and_forced_failover(h
     await harness.advance(10)
     assert harness.take_subjects() == [
         "[Critical] web is down: the cluster has no majority - factory",
-        "[Critical] web runs on n2 without a majority after a forced failover - factory",
+        "[Critical] web is running on n2 without a majority after a forced failover - factory",
     ]
 
 
@@ -117,7 +118,10 @@ async def test_group_that_stays_down_is_reported_without_critical_event(harness:
     assert harness.take_subjects() == []
     await harness.advance(10)
     await _recover(harness)
-    assert harness.take_subjects() == ["[Critical] web is down: FailingOver - factory", "[OK] web runs on n1 - factory"]
+    assert harness.take_subjects() == [
+        "[Critical] web is down: FailingOver - factory",
+        "[OK] web is running on n1 - factory",
+    ]
 
 
 async def test_event_just_before_outage_is_not_sent_as_current_state(harness: NotificationHarness) -> None:
@@ -126,7 +130,7 @@ async def test_event_just_before_outage_is_not_sent_as_current_state(harness: No
     await harness.advance(400)
     (message,) = [message for _, message in harness.sent]
     assert message.subject == LOST
-    assert "alone" not in message.text
+    assert not has_message(message.text, "event.RedundancyLost")
 
 
 async def test_message_delayed_by_rule_hours_reports_current_state(harness: NotificationHarness) -> None:
@@ -136,7 +140,9 @@ async def test_message_delayed_by_rule_hours_reports_current_state(harness: Noti
     await harness.advance(60)
     harness.clusters[0].status = with_majority(epoch=3, node="n1")  # a switchover; its events match no rule
     await harness.advance(600, 2)
-    assert harness.take_subjects() == ["[Warning] web runs on n1 (earlier: web runs on n2 after a failover) - factory"]
+    assert harness.take_subjects() == [
+        "[Warning] web is running on n1 (earlier: web is running on n2 after a failover) - factory"
+    ]
 
 
 async def test_outage_is_reported_as_past_when_it_ends_before_delivery(harness: NotificationHarness) -> None:

@@ -19,6 +19,7 @@ from hasys.model.errors import NotFound, Refused
 from hasys.v1 import api_pb2 as api
 from tests.support.manager.notifications.event_builders import event, failover
 from tests.support.manager.notifications.harness import NotificationHarness, mail_contact
+from tests.support.messages import pattern
 
 pytestmark = [pytest.mark.anyio, pytest.mark.filterwarnings("ignore:'imghdr'")]  # raised by a dependency of Apprise
 ADMINISTRATOR = Requester("192.0.2.1", user=User("root", administrator=True))
@@ -106,7 +107,7 @@ async def test_stored_password_is_not_reused_when_mail_server_changes(
     (contact,) = (await service.put_contact(_new_contact(), ADMINISTRATOR)).contacts
     for name, value in change.items():
         setattr(contact.mail, name, value)
-    with pytest.raises(Refused, match="password: give it again"):
+    with pytest.raises(Refused, match=pattern("contact.secret_for_other_server", field="password")):
         await service.test(contact, ADMINISTRATOR)
     contact.mail.password.value = "another"
     if contact.mail.security != "none":
@@ -119,7 +120,7 @@ async def test_webhook_key_is_required_again_when_url_changes(service: Notificat
     (contact,) = settings.contacts
     assert (contact.webhook.host, contact.webhook.url.value) == ("https://a.example", "")
     contact.webhook.url.value = "https://b.example/x"
-    with pytest.raises(Refused, match="key: give it again"):
+    with pytest.raises(Refused, match=pattern("contact.secret_for_other_server", field="key")):
         await service.put_contact(contact, ADMINISTRATOR)
 
 
@@ -156,33 +157,73 @@ def _invalid_contact(change: Callable[[pb.Contact], object]) -> pb.Contact:
 @pytest.mark.parametrize(
     ("contact", "expected_error"),
     [
-        (_invalid_contact(lambda c: setattr(c, "name", "two\nlines")), "name: "),
-        (_invalid_contact(lambda c: setattr(c, "language", "de")), "ko or en"),
-        (_invalid_contact(lambda c: setattr(c, "daily", "at noon")), "like 08:00"),
-        (_invalid_contact(lambda c: setattr(c, "page", "manager:7443")), "like https://HOST/PATH"),
-        (_invalid_contact(lambda c: setattr(c, "authority", "none")), "PEM"),
-        (_invalid_contact(lambda c: c.ClearField("mail")), "say how"),
-        (_new_contact(security="none"), "give starttls or tls"),
-        (_new_contact(server="mail.example/x"), "server: "),
-        (_new_contact(port=70000), "port: "),
-        (_new_contact(sender="hasys"), "sender: 'hasys' is no address"),
-        (_invalid_contact(lambda c: c.mail.recipients.append("a@b.example\r\nBcc: c@d.example")), "is no address"),
-        (_invalid_contact(lambda c: c.mail.recipients.append("a@b.example, c@d.example")), "is no address"),
-        (_invalid_contact(lambda c: c.mail.ClearField("recipients")), "recipients: "),
-        (pb.Contact(name="x", language="ko", syslog=pb.Syslog(server="x", protocol="http")), "protocol: "),
-        (pb.Contact(name="x", language="ko", webhook=pb.Webhook(url=pb.Secret(value="file:///etc/passwd"))), "url: "),
-        (pb.Contact(name="x", language="ko", service=pb.Service(url=pb.Secret(value="no-such://x"))), "Apprise"),
+        (_invalid_contact(lambda c: setattr(c, "name", "two\nlines")), pattern("contact.name_invalid")),
+        (_invalid_contact(lambda c: setattr(c, "language", "de")), pattern("contact.language_invalid")),
+        (
+            _invalid_contact(lambda c: setattr(c, "daily", "at noon")),
+            pattern("notification_rule.time_invalid", text="'at noon'"),
+        ),
+        (_invalid_contact(lambda c: setattr(c, "page", "manager:7443")), pattern("contact.url_invalid")),
+        (_invalid_contact(lambda c: setattr(c, "authority", "none")), pattern("contact.authority_invalid")),
+        (_invalid_contact(lambda c: c.ClearField("mail")), pattern("contact.channel_missing")),
+        (_new_contact(security="none"), pattern("contact.password_without_tls")),
+        (_new_contact(server="mail.example/x"), pattern("contact.server_invalid")),
+        (_new_contact(port=70000), pattern("contact.port_invalid")),
+        (_new_contact(sender="hasys"), pattern("contact.address_invalid", field="sender", text="'hasys'")),
+        (
+            _invalid_contact(lambda c: c.mail.recipients.append("a@b.example\r\nBcc: c@d.example")),
+            pattern("contact.address_invalid", field="recipients"),
+        ),
+        (
+            _invalid_contact(lambda c: c.mail.recipients.append("a@b.example, c@d.example")),
+            pattern("contact.address_invalid", field="recipients"),
+        ),
+        (_invalid_contact(lambda c: c.mail.ClearField("recipients")), pattern("contact.recipient_count")),
+        (
+            pb.Contact(name="x", language="ko", syslog=pb.Syslog(server="x", protocol="http")),
+            pattern("contact.protocol_invalid"),
+        ),
+        (
+            pb.Contact(name="x", language="ko", webhook=pb.Webhook(url=pb.Secret(value="file:///etc/passwd"))),
+            pattern("contact.url_invalid"),
+        ),
+        (
+            pb.Contact(name="x", language="ko", service=pb.Service(url=pb.Secret(value="no-such://x"))),
+            pattern("contact.service_unknown"),
+        ),
         (
             pb.Contact(
                 name="x",
                 language="ko",
                 service=pb.Service(url=pb.Secret(value=f"discord://1234567890/{'a' * 64}?template=/etc/hostname")),
             ),
-            "names a file",
+            pattern("contact.url_names_file"),
         ),
-        (pb.Contact(name="x", language="ko", heartbeat=pb.Heartbeat(url=pb.Secret(known=True))), "none is stored"),
+        (
+            pb.Contact(name="x", language="ko", heartbeat=pb.Heartbeat(url=pb.Secret(known=True))),
+            pattern("contact.secret_missing"),
+        ),
     ],
-    ids=lambda value: value if isinstance(value, str) else "",
+    ids=[
+        "name",
+        "language",
+        "daily",
+        "page",
+        "authority",
+        "no channel",
+        "password without TLS",
+        "server",
+        "port",
+        "sender",
+        "header in recipient",
+        "list in recipient",
+        "no recipients",
+        "protocol",
+        "file URL",
+        "unknown service",
+        "file in service URL",
+        "missing secret",
+    ],
 )
 def test_invalid_contact_is_refused_with_reason(contact: pb.Contact, expected_error: str) -> None:
     def validate() -> None:
@@ -232,7 +273,7 @@ async def test_operator_can_silence_only_own_group(service: Notifications, harne
 async def test_silence_is_refused_when_end_is_past_or_too_far_ahead(
     service: Notifications, harness: NotificationHarness, seconds: float
 ) -> None:
-    with pytest.raises(Refused, match="until"):
+    with pytest.raises(Refused, match=pattern("silence.end_invalid")):
         await service.silence(_silence(harness, "c1", "", seconds), ADMINISTRATOR)
 
 

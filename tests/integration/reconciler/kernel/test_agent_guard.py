@@ -15,6 +15,7 @@ from hasys.guard.client import connect
 from tests.support.lab.agent_harness import NODE, AgentNode, guarded_node
 from tests.support.lab.agent_objects import make_app, make_group, make_vip
 from tests.support.lab.network import ip, private_network
+from tests.support.messages import has_message
 
 pytestmark = [
     pytest.mark.lab,
@@ -113,7 +114,10 @@ async def test_fenced_group_runs_again_at_next_epoch(tmp_path: Path) -> None:
             await node.agent.wait()
         grantor.silent = False
         node.start_agent()
-        await node.until(lambda: "gave up epoch 1" in node.status("VirtualIP", "ip").message, "word of the fence")
+        await node.until(
+            lambda: has_message(node.status("VirtualIP", "ip").message, "agent.epoch_fenced", epoch=1),
+            "word of the fence",
+        )
         node.put(make_group(epoch=2, previous_node=NODE, previous_epoch=1, revoked=True))
         await node.until(lambda: node.status("Application", "app").epoch == 2, "epoch 2")
         await node.until_state("Application", "app", "Running")

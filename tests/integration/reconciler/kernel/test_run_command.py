@@ -18,6 +18,7 @@ from hasys.resources.application.cgroup import Cgroup, node_cgroup_path
 from hasys.resources.application.output_files import OutputFiles
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
+from tests.support.messages import english, has_message
 
 pytestmark = [
     pytest.mark.lab,
@@ -49,7 +50,7 @@ class ExecutorHarness:
     async def restart(self, role: str) -> str:
         if role == "store":
             raise Refused("no store runs here")
-        return "pid 1 ended, pid 2 took over"
+        return english("agent.process_replaced", old_pid=1, new_pid=2)
 
     async def compare(self, group: str) -> tuple[bool, str]:
         return group == "same", f"looked at {group}"
@@ -97,7 +98,7 @@ def run_operation(*command: str, node: str = "n1", state: str = "Running", name:
 async def test_exit_status_and_output_tail_are_reported_until_store_accepts_them(harness: ExecutorHarness) -> None:
     harness.failures_left = 1
     (result,) = await harness.run(run_operation("sh", "-c", "yes | head -c 9000; echo end; exit 3"))
-    assert (result.outcome, result.exited, result.exit_code) == ("exit status 3", True, 3)
+    assert (result.outcome, result.exited, result.exit_code) == (english("application.exit_status", status=3), True, 3)
     assert result.output.endswith("y\nend\n")
     assert len(result.output) <= 4096
     assert not list(harness.outputs.directory.glob("*/*"))
@@ -122,7 +123,7 @@ async def test_directory_replicas_are_compared_by_agent_itself(harness: Executor
 
 async def test_command_and_its_children_are_killed_on_timeout(harness: ExecutorHarness) -> None:
     (result,) = await harness.run(run_operation("sh", "-c", "sleep 600 & sleep 600"))
-    assert (result.outcome, result.exited) == ("did not end within 0.4 s", False)
+    assert (result.outcome, result.exited) == (english("application.script_timeout", seconds="0.4"), False)
     assert not harness.cgroup.is_populated()
 
 
@@ -137,7 +138,7 @@ async def test_only_started_commands_for_this_node_run_and_each_runs_once(
         run_operation(*append_command),
     )
     (repeated,) = await harness.run(run_operation(*append_command))  # The agent restarted before the result was stored.
-    assert "how it ended is not known" in repeated.outcome
+    assert has_message(repeated.outcome, "agent.operation_result_unknown")
     assert (tmp_path / "ran").read_text() == "x\n"
 
 
@@ -150,7 +151,7 @@ async def test_record_of_finished_command_is_deleted(harness: ExecutorHarness) -
 
 async def test_missing_command_is_reported(harness: ExecutorHarness) -> None:
     (result,) = await harness.run(run_operation("/no/such"))
-    assert (result.outcome, result.exited) == ("command /no/such does not exist on this node", False)
+    assert (result.outcome, result.exited) == (english("application.command_missing", name="/no/such"), False)
 
 
 def restart_operation(role: str) -> pb.Operation:
@@ -162,13 +163,21 @@ def restart_operation(role: str) -> pb.Operation:
 
 async def test_process_restart_is_reported_and_agent_restart_by_next_agent(harness: ExecutorHarness) -> None:
     (guard,) = await harness.run(restart_operation("guard"))
-    assert (guard.outcome, guard.exited, guard.exit_code) == ("pid 1 ended, pid 2 took over", True, 0)
+    assert (guard.outcome, guard.exited, guard.exit_code) == (
+        english("agent.process_replaced", old_pid=1, new_pid=2),
+        True,
+        0,
+    )
     (store,) = await harness.run(restart_operation("store"))
     assert (store.outcome, store.exited) == ("no store runs here", False)
     harness.records.write(RECORD_GROUP, "restart-agent", {"command": [], "pid": 1})  # Written by the previous agent.
     (agent,) = await harness.run(restart_operation("agent"))
-    assert (agent.outcome, agent.exited, agent.exit_code) == ("pid 1 ended, pid 2 took over", True, 0)
+    assert (agent.outcome, agent.exited, agent.exit_code) == (
+        english("agent.process_replaced", old_pid=1, new_pid=2),
+        True,
+        0,
+    )
     harness.records.delete(RECORD_GROUP, "restart-guard")
     harness.records.write(RECORD_GROUP, "restart-guard", {"command": [], "pid": 1})  # The guard's PID is unchanged.
     (guard,) = await harness.run(restart_operation("guard"))
-    assert (guard.outcome, guard.exited) == ("the agent ended while it ran: how it ended is not known", False)
+    assert (guard.outcome, guard.exited) == (english("agent.operation_result_unknown"), False)
