@@ -212,9 +212,9 @@ def explain_planned_stop(instance: Group, view: ClusterView) -> str:
     if farm.candidate(info.name) is None:
         return msg("placement.node_removed_from_group", "{node} is no longer a node of the group", node=info.name)
     if info.record.shutdown_boot_id:
-        return msg("placement.node_shutting_down", "{node} is shutting down", node=info.name)
+        return msg("placement.instance_node_shutting_down", "the node is shutting down")
     if info.record.drained and _has_other_serving(instance, farm, view):
-        return msg("placement.node_drained", "{node} is drained", node=info.name)
+        return msg("placement.instance_node_drained", "the node is drained")
     operation = find_stop_operation(instance, view)
     return operation.cause if operation is not None else ""
 
