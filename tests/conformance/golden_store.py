@@ -33,6 +33,8 @@ STORE_DIR = DATA_DIR / "store"
 """The data directory of a member, with its journal, snapshot and markers."""
 DECODED_FILE = DATA_DIR / "meaning.json"
 """The decoded content of the store's files, keyed by field name."""
+WITHOUT_CODES_DIR = DATA_DIR / "without-codes"
+"""The ``store`` and ``meaning.json`` of the last version without message codes. These files are never regenerated."""
 PROTO_MODULES = (rules_pb2, monitors_pb2, objects_pb2, store_pb2, raft_pb2, api_pb2)
 
 

@@ -24,9 +24,11 @@ from hasys.store.raft.journal import open_journal
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import store_pb2
 from tests.conformance.golden_store import (
+    DATA_DIR,
     DECODED_FILE,
     SCHEMA_FILE,
     STORE_DIR,
+    WITHOUT_CODES_DIR,
     MessageFiller,
     current_schema,
     filled_snapshot,
@@ -38,18 +40,24 @@ from tests.conformance.schema_changes import enums_by_name, incompatibilities, m
 
 
 # ---------------------------------------------------------------- golden files
+@pytest.fixture(params=[DATA_DIR, WITHOUT_CODES_DIR], ids=["latest", "without codes"])
+def recording(request: pytest.FixtureRequest) -> Path:
+    """Return the directory with the golden files of one version."""
+    return Path(request.param)
+
+
 @pytest.fixture
-def store(tmp_path: Path) -> Path:
+def store(recording: Path, tmp_path: Path) -> Path:
     """Return a copy of the golden data directory."""
-    return Path(shutil.copytree(STORE_DIR, tmp_path / "store"))
+    return Path(shutil.copytree(recording / STORE_DIR.name, tmp_path / "store"))
 
 
 def test_schema_keeps_every_field_and_enum_value_ever_stored() -> None:
     assert incompatibilities(FileDescriptorSet.FromString(SCHEMA_FILE.read_bytes()), current_schema()) == []
 
 
-def test_golden_data_directory_decodes_unchanged(store: Path) -> None:
-    assert read_store(store) == json.loads(DECODED_FILE.read_text())
+def test_golden_data_directory_decodes_unchanged(recording: Path, store: Path) -> None:
+    assert read_store(store) == json.loads((recording / DECODED_FILE.name).read_text())
 
 
 def test_state_machine_serves_every_recorded_object(store: Path) -> None:
