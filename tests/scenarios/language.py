@@ -47,9 +47,9 @@ from tests.scenarios.world import World
 SEPARATOR = "----"
 _NETWORK_MESSAGES = {
     "link": "eth0 has no carrier",
-    "silent": "nobody answers on eth0",
-    "gateway": "the gateway does not answer on eth0",
-    "unsteady": "eth0 came back a moment ago",
+    "silent": "no response on eth0",
+    "gateway": "the gateway does not respond on eth0",
+    "unsteady": "eth0 has just recovered",
 }
 OPERATIONS = {t.value.lower(): t for t in OperationType} | {"fence-confirm": OperationType.FENCE_CONFIRM}
 
@@ -332,7 +332,7 @@ class Interpreter:
             world.log(f"would be {record.state.value}" + (f": {record.message}" if record.message else ""))
         for name, prediction in predictions.items():
             location = (
-                f"on {prediction.node}" + (", after an orderly stop" if prediction.is_graceful else "")
+                f"on {prediction.node}" + (", after a graceful stop" if prediction.is_graceful else "")
                 if prediction.node
                 else "nowhere"
             )

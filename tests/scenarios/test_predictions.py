@@ -18,8 +18,9 @@ pytestmark = proves("J2")
 SEEDS = seed_range(2)
 NODES = ("n1", "n2", "n3")
 SETUP_COMMANDS = (
-    "power-off {n}", "do drain on {n}", "do pause web", "do pause db", "gate web on {n} closed: gate replica: 3",
-    "gate db on {n} closed: gate replica: 3", "network {n} gateway", "network {n} link", "kill-agent {n}",
+    "power-off {n}", "do drain on {n}", "do pause web", "do pause db",
+    "gate web on {n} closed: precondition replica: 3", "gate db on {n} closed: precondition replica: 3",
+    "network {n} gateway", "network {n} link", "kill-agent {n}",
     "do switchover web", "do switchover db to {n}", "disarm {n}", "do stop web",
 )  # fmt: skip
 """A random subset of these commands runs before the prediction."""

@@ -25,7 +25,7 @@ FAULTS = (
     "do drain on {n} because shutdown", "do undrain on {n}", "do pause web", "do resume web", "do retry web",
     "do stop web", "do start web", "do stop shop",
     "do resolve web on {n} as active", "do resolve web on {n} as standby", "lose quorum", "regain quorum",
-    "fill disk of {n}", "free disk of {n}", "gate shop on {n} closed: gate replica: 3", "gate shop on {n} open",
+    "fill disk of {n}", "free disk of {n}", "gate shop on {n} closed: precondition replica: 3", "gate shop on {n} open",
     "freeze {n}",
 )  # fmt: skip
 

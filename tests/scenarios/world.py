@@ -205,7 +205,11 @@ class World:
         if not holder.schedule.is_due(self.now):
             return
         message = (
-            "disk: No space left on device" if machine.disk_full else "" if machine.armed else "its gate is missing"
+            "disk: No space left on device"
+            if machine.disk_full
+            else ""
+            if machine.armed
+            else "its address filter is missing"
         )
         networks = tuple(machine.networks.values())
         health = GuardHealth(
@@ -327,7 +331,7 @@ class World:
             if resource in machine.stuck:
                 if states[resource][0] is not ResourceState.STOPPING:
                     states[resource] = (ResourceState.STOPPING, self.now)
-                    self._report(machine, group, resource, ResourceState.STOPPING, "does not react", epoch)
+                    self._report(machine, group, resource, ResourceState.STOPPING, "does not respond", epoch)
                 return
             del states[resource]
             self._report(machine, group, resource, ResourceState.STOPPED, "", epoch)
