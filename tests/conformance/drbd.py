@@ -19,6 +19,7 @@ import anyio
 from hasys.linux import drbd
 from hasys.model.drbd_status import Volume
 from hasys.resources.volume.drbd import DrbdAdmin
+from tests.support.messages import has_message, starts_with_message
 
 STATE_TIMEOUT_SECONDS = 20.0
 """The time that a connection may take to change its state in a VM without KVM."""
@@ -56,7 +57,7 @@ def check_volume_without_peer_is_connecting_and_startable(harness: DrbdHarness) 
     assert volume.size > 0
     assert [peer.is_connected for peer in volume.peers] == [False]
     assert volume.start_blocker() == ""
-    assert volume.replication_problems().startswith("not connected")
+    assert starts_with_message(volume.replication_problems(), "drbd_status.peer_disconnected")
 
 
 def check_open_device_cannot_be_demoted(harness: DrbdHarness) -> None:
@@ -94,7 +95,7 @@ def check_down_resource_has_no_status(harness: DrbdHarness) -> None:
     try:
         harness.volume()
     except drbd.VolumeDown as e:
-        assert f"drbdadm up {harness.resource}" in str(e)  # noqa: PT017  # This also runs without pytest.
+        assert has_message(str(e), "drbd_device.down", resource=harness.resource)  # noqa: PT017  # This also runs without pytest.
     else:
         raise AssertionError("it is down and was seen")
     assert harness.adm("up", harness.resource)[0] == 0

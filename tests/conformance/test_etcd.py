@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+import re
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import replace
@@ -43,6 +44,7 @@ from tests.sim.grants.world import World
 from tests.support import waiting
 from tests.support.certs import issue, make_ca
 from tests.support.etcd_server import EtcdServer
+from tests.support.messages import has_message, pattern
 
 pytestmark = pytest.mark.anyio
 
@@ -121,7 +123,7 @@ async def test_concurrent_commands_share_one_entry_with_separate_indexes_and_res
 
 @pytest.mark.parametrize("value", [b"", b"\0\0", pack_commands([b"one", b"two"])[:-1], pack_commands([b"one"]) + b"\0"])
 def test_malformed_entry_is_rejected(value: bytes) -> None:
-    with pytest.raises(LogCorrupt, match="no row of commands"):
+    with pytest.raises(LogCorrupt, match=pattern("etcd_log.invalid_entry")):
         unpack_commands(value)
 
 
@@ -156,12 +158,12 @@ async def test_full_etcd_rejects_writes_but_leader_keeps_leadership(harness: Etc
     before = member.engine.leadership_proof()
     assert before is not None
     await harness.server.set_quota_alarm(on=True)
-    with pytest.raises(QuotaExceeded, match="space"):
+    with pytest.raises(QuotaExceeded, match=pattern("etcd_client.full", output=re.compile(".*space"))):
         await put_group(member.engine, "no")
     end = asyncio.get_running_loop().time() + 2 * waiting.RELAXED_TIMING.ttl
     await wait_until(harness, lambda: proof_time(member) > end)
     assert all(s.engine.status().leader == member.name for s in harness.members.values())
-    assert "full" in member.engine.status().message
+    assert has_message(member.engine.status().message, "etcd_engine.full")
     await harness.server.set_quota_alarm(on=False)
     await put_group(member.engine, "yes")
     after = member.engine.leadership_proof()
@@ -260,7 +262,7 @@ async def test_member_with_local_log_does_not_start_new_cluster_in_empty_etcd(tm
         data = tmp_path / "data"
         data.mkdir()
         (data / JOURNAL_FILE).write_bytes(b"x")
-        with pytest.raises(Refused, match="has nothing of this cluster"):
+        with pytest.raises(Refused, match=pattern("etcd_engine.state_not_migrated")):
             await retire_local_log(data, etcd, KeyLayout("/hasys/test/"))
         assert (data / JOURNAL_FILE).exists()
 
@@ -269,7 +271,7 @@ async def test_doctor_queries_every_server(tmp_path: Path) -> None:
     async with running_etcd(tmp_path) as (server, _):
         config = server.config_for("n1")
         healthy = await asyncio.to_thread(check_etcd_latency, config)
-        assert (healthy.state != BAD, "answer" in healthy.detail) == (True, True)
+        assert (healthy.state != BAD, has_message(healthy.detail, "doctor.etcd_responds")) == (True, True)
         unhealthy = await asyncio.to_thread(
             check_etcd_latency, replace(config, servers=(*config.servers, "127.0.0.1:1"))
         )
@@ -307,7 +309,9 @@ async def test_missing_compaction_and_expiring_certificate_are_reported(
         await server.compact()
         await waiting.until(lambda: not monitor.message, lambda: monitor.message)
         issue(make_ca("etcd"), certificate.parent, "n1", valid_days=7)
-        await waiting.until(lambda: "the certificate for etcd ends on" in monitor.message, lambda: monitor.message)
+        await waiting.until(
+            lambda: has_message(monitor.message, "etcd_engine.certificate_expiring"), lambda: monitor.message
+        )
         task.cancel()
 
 

@@ -17,6 +17,7 @@ from hasys.model.in_sync_set import Drop, apply_change, initial_set
 from tests.proofs import proves
 from tests.sim.directories.mutations import MUTATIONS
 from tests.sim.directories.scripted import ScriptedWorld
+from tests.support.messages import has_message, pattern
 
 
 @proves("D5")
@@ -365,12 +366,12 @@ def test_primary_stops_when_its_own_disk_stalls(listed: bool) -> None:
     world.run(10)
     assert not primary.stop_reason
     world.run(8)
-    assert "has not answered" in primary.stop_reason
+    assert has_message(primary.stop_reason, "directory_replica.disk_timeout")
 
 
 def test_primary_cannot_drop_itself() -> None:
     world = ScriptedWorld()
-    with pytest.raises(Refused, match="n1 writes"):
+    with pytest.raises(Refused, match=pattern("in_sync_set.cannot_drop_primary", node="n1")):
         apply_change(world.store.copy_set, Drop(("n1",)), "n1", world.store.epoch, world.store.copy_set.generation)
 
 
@@ -389,7 +390,7 @@ def test_26_silent_corruption_is_detected_reported_and_repaired() -> None:
     assert primary is not None
     primary.verify()
     world.run(2)
-    assert any("differs in 2 places" in line for line in world.log)
+    assert any(has_message(line, "directory_replica.mismatches", count=2, en_s="s") for line in world.log)
     world.wait_until_in_sync()
     assert world.compare_replicas()
     world.nodes["n1"].primary.verify()  # type: ignore[union-attr]

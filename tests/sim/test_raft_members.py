@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import re
 from types import SimpleNamespace
 from typing import cast
 
@@ -21,6 +22,7 @@ from tests.proofs import proves
 from tests.sim.raft_membership import MembershipWorld, commit_write, core_of, start_cluster
 from tests.sim.raft_world import World
 from tests.sim.seeds import seed_range
+from tests.support.messages import english, pattern
 
 pytestmark = proves("S2")
 
@@ -140,7 +142,7 @@ def test_removal_that_would_lose_quorum_is_refused_with_the_reason() -> None:
     world.crash(followers(world)[0], power=True)
     world.run(0.5)
     for alive in (n for n in world.initial_members if world.machines[n].core is not None):  # This includes the leader.
-        with pytest.raises(Refused, match="a majority of 2 is needed"):
+        with pytest.raises(Refused, match=pattern("raft.would_lose_quorum", count=2)):
             world.remove(alive)
 
 
@@ -149,23 +151,28 @@ def test_leader_is_not_removed_when_its_followers_just_disconnected() -> None:
     core = core_of(world, str(world.leader()))
     for progress in core.tracker.progress.values():
         progress.connected = False
-    with pytest.raises(Refused, match="n2, n3 that remain none answers, and a majority of 2 is needed"):
+    with pytest.raises(
+        Refused,
+        match=pattern(
+            "raft.would_lose_quorum", names=re.compile(".*n2, n3"), cause=english("raft.none_reachable"), count=2
+        ),
+    ):
         core.check_removal(world.machines[core.name].to_local(world.now), core.name)
 
 
 def test_leader_is_not_removed_before_transferring_leadership() -> None:
     world = start_cluster()
-    with pytest.raises(Unavailable, match="hands over first"):
+    with pytest.raises(Unavailable, match=pattern("consensus.leader_must_transfer")):
         world.remove(str(world.leader()))
 
 
 def test_second_change_waits_for_the_first() -> None:
     world = start_cluster(joiners=2)
     world.add("n4")
-    with pytest.raises(Unavailable, match="not committed yet"):
+    with pytest.raises(Unavailable, match=pattern("raft.membership_change_pending")):
         world.add("n5")
     world.run(0.5)
-    with pytest.raises(Refused, match="has not caught up yet"):
+    with pytest.raises(Refused, match=pattern("raft.learner_behind")):
         world.add("n5")
 
 
@@ -175,7 +182,7 @@ def test_new_leader_refuses_changes_until_entry_of_its_term_is_committed() -> No
     leader = str(world.leader())
     core = core_of(world, leader)
     core.heartbeats.term_start_index = core.applied_index + 1
-    with pytest.raises(Unavailable, match="does not lead with a majority"):
+    with pytest.raises(Unavailable, match=pattern("raft.not_leader_with_quorum")):
         core.add_member(world.machines[leader].to_local(world.now), Member("n4", "Voter", ()))
 
 
@@ -333,7 +340,7 @@ async def test_retried_removal_is_not_reported_as_done_before_it_is_committed() 
     removed = next(name for name in world.machines if name != leader)
     core.remove_member(world.machines[leader].to_local(world.now), removed)  # Only the leader's log has this entry.
     maintenance = maintenance_service(world, leader)
-    with pytest.raises(Unavailable, match="not committed yet"):
+    with pytest.raises(Unavailable, match=pattern("api.membership_change_pending")):
         await maintenance.remove_member(api_pb2.RemoveMemberRequest(name=removed), ADMIN)
     world.run_until(core.changer.is_committed, 5)
     with pytest.raises(NotFound):
@@ -350,11 +357,13 @@ async def test_removal_that_will_be_refused_does_not_transfer_leadership() -> No
     world.run(0.5)
     leader = str(world.leader())
     maintenance = maintenance_service(world, leader)
-    with pytest.raises(Refused, match=f"cannot remove {leader}: .* a majority of 2 is needed"):
+    with pytest.raises(
+        Refused, match=pattern("raft.would_lose_quorum", action=english("raft.action_remove", node=leader), count=2)
+    ):
         await maintenance.remove_member(api_pb2.RemoveMemberRequest(name=leader), ADMIN)
     world.run(2.0)
     assert world.leader() == leader
     world.add_voter("n4")
-    with pytest.raises(Unavailable, match=f"{leader} led and hands over"):
+    with pytest.raises(Unavailable, match=pattern("api.transferring_leadership", node=leader)):
         await maintenance.remove_member(api_pb2.RemoveMemberRequest(name=leader), ADMIN)
     world.run_until(lambda: world.leader() not in (None, leader), 2.0)

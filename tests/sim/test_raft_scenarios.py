@@ -21,6 +21,7 @@ from hasys.store.raft.state import OutgoingMessage
 from hasys.v1 import raft_pb2 as pb
 from tests.proofs import proves
 from tests.sim.raft_world import TIMING, World
+from tests.support.messages import english, has_message
 
 SLACK_SECONDS = 0.03
 """The time that a few messages and disk jobs take."""
@@ -617,7 +618,7 @@ def test_single_member_of_three_never_leads_at_first_start() -> None:
     core = core_of(world, "n1")
     assert (core.role, core.term) == ("NonVoting", 0)
     assert missing_voters(world, "n1") == ("n2", "n3")
-    assert core.non_voting_reason() == "waits for n2, n3: the first election of a cluster needs every voter once"
+    assert core.non_voting_reason() == english("raft.first_election", names="n2, n3")
 
 
 def test_first_election_waits_for_all_voters_and_names_the_missing_one() -> None:
@@ -703,7 +704,7 @@ def test_member_with_corrupt_journal_requests_admission() -> None:
     world.machines[name].disk.corrupt("journal", 30)
     world.start(name)
     core = core_of(world, name)
-    assert "damaged" in core.non_voting_reason()
+    assert has_message(core.non_voting_reason(), "raft_journal.damaged")
     assert world.run_until(lambda: core.is_voting, 3.0) < 1.0
 
 

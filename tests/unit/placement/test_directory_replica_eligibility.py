@@ -24,6 +24,7 @@ from hasys.placement import directory_replica_eligibility, what_if
 from hasys.store.leader.view_conversion import group_of
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
+from tests.support.messages import english, has_message
 from tests.support.placement.decisions import DecisionSummary, decide
 from tests.support.placement.directories import BOOT, IN_SYNC_SET, INCARNATIONS, NOW, decide_for, make_group, make_view
 
@@ -32,14 +33,17 @@ from tests.support.placement.directories import BOOT, IN_SYNC_SET, INCARNATIONS,
 def test_d6_failover_goes_only_to_in_sync_replica() -> None:
     assert decide_for(make_group(), unreachable="n1").groups["shop"].assignment.node == "n2"
     lagging = make_group(CopySet({"n1": INCARNATIONS["n1"]}, "n1", 1, 2, 4, "line"))
-    reason = "only the copy of its directories on n1 has everything"
+    reason = english("placement.directories_in_sync_only_on", names="n1")
     assert decide_for(lagging, unreachable="n1").groups["shop"].assignment.node != "n2"
     assert directory_replica_eligibility.find_obstacle("n2", lagging, make_view(lagging)) == reason
 
 
 def test_uncleanly_closed_replica_is_permitted_after_waiting_for_in_sync_ones() -> None:
     rebooted = make_group(reports={"n1": DirectoryReplica(INCARNATIONS["n1"]), "n2": DirectoryReplica(f"{BOOT}.9")})
-    assert "may lack" in directory_replica_eligibility.find_obstacle("n2", rebooted, make_view(rebooted))
+    assert has_message(
+        directory_replica_eligibility.find_obstacle("n2", rebooted, make_view(rebooted)),
+        "placement.directory_replica_unsynced",
+    )
     assert not decide_for(rebooted).groups["shop"].directories.permitted, "n1 has everything, and is heard"
     bound = PROFILES["default"].failover_bound
     early = decide_for(rebooted, unreachable="n1", since=NOW - bound * 0.9)
@@ -114,11 +118,16 @@ def test_initial_replica_is_the_one_with_files_or_the_operator_choice() -> None:
     new = make_group(CopySet(), {"n1": empty, "n2": filled}, record=GroupRecord())
     assert decide_for(new).groups["shop"].directories.members == {"n2": ""}
     both_filled = replace(new, directory_replicas={"n1": filled, "n2": filled})
-    assert "say whose count" in directory_replica_eligibility.find_obstacle("n1", both_filled, make_view(both_filled))
+    assert has_message(
+        directory_replica_eligibility.find_obstacle("n1", both_filled, make_view(both_filled)),
+        "placement.directory_files_on_several_nodes",
+    )
     assert decide_for(replace(both_filled, first_copy="n1")).groups["shop"].directories.members == {"n1": ""}
     unreported = replace(new, directory_replicas={"n2": filled})
-    assert "not known before n1 can say" in directory_replica_eligibility.find_obstacle(
-        "n2", unreported, make_view(unreported)
+    assert has_message(
+        directory_replica_eligibility.find_obstacle("n2", unreported, make_view(unreported)),
+        "placement.directory_reports_awaited",
+        names="n1",
     )
 
 

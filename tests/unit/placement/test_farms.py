@@ -13,6 +13,7 @@ from hasys.model.placement_records import Phase
 from hasys.placement import farms
 from hasys.placement.bucket_distribution import distribute_buckets
 from tests.proofs import proves
+from tests.support.messages import has_message
 from tests.support.placement.builders import with_changes
 from tests.support.placement.decisions import decide
 from tests.support.placement.farms import EVEN_SHARES, NODES, NOW, make_instance, make_view
@@ -90,7 +91,7 @@ def test_node_with_flapping_monitor_gets_buckets_back_with_growing_backoff() -> 
     nodes = {name: with_changes(node, last_heard=now, confirmed=now) for name, node in view.nodes.items()}
     view = replace(view, nodes=nodes)
     assert bucket_counts(view) == {"n1": 128, "n3": 128}
-    assert "have yet to stay well" in farms.explain_no_clients(instance, view)
+    assert has_message(farms.explain_no_clients(instance, view), "placement.instance_flapping")
     assert decide(view, now).next_check is not None
     assert farms.stable_at(instance, replace(view, now=now + farms.FLAP_WINDOW_SECONDS)) < now, (
         "in the end it is forgotten"

@@ -11,6 +11,7 @@ from hasys.model.placement_records import Assignment, FencingRecord, GroupRecord
 from hasys.model.timing import PROFILES
 from hasys.placement.decision import FenceRequest, RecordWrite
 from tests.proofs import proves
+from tests.support.messages import english
 from tests.support.placement import builders
 from tests.support.placement.decisions import decide
 
@@ -68,7 +69,18 @@ def test_lost_node_is_fenced_only_after_delay() -> None:
     assert fence_requests(LOST_AT + 4.9, early) == []
     assert (decide(early, LOST_AT + 4.9).next_check or 0.0) <= LOST_AT + 5.0
     view = make_view(LOST_AT + 5.0, n1=lost)
-    assert fence_requests(LOST_AT + 5.0, view) == [FenceRequest("n1", "n2", "n2 with fence_dummy: no keep-alive")]
+    assert fence_requests(LOST_AT + 5.0, view) == [
+        FenceRequest(
+            "n1",
+            "n2",
+            english(
+                "placement.fence_executor",
+                node="n2",
+                agent="fence_dummy",
+                reason=english("node_condition.no_keep_alive"),
+            ),
+        )
+    ]
     assert "FenceStarted" in event_reasons(LOST_AT + 5.0, view)
 
 
@@ -81,7 +93,7 @@ def test_lost_node_is_fenced_only_after_delay() -> None:
         {"fencing": IN_PROGRESS},
         {"fencing": replace(FENCING, record=FencingRecord(failed="no route to the device"))},
     ],
-    ids=["no fencing", "known to be off", "shut down in order", "under way", "failed already"],
+    ids=["no fencing", "known to be off", "shut down gracefully", "in progress", "failed already"],
 )
 def test_fence_is_requested_only_once_and_only_when_useful(changes: dict[str, object]) -> None:
     lost = make_node("n1", 50.0, **{"fencing": FENCING, **changes})
@@ -163,8 +175,7 @@ def test_group_blocked_by_failed_fence_has_instructions_in_reason() -> None:
     ).groups["web"]
     assert (record.phase, record.reason) == (
         Phase.BLOCKED,
-        "n1 is lost and may still run it, and was not switched off: fence_dummy: exit status 1; "
-        "switch n1 off for sure and hasys fence-confirm n1",
+        english("placement.lost_and_fence_failed", node="n1", error="fence_dummy: exit status 1"),
     )
     in_progress = decide(
         make_view(LOST_AT + 30, n1=make_node("n1", 50.0, fencing=IN_PROGRESS), group=waiting), LOST_AT + 30

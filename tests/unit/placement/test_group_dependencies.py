@@ -10,6 +10,7 @@ from hasys.model.placement_records import Assignment, GroupRecord, Phase, boot_h
 from hasys.model.timing import PROFILES
 from hasys.placement import group_dependencies
 from tests.proofs import proves
+from tests.support.messages import english
 from tests.support.placement import builders
 from tests.support.placement.decisions import DecisionSummary, decide
 
@@ -69,7 +70,7 @@ def test_group_is_blocked_with_reason_when_dependency_does_not_exist() -> None:
         make_group("web", "n1", needs=("db",)), assignment=Assignment("n1", 2), phase=Phase.STARTING
     )
     record = decide_for(web).groups["web"]
-    assert (record.phase, record.reason) == (Phase.BLOCKED, "waits for db, which does not exist")
+    assert (record.phase, record.reason) == (Phase.BLOCKED, english("placement.dependency_missing", group="db"))
 
 
 def test_monitor_does_not_move_group_while_dependency_is_down_or_just_back() -> None:
@@ -77,7 +78,9 @@ def test_monitor_does_not_move_group_while_dependency_is_down_or_just_back() -> 
     web = make_group("web", "n1", needs=("db",), findings=(page,))
     degraded = decide_for(web, stopped_group("db")).groups["web"]
     assert (degraded.assignment, degraded.phase) == (web.assignment, Phase.DEGRADED)
-    assert degraded.reason == "monitor page: HTTP 500; waits for db, which is Stopped"
+    assert degraded.reason == english("placement.monitor_failed", monitor="page", message="HTTP 500") + "; " + english(
+        "placement.dependency_not_running", group="db", phase="Stopped"
+    )
 
     restarted_db = builders.with_changes(make_group("db", "n2"), phase_since=NOW - 5)
     soon = decide_for(web, restarted_db)
@@ -103,7 +106,7 @@ def test_resource_status_from_before_power_loss_does_not_count_as_running() -> N
     app, db = reported_in_boot("app", "n1", 7, needs=("db",)), reported_in_boot("db", "n2", 7)
     after = decide_for(app, db).groups
     assert (after["app"].phase, after["app"].waits) == (Phase.STARTING, "db")
-    assert (after["db"].phase, after["db"].reason) == (Phase.STARTING, "n2 starts it")
+    assert (after["db"].phase, after["db"].reason) == (Phase.STARTING, english("placement.starting_on", node="n2"))
     current_boot = boot_hash("b")
     assert current_boot == boot_hash("b.2"), "a guard that is started anew leaves all as it is"
     assert (

@@ -5,6 +5,7 @@ The replica metadata that a deleted group left behind must not overrule the user
 
 from __future__ import annotations
 
+import re
 from dataclasses import replace
 from typing import Any
 
@@ -14,6 +15,7 @@ from hasys.model.cluster_view import DirectoryReplica, Group, Operation, Operati
 from hasys.model.in_sync_set import CopySet, ReplicaMetadata
 from hasys.model.placement_records import Assignment, GroupRecord
 from hasys.placement import directory_replica_eligibility
+from tests.support.messages import has_message, pattern
 from tests.support.placement.directories import BOOT, IN_SYNC_SET, INCARNATIONS, decide_for, make_group, make_view
 
 CLEAN = DirectoryReplica(f"{BOOT}.8", ReplicaMetadata(copies=IN_SYNC_SET, line="line"))
@@ -30,7 +32,10 @@ def next_in_sync_set(group: Group) -> CopySet:
 )
 def test_unmodified_replica_is_promoted_instead_of_modified_last_primary(in_sync_set: CopySet) -> None:
     group = make_group(in_sync_set, {"n1": MODIFIED, "n2": CLEAN})
-    assert "was modified" in directory_replica_eligibility.find_obstacle("n1", group, make_view(group))
+    assert has_message(
+        directory_replica_eligibility.find_obstacle("n1", group, make_view(group)),
+        "placement.directory_replica_modified",
+    )
     assert (next_in_sync_set(group).permitted, next_in_sync_set(group).lossy) == ("n2", False)
 
 
@@ -48,7 +53,7 @@ def test_stopped_group_can_be_forced_only_when_no_node_could_start_it() -> None:
     refused = decide_for(
         make_group(reports={"n1": MODIFIED, "n2": DirectoryReplica(INCARNATIONS["n2"])}, record=stopped), force
     )
-    assert "hasys start shop" in refused.operations["f"].message
+    assert has_message(refused.operations["f"].message, "placement.group_is_stopped", group="shop")
     forced = decide_for(make_group(reports={"n1": MODIFIED, "n2": MODIFIED}, record=stopped), force).groups["shop"]
     assert forced.assignment.node == "n1"
     assert forced.directories.is_chosen("n1")
@@ -93,13 +98,17 @@ def test_recreated_group_starts_on_the_files_the_user_intends(first: str, modifi
 @pytest.mark.parametrize(
     ("group", "reason"),
     [
-        (recreated_group("", "n2"), "the files on n2 changed after the group was deleted"),
-        (recreated_group("n2", in_sync_set=replace(IN_SYNC_SET, members={"n1": "x"})), "only n1 had all changes"),
+        (recreated_group("", "n2"), pattern("in_sync_set.modified_after_deletion", names="n2")),
+        (
+            recreated_group("n2", in_sync_set=replace(IN_SYNC_SET, members={"n1": "x"})),
+            pattern("in_sync_set.first_copy_outdated", names="n1"),
+        ),
     ],
+    ids=["modified after deletion", "first replica outdated"],
 )
 def test_recreated_group_waits_when_choice_of_replica_is_unclear(group: Group, reason: str) -> None:
     assert not next_in_sync_set(group).members
-    assert reason in directory_replica_eligibility.find_obstacle("n1", group, make_view(group))
+    assert re.search(reason, directory_replica_eligibility.find_obstacle("n1", group, make_view(group)))
 
 
 def test_first_copy_is_ignored_when_only_store_was_lost() -> None:

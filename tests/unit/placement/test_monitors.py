@@ -13,12 +13,13 @@ from hasys.model.timing import PROFILES
 from hasys.placement import node_selection
 from hasys.placement.redundancy import explain_not_redundant
 from tests.proofs import proves
+from tests.support.messages import english
 from tests.support.placement.builders import make_node, with_changes
 from tests.support.placement.decisions import DecisionSummary, decide
 
 NOW = 100.0
 APP = Resource("Application", "app", "n1", 3, ResourceState.RUNNING)
-BUSY = Finding("busy", "n1", MonitorAction.FAILOVER, "processor use is at or over 90 %", epoch=3, since=NOW)
+BUSY = Finding("busy", "n1", MonitorAction.FAILOVER, "CPU usage is at or above 90 %", epoch=3, since=NOW)
 GATEWAY = Finding("gateway", "n1", MonitorAction.FAILOVER, "no answer", since=NOW - 1, grace_period=8.0)
 
 
@@ -51,7 +52,7 @@ def test_failover_monitor_moves_group_gracefully_and_records_node_failure() -> N
     decision = decide(make_view(BUSY), NOW)
     assignment = decision.groups["web"].assignment
     assert (assignment.node, assignment.revoked) == ("n2", False)
-    assert assignment.cause == "monitor busy: processor use is at or over 90 %"
+    assert assignment.cause == english("placement.monitor_failed", monitor="busy", message=BUSY.message)
     assert list(decision.groups["web"].failures) == ["n1"]
 
 
@@ -64,7 +65,9 @@ def test_finding_from_other_epoch_or_node_moves_nothing(finding: Finding) -> Non
 def test_group_stays_degraded_with_reason_after_each_node_was_tried() -> None:
     decision = decide(make_view(BUSY, failures={"n2": Failure(2, "the same")}), NOW)
     assert move_targets(decision) == []
-    reason = "monitor busy: processor use is at or over 90 %; no other node is better"
+    reason = english(
+        "placement.no_better_node", cause=english("placement.monitor_failed", monitor="busy", message=BUSY.message)
+    )
     assert phases(decision) == [(Phase.DEGRADED, reason)]
 
 
@@ -73,14 +76,17 @@ def test_move_waits_for_grace_period_and_is_skipped_when_all_nodes_fail() -> Non
     assert move_targets(waiting) == []
     assert waiting.next_check is not None
     assert NOW < waiting.next_check <= NOW + 7.0
-    assert phases(waiting) == [(Phase.DEGRADED, "monitor gateway: no answer")]
+    assert phases(waiting) == [
+        (Phase.DEGRADED, english("placement.monitor_failed", monitor="gateway", message="no answer"))
+    ]
     late = replace(GATEWAY, since=NOW - 8.0)
     assert move_targets(decide(make_view(late), NOW)) == ["n2"]
     assert move_targets(decide(make_view(late, replace(late, node="n2")), NOW)) == []
 
 
 @pytest.mark.parametrize(
-    ("changes", "hint"), [({"manual": True}, "failover is Manual"), ({"paused": True}, "it is paused")]
+    ("changes", "hint"),
+    [({"manual": True}, english("placement.policy_manual")), ({"paused": True}, english("placement.policy_paused"))],
 )
 def test_group_stays_with_reason_when_automatic_failover_is_off(changes: dict[str, object], hint: str) -> None:
     decision = decide(make_view(BUSY, **changes), NOW)
@@ -102,7 +108,7 @@ def test_stopped_group_names_monitor_that_stopped_it() -> None:
     )
     ((phase, reason),) = phases(decide(stopped, NOW))
     assert phase is Phase.STOPPED
-    assert reason.endswith("; monitor halt: no")
+    assert reason.endswith("; " + english("placement.monitor_failed", monitor="halt", message="no"))
 
 
 def test_alert_monitor_changes_neither_node_nor_phase() -> None:
@@ -155,4 +161,4 @@ def test_failed_resource_takes_precedence_over_monitor() -> None:
     failed = replace(APP, state=ResourceState.FAILED, message="exit status 1")
     decision = decide(make_view(BUSY, resources=(failed,)), NOW)
     assignment = decision.groups["web"].assignment
-    assert assignment.cause == "app failed on n1: exit status 1"
+    assert assignment.cause == english("placement.resource_failed", resource="app", node="n1") + ": exit status 1"

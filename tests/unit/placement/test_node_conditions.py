@@ -8,6 +8,7 @@ from hasys.model.cluster_view import ClusterView, Node, Role
 from hasys.model.placement_records import NodeState
 from hasys.model.timing import PROFILES, Timing
 from hasys.placement.node_conditions import boot_grace, discovery_timeout, lost_at
+from tests.support.messages import english
 from tests.support.placement.builders import make_node, with_changes
 from tests.support.placement.decisions import condition_at
 
@@ -94,7 +95,7 @@ def test_not_ready_condition_has_reason() -> None:
     unarmed = make_node("n1", 9.0, message="no gate", armed=False)
     no_agent = make_node("n1", 9.0, agent_alive=False)
     assert condition_at(unarmed, 9.0, view).reason == "no gate"
-    assert condition_at(no_agent, 9.0, view).reason == "its agent does not run"
+    assert condition_at(no_agent, 9.0, view).reason == english("node_condition.no_agent")
 
 
 def test_witness_condition_follows_its_store_connection() -> None:

@@ -16,6 +16,7 @@ from hasys.placement import what_if
 from hasys.placement.pre_switchover_sync import LIFETIME_SECONDS
 from hasys.placement.redundancy import explain_not_redundant
 from tests.proofs import proves
+from tests.support.messages import english, has_message
 from tests.support.placement.decisions import DecisionSummary, decide
 from tests.support.store.two_sites import NOW, TwoSites
 
@@ -58,7 +59,10 @@ def test_switchover_keeps_database_running_until_destination_is_sync_standby(
 def test_switchover_fails_when_destination_does_not_catch_up(database: TwoSites) -> None:
     step(database, TO_DR1)
     result = step(database, TO_DR1, at=NOW + SYNC_TIMEOUT_SECONDS).operations["op"]
-    assert (result.state, "db was not stopped" in result.message) == (OperationState.FAILED, True)
+    assert (result.state, has_message(result.message, "placement.presync_timed_out", group="db")) == (
+        OperationState.FAILED,
+        True,
+    )
     assert (database.record.assignment.epoch, database.record.destination) == (3, "")
 
 
@@ -74,7 +78,9 @@ def test_second_switchover_does_not_take_destination_from_first() -> None:
     sites = TwoSites("n1", "n2", "dr1", "dr2")
     sites.add_database("n2", dr1="Following", dr2="Following")
     decision = step(sites, TO_DR1, replace(TO_DR1, name="second", node="dr2"))
-    assert decision.operations["second"].message == "op is already preparing a move of db"
+    assert decision.operations["second"].message == english(
+        "placement.move_already_preparing", operation="op", group="db"
+    )
     assert sites.record.destination == "dr1"
 
 
@@ -112,8 +118,8 @@ def test_graceful_move_may_go_to_asynchronous_directory_replica(files_at_dr1: Tw
 
 def test_asynchronous_directory_replica_is_not_a_failover_target(files_at_dr1: TwoSites) -> None:
     view = files_at_dr1.view()
-    assert (
-        explain_not_redundant(view.groups["db"], view) == "n1: only the copy of its directories on dr1 has everything"
+    assert explain_not_redundant(view.groups["db"], view) == "n1: " + english(
+        "placement.directories_in_sync_only_on", names="dr1"
     )
     files_at_dr1.lost.add("dr1")
     step(files_at_dr1)

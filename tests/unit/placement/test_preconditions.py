@@ -16,7 +16,7 @@ NOW = 100.0
 WEB = Group(
     "web",
     (Candidate("n1", 100), Candidate("n2", 50)),
-    unmet_preconditions={"n2": "gate replica: 3"},
+    unmet_preconditions={"n2": "precondition replica: 3"},
     record=GroupRecord(Assignment("n1", 3)),
 )
 
@@ -30,13 +30,15 @@ def make_view(group: Group) -> ClusterView:
 def test_node_with_unmet_precondition_is_ineligible_and_group_not_redundant() -> None:
     view = make_view(WEB)
     assert node_selection.eligible_nodes(WEB, view) == ["n1"]
-    assert node_selection.describe_obstacles(WEB, view, without=["n1"]) == "n2: gate replica: 3"
+    assert node_selection.describe_obstacles(WEB, view, without=["n1"]) == "n2: precondition replica: 3"
     assert explain_not_redundant(WEB, view)
 
 
 def test_group_that_never_ran_ignores_unmet_preconditions() -> None:
     new = with_changes(
-        WEB, assignment=Assignment(), unmet_preconditions={"n1": "gate replica: 0", "n2": "gate replica: 0"}
+        WEB,
+        assignment=Assignment(),
+        unmet_preconditions={"n1": "precondition replica: 0", "n2": "precondition replica: 0"},
     )
     assert node_selection.eligible_nodes(new, make_view(new)) == ["n1", "n2"]
 
@@ -47,7 +49,9 @@ def test_stopped_group_remembers_last_node_until_placed_elsewhere() -> None:
     again = stopped.move_to("", "deleted", revoke=True)
     assert again.latest_node == "n1"
     group = with_changes(
-        WEB, assignment=stopped, unmet_preconditions={"n1": "gate replica: idle", "n2": "gate replica: 3"}
+        WEB,
+        assignment=stopped,
+        unmet_preconditions={"n1": "precondition replica: idle", "n2": "precondition replica: 3"},
     )
     assert node_selection.eligible_nodes(group, make_view(group)) == ["n1"]
     assert stopped.move_to("n2", "forced", revoke=True).latest_node == "n2"

@@ -13,6 +13,7 @@ from hasys.model.timing import PROFILES
 from hasys.placement.node_conditions import discovery_deadline
 from hasys.placement.redundancy import explain_not_redundant
 from tests.proofs import proves
+from tests.support.messages import has_message
 from tests.support.placement.builders import make_node, with_changes
 from tests.support.placement.decisions import decide
 
@@ -118,6 +119,6 @@ def test_unreachable_node_with_possible_override_is_named_as_blocker() -> None:
     view = replace(view, nodes={**view.nodes, "n2": unreachable}, groups={"web": web})
     record = decide(view, NOW).groups["web"]
     assert record.phase is Phase.BLOCKED
-    assert "hasys fence-confirm n2" in record.reason
+    assert has_message(record.reason, "placement.lost_override_holder", node="n2")
     confirmed = replace(view, nodes={**view.nodes, "n2": with_changes(unreachable, fence_confirmed=True)})
     assert all(record.phase is not Phase.BLOCKED for record in decide(confirmed, NOW).groups.values())

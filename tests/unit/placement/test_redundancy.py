@@ -12,6 +12,7 @@ from hasys.model.timing import PROFILES
 from hasys.placement.redundancy import STABLE_SECONDS, explain_not_redundant
 from hasys.placement.roles import role_of
 from tests.proofs import proves
+from tests.support.messages import english
 from tests.support.placement.builders import make_node, with_changes
 from tests.support.placement.decisions import DecisionSummary, condition_at, decide
 
@@ -57,7 +58,7 @@ def test_a30_group_is_redundant_when_another_node_could_take_it_with_quorum(
 
 def test_a30_node_whose_agent_has_not_caught_up_gives_no_redundancy() -> None:
     view = make_view("default", make_node("n1", 100.0), with_changes(make_node("n2", 100.0), agent_current=False))
-    assert explain_not_redundant(WEB, view) == "n2: its agent has not heard yet that it is back"
+    assert explain_not_redundant(WEB, view) == "n2: " + english("placement.agent_not_current")
 
 
 @proves("A30")
@@ -69,7 +70,10 @@ def test_a30_node_whose_agent_has_not_caught_up_gives_no_redundancy() -> None:
             with_changes(make_node("n2", 100.0), message="the arbiter's disk cannot be read"),
             "the arbiter's disk cannot be read",
         ),
-        (with_changes(make_node("n2", 100.0), agent_alive=False), "NotReady, its agent does not run"),
+        (
+            with_changes(make_node("n2", 100.0), agent_alive=False),
+            english("placement.node_state", state="NotReady", reason=english("node_condition.no_agent")),
+        ),
     ],
 )
 def test_a30_peer_of_two_nodes_gives_redundancy_only_with_automatic_takeover(other: Node, reason: str) -> None:
@@ -86,8 +90,9 @@ def test_a30_lost_redundancy_is_reported_with_reason_once_stable() -> None:
         stable_at
     )
     decision = decide(serving_view(stable_at, without_agent(stable_at)), stable_at)
-    assert redundancy_messages(decision) == ["web runs on n1 alone: n2: NotReady, its agent does not run"]
-    assert decision.groups["web"].alone == "n2: NotReady, its agent does not run"
+    reason = "n2: " + english("placement.node_state", state="NotReady", reason=english("node_condition.no_agent"))
+    assert redundancy_messages(decision) == [english("event.RedundancyLost", group="web", node="n1", cause=reason)]
+    assert decision.groups["web"].alone == reason
 
 
 def test_a30_brief_store_outage_is_not_reported() -> None:
@@ -99,10 +104,14 @@ def test_a30_brief_store_outage_is_not_reported() -> None:
         )
         == []
     )
-    reason = "without n1 there would be no majority: w not reached"
+    reason = (
+        english("placement.quorum_depends_on_node", node="n1")
+        + ": "
+        + english("placement.voters_unreachable", names="w")
+    )
     assert redundancy_messages(
         decide(serving_view(stable_at, healthy_node("n2", stable_at), witness, needed=True), stable_at)
-    ) == [f"web runs on n1 alone: {reason}"]
+    ) == [english("event.RedundancyLost", group="web", node="n1", cause=reason)]
 
 
 def test_a30_flapping_observer_does_not_delay_alert_for_unrelated_group() -> None:
@@ -161,7 +170,9 @@ def test_a30_node_failing_preflight_gives_no_redundancy_and_is_reported() -> Non
     view = serving_view(200.0, node_failing_preflight("n2", 200.0))
     assert role_of("n2", view.groups["web"], view) == "NotReady"
     assert redundancy_messages(decide(view, 200.0)) == [
-        "web runs on n1 alone: n2: app: nginx.service is not-found on this node"
+        english(
+            "event.RedundancyLost", group="web", node="n1", cause="n2: app: nginx.service is not-found on this node"
+        )
     ]
     assert decide(view, 200.0).groups["web"].assignment == WEB.assignment
 
@@ -180,7 +191,7 @@ def test_a30_new_leader_reports_redundancy_only_after_peer_preflight_report() ->
         reported, nodes={**reported.nodes, "n2": with_changes(reported.nodes["n2"], preflight_reported=False)}
     )
     assert redundancy_messages(decide(unreported, 200.0)) == []
-    assert redundancy_messages(decide(reported, 200.0)) == ["web on n1 is redundant again"]
+    assert redundancy_messages(decide(reported, 200.0)) == [english("event.RedundancyBack", group="web", node="n1")]
 
 
 @pytest.mark.parametrize(("changes", "target"), [({"drained": True}, "n1"), ({"shutdown_boot_id": "b"}, "n2")])

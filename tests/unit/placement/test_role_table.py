@@ -175,7 +175,7 @@ SITUATIONS = {
     "drained": (make_group(), [make_node("n1", drained=True)], Situation.LEAVING),
     "shutting down": (make_group(), [make_node("n1", shutdown_boot_id="b")], Situation.LEAVING),
     "no candidate any more": (make_group(candidates=(Candidate("n2"),)), [make_node("n1")], Situation.LEAVING),
-    "no member any more": (make_group(), [make_node("n2")], Situation.LEAVING),
+    "no longer a member": (make_group(), [make_node("n2")], Situation.LEAVING),
     "failed": (make_group(resources=(FAILED,)), [make_node("n1")], Situation.FAILED),
     "failed at an older epoch": (
         make_group(resources=(replace(FAILED, epoch=2),)),
@@ -197,7 +197,7 @@ SITUATIONS = {
         [make_node("n1")],
         Situation.SERVING,
     ),
-    "disk full, the other node is well": (
+    "disk full, the other node is healthy": (
         make_group(),
         [make_node("n1", disk_failed=True), make_node("n2")],
         Situation.NO_DISK,
@@ -207,8 +207,8 @@ SITUATIONS = {
         [make_node("n1", disk_failed=True), make_node("n2", disk_failed=True)],
         Situation.SERVING,
     ),
-    "disk full, the other node waits for a gate": (
-        make_group(unmet_preconditions={"n2": "gate replica: 3"}),
+    "disk full, the other node has an unmet precondition": (
+        make_group(unmet_preconditions={"n2": "precondition replica: 3"}),
         [make_node("n1", disk_failed=True), make_node("n2")],
         Situation.SERVING,
     ),

@@ -8,6 +8,7 @@ from hasys.model.cluster_view import Candidate, ClusterView, Group
 from hasys.model.placement_records import Assignment, Failure, GroupRecord, Phase
 from hasys.model.timing import PROFILES
 from hasys.placement.roles import explain_not_standby, role_of
+from tests.support.messages import english
 from tests.support.placement.builders import make_node, with_changes
 
 WEB = Group("web", (Candidate("n1", 100), Candidate("n2", 50)), record=GroupRecord(Assignment("n1", 3), Phase.RUNNING))
@@ -25,11 +26,13 @@ def test_node_with_earlier_failure_reports_cause_and_expiry() -> None:
     failed = with_changes(WEB, failures={"n2": Failure(2, "app failed on n2: exit code 7")})
     assert role_of("n2", failed, VIEW) == "Failed"
     assert explain_not_standby("n2", failed, VIEW) == (
-        "app failed on n2: exit code 7; forgotten when web has run for 10 min"
+        english("placement.earlier_failure", message="app failed on n2: exit code 7", group="web", minutes=10)
     )
 
 
 def test_problem_of_node_takes_precedence_over_group_failure() -> None:
     agent_down = replace(VIEW, nodes={**NODES, "n2": with_changes(NODES["n2"], agent_alive=False)})
     failed = with_changes(WEB, failures={"n2": Failure(2, "x")})
-    assert explain_not_standby("n2", failed, agent_down) == "NotReady, its agent does not run"
+    assert explain_not_standby("n2", failed, agent_down) == english(
+        "placement.node_state", state="NotReady", reason=english("node_condition.no_agent")
+    )

@@ -8,6 +8,7 @@ from hasys.model.cluster_view import ClusterView, Operation, OperationType
 from hasys.model.placement_records import OperationRecord, OperationState
 from hasys.placement import operations
 from hasys.placement.decision_builder import DecisionBuilder
+from tests.support.messages import english, has_message
 from tests.support.placement.decisions import DecisionSummary, summarize
 from tests.support.placement.views import NOW, make_node, make_view
 
@@ -45,9 +46,12 @@ def test_run_is_refused_on_lost_unknown_or_agentless_node() -> None:
 def test_node_report_ends_run_and_event_names_command_and_actor() -> None:
     decision = check_operation(replace(RUN, outcome="exit status 3", actor="kim"), NOW + 1)
     finished, (event,) = decision.operations["run-x"], decision.events
-    assert (finished.state, finished.message) == (OperationState.FAILED, "uptime on n1: exit status 3")
+    assert (finished.state, finished.message) == (
+        OperationState.FAILED,
+        english("placement.command_result", command="uptime", node="n1", message="exit status 3"),
+    )
     assert event.actor == "kim"
-    assert "uptime on n1: exit status 3" in event.message
+    assert has_message(event.message, "placement.command_result", command="uptime", node="n1", message="exit status 3")
 
 
 def test_process_restart_starts_and_ends_like_a_command() -> None:
@@ -57,14 +61,20 @@ def test_process_restart_starts_and_ends_like_a_command() -> None:
         replace(restart, outcome="pid 1 ended, pid 2 took over", succeeded=True), NOW + 1
     ).operations["run-x"]
     assert (finished.state, finished.message) == (
-        OperationState.SUCCEEDED, "restart of the guard on n1: pid 1 ended, pid 2 took over",
-    )  # fmt: skip
+        OperationState.SUCCEEDED,
+        english(
+            "placement.command_result",
+            command="restart of the guard",
+            node="n1",
+            message="pid 1 ended, pid 2 took over",
+        ),
+    )
 
 
 def test_run_without_report_times_out_and_warns_that_it_may_have_run() -> None:
     assert check_operation(RUN, NOW + 10.0 + operations.REPORT_GRACE_SECONDS - 0.1).steps == []
     finished = check_operation(RUN, NOW + 10.0 + operations.REPORT_GRACE_SECONDS).operations["run-x"]
-    assert "may have run" in finished.message
+    assert has_message(finished.message, "placement.command_no_result")
 
 
 def test_node_loss_ends_drill_but_not_other_commands() -> None:
@@ -72,4 +82,4 @@ def test_node_loss_ends_drill_but_not_other_commands() -> None:
     for op in (RUN, replace(RUN, name="run-y", command="hasys drill shop")):
         operations.check_progress(builder, replace(op, record=RUNNING))
     (ended,) = summarize(builder.build()).operations.items()
-    assert (ended[0], ended[1].message) == ("run-y", "it was interrupted: n1 is lost")
+    assert (ended[0], ended[1].message) == ("run-y", english("placement.drill_interrupted", node="n1"))

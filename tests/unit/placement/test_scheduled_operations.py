@@ -10,6 +10,7 @@ from hasys.model.cluster_view import Candidate, ClusterView, Group, Operation, O
 from hasys.model.placement_records import Assignment, GroupRecord, NodeState, OperationRecord, OperationState, Phase
 from hasys.model.timing import PROFILES
 from tests.proofs import proves
+from tests.support.messages import english, has_message
 from tests.support.placement.builders import make_node, with_changes
 from tests.support.placement.decisions import DecisionSummary, decide
 
@@ -52,7 +53,7 @@ def test_scheduled_move_fails_with_reason_when_hours_late() -> None:
     decision = decide_at(TWO_AM + 7200, MOVE)
     assert decision.groups == {}
     assert decision.operations["move-1"].state is OperationState.FAILED
-    assert "its time was 120 min ago" in decision.operations["move-1"].message
+    assert has_message(decision.operations["move-1"].message, "placement.schedule_missed", minutes=120)
     assert [event.reason for event in decision.events] == ["OperationFailed"]
 
 
@@ -71,7 +72,7 @@ def test_scheduled_move_waits_again_when_clock_is_set_back() -> None:
 def test_scheduled_move_of_deleted_group_fails_immediately() -> None:
     """The operation must not wait for another group of the same name."""
     decision = decide_at(TWO_AM - 3600, MOVE, group=replace(WEB, name=""))
-    assert decision.operations["move-1"].message == "group web does not exist"
+    assert decision.operations["move-1"].message == english("placement.group_not_found", group="web")
 
 
 CANCEL = Operation("cancel-1", OperationType.CANCEL, "web", actor="lee", since=NOW, cancels="move-1")
@@ -79,7 +80,10 @@ CANCEL = Operation("cancel-1", OperationType.CANCEL, "web", actor="lee", since=N
 
 def test_pending_operation_can_be_canceled() -> None:
     operations = decide_at(TWO_AM - 1, MOVE, CANCEL).operations
-    assert (operations["move-1"].state, operations["move-1"].message) == (OperationState.FAILED, "cancelled by lee")
+    assert (operations["move-1"].state, operations["move-1"].message) == (
+        OperationState.FAILED,
+        english("placement.cancelled_by", actor="lee"),
+    )
     assert operations["cancel-1"].state is OperationState.SUCCEEDED
 
 
@@ -87,10 +91,14 @@ def test_started_operation_cannot_be_canceled() -> None:
     """This holds both in the pass that starts the operation and in later passes."""
     decision = decide_at(TWO_AM, MOVE, CANCEL)
     assert decision.operations["move-1"].state is OperationState.RUNNING
-    assert decision.operations["cancel-1"].message == "move-1 has begun already"
+    assert decision.operations["cancel-1"].message == english("placement.cancel_already_started", operation="move-1")
     running = replace(MOVE, record=OperationRecord(OperationState.RUNNING, 3))
-    assert decide_at(TWO_AM + 60, running, CANCEL).operations["cancel-1"].message == "move-1 has begun already"
-    assert decide_at(TWO_AM + 60, CANCEL).operations["cancel-1"].message == "move-1 has ended already"
+    assert decide_at(TWO_AM + 60, running, CANCEL).operations["cancel-1"].message == english(
+        "placement.cancel_already_started", operation="move-1"
+    )
+    assert decide_at(TWO_AM + 60, CANCEL).operations["cancel-1"].message == english(
+        "placement.cancel_already_finished", operation="move-1"
+    )
 
 
 def test_timed_pause_ends_on_time_with_event() -> None:
@@ -101,7 +109,7 @@ def test_timed_pause_ends_on_time_with_event() -> None:
     record = decision.groups["web"]
     assert (record.paused, record.paused_until) == (False, 0)
     assert [(event.reason, event.cause) for event in decision.events] == [
-        ("GroupResumed", "the time of its pause is over")
+        ("GroupResumed", english("placement.pause_expired"))
     ]
 
 

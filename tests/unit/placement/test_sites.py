@@ -12,11 +12,12 @@ from hasys.model.timing import PROFILES
 from hasys.placement import what_if
 from hasys.placement.redundancy import explain_not_redundant
 from tests.proofs import proves
+from tests.support.messages import english
 from tests.support.placement.builders import make_node
 from tests.support.placement.decisions import decide
 
 NOW = 100.0
-MANUAL_ONLY_REASON = "dr1: by an operator's word alone: hasys switchover web --to dr1"
+MANUAL_ONLY_REASON = "dr1: " + english("placement.manual_only", group="web", node="dr1")
 REMOTE_NODE = make_node("dr1", NOW, site="busan")
 
 
@@ -48,7 +49,7 @@ def test_a25_switchover_moves_group_to_remote_site() -> None:
 def test_switchover_without_target_never_chooses_remote_site() -> None:
     switchover = Operation("op", OperationType.SWITCHOVER, group="web")
     result = decide(make_view(Candidate("n1"), Candidate("dr1"), operations=(switchover,)), NOW).operations["op"]
-    assert result.message == f"no other node can take web: {MANUAL_ONLY_REASON}"
+    assert result.message == english("placement.no_other_node_can_take", group="web", reason=MANUAL_ONLY_REASON)
 
 
 @pytest.mark.parametrize(("takeover", "node"), [(True, "dr1"), (False, "n1"), (None, "n1")])
@@ -72,5 +73,5 @@ def test_loss_of_whole_site_is_predicted() -> None:
     view = replace(view, nodes=nodes)
     prediction = what_if.predict_site_loss("n2", view)["web"]
     assert (prediction.current_node, prediction.node) == ("n1", "")
-    assert prediction.reason == "an operator can let it start there: 'hasys site recover' on dr1"
+    assert prediction.reason == english("placement.prediction_site_recover", node="dr1")
     assert what_if.predict_site_loss("dr1", view) == {}

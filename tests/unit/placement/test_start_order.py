@@ -8,6 +8,7 @@ from hypothesis import strategies as st
 
 from hasys.placement.start_order import Progress, Step, explain_wait, startable, stoppable, topological_layers
 from tests.proofs import proves
+from tests.support.messages import english
 
 pytestmark = proves("B7")
 
@@ -39,8 +40,8 @@ def test_step_stops_when_no_dependent_is_left() -> None:
 
 def test_wait_reason_names_failed_dependency_first() -> None:
     steps = [step("a", Progress.FAILED), step("b", Progress.BUSY), step("c", after="a b"), step("d", after="b")]
-    assert explain_wait("c", steps) == "not started: a failed"
-    assert explain_wait("d", steps) == "waiting for b"
+    assert explain_wait("c", steps) == english("placement.step_dependency_failed", names="a")
+    assert explain_wait("d", steps) == english("placement.step_waiting", names="b")
     assert explain_wait("b", steps) == ""
 
 

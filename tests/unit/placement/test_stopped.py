@@ -17,6 +17,7 @@ from hasys.model.cluster_view import (
 )
 from hasys.model.placement_records import Assignment, GroupRecord, Phase
 from hasys.model.timing import PROFILES
+from tests.support.messages import english
 from tests.support.placement.builders import make_node, with_changes
 from tests.support.placement.decisions import DecisionSummary, decide
 
@@ -46,7 +47,7 @@ def test_stop_is_refused_with_holder_name_when_disk_is_in_use() -> None:
     decision = decide_operation(OperationType.STOP, with_changes(WEB, resources=(DISK,)))
     assert decision.groups == {}
     message = decision.operations["op"].message
-    assert message == "web cannot leave n1 in order: bash (4711) uses it; end that first"
+    assert message == english("placement.stop_disk_busy", group="web", node="n1", reason="bash (4711) uses it")
 
 
 def test_unassigned_group_can_be_stopped() -> None:
@@ -82,5 +83,7 @@ def test_start_assigns_best_node_or_named_node(spec: dict[str, str], node: str) 
 
 def test_start_without_eligible_node_fails_with_reason_and_stays_stopped() -> None:
     decision = decide_operation(OperationType.START, with_changes(WEB, record=STOPPED, candidates=(Candidate("n9"),)))
-    assert decision.operations["op"].message == "no node can run web: n9: unknown node"
+    assert decision.operations["op"].message == english(
+        "placement.no_node_can_run", group="web", reason="n9: " + english("placement.unknown_node")
+    )
     assert "web" not in decision.groups

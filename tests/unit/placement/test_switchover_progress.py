@@ -25,6 +25,7 @@ from hasys.model.placement_records import (
     Reboot,
 )
 from hasys.model.timing import PROFILES
+from tests.support.messages import english
 from tests.support.placement.builders import make_node, with_changes
 from tests.support.placement.decisions import DecisionSummary, decide
 
@@ -100,8 +101,13 @@ def test_switchover_that_would_fail_is_refused_before_anything_stops() -> None:
     decision = decide_for(running, replace(SWITCHOVER, record=OperationRecord()))
     assert decision.groups == {}
     assert decision.operations[SWITCHOVER.name].message == (
-        "db cannot leave n1 in order: in.img on this disk is /dev/loop7; end that first, "
-        "or hasys failover db --force --to n2"
+        english(
+            "placement.switchover_disk_busy",
+            group="db",
+            node="n1",
+            reason="in.img on this disk is /dev/loop7",
+            target="n2",
+        )
     )
 
 
@@ -123,8 +129,14 @@ def test_node_that_cannot_release_is_named_as_blocker_after_grace_period() -> No
     assert all(record.phase is not Phase.BLOCKED for record in decide_for(failed_over, **report).groups.values())
     late = decide_for(with_changes(failed_over, phase_since=NOW - 3), **report).groups["db"]
     assert (late.phase, late.reason) == (
-        Phase.BLOCKED, f"n1 still uses what belongs to it: {BUSY}; n2 starts it as soon as n1 lets go, or restart n1",
-    )  # fmt: skip
+        Phase.BLOCKED,
+        english(
+            "placement.not_released",
+            node="n1",
+            detail=f": {BUSY}",
+            next_step=english("placement.will_start_on", node="n2"),
+        ),
+    )
 
 
 def test_switchover_to_node_failing_preflight_is_refused_before_anything_stops() -> None:
@@ -141,4 +153,6 @@ def test_switchover_to_node_failing_preflight_is_refused_before_anything_stops()
     )  # fmt: skip
     decision = decide(view, NOW)
     assert "db" not in decision.groups
-    assert decision.operations[switchover.name].message == "n2 could not run db: app: it is not installed"
+    assert decision.operations[switchover.name].message == english(
+        "placement.preflight_failed", group="db", node="n2", reason="app: it is not installed"
+    )

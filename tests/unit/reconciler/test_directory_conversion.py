@@ -78,7 +78,7 @@ def test_a25_remote_replica_gets_final_batch_when_group_moves_there_or_stops() -
 @pytest.mark.parametrize(
     ("assigned", "primary", "accepted"),
     [("n1", "n1", {"n1"}), ("dr1", "n1", {"n1", "dr1"}), ("", "dr1", {"n1", "dr1"})],
-    ids=["the other site is a rival", "the group moves there", "the group has stopped there"],
+    ids=["the other site is competing", "the group moves there", "the group has stopped there"],
 )
 def test_replica_accepts_remote_primary_only_when_own_cluster_names_it(assigned, primary, accepted):
     cache = two_sites()

@@ -16,6 +16,7 @@ from hasys.reconciler.replicas.directory.store_requests import PEER_REPORT_SECON
 from hasys.store.record_conversion import in_sync_set_message
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
+from tests.support.messages import has_message
 
 pytestmark = pytest.mark.anyio
 DELEGATED_SET = CopySet({"n1": "a", "n2": "b"}, "n1", 4, 7, 9, "line", kept=True)
@@ -86,7 +87,7 @@ async def test_set_is_handed_back_when_group_moves_and_not_retaken_without_leade
     assert [request.WhichOneof("change") for request in harness.requests] == ["give_back"]
     harness.has_leader = False
     begin = control_protocol.StoreRequest(2, Begin("a", "new", keeps=True), 9)
-    assert "on its way to the other node" in (await harness.handler.handle(begin, None, 4)).refused
+    assert has_message((await harness.handler.handle(begin, None, 4)).refused, "agent_directory.move_pending")
     harness.has_leader = True
     await harness.handler.handle(begin, None, 4)
     harness.has_leader = False

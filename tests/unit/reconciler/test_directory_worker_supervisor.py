@@ -13,6 +13,7 @@ from hasys.reconciler.replicas.directory.worker_supervisor import RETRY_SECONDS,
 from hasys.resources.replicated_directory import mount_points
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
+from tests.support.messages import has_message
 
 pytestmark = [pytest.mark.anyio, proves("D2")]
 
@@ -42,7 +43,7 @@ async def test_hung_worker_is_abandoned_only_when_another_replica_exists(monkeyp
     reason = ""
     with anyio.move_on_after(60):
         reason = await supervisor.serve("files", 1, lambda state, error: None)
-    assert ("has not answered" in reason) == (replicas == 2)
+    assert (has_message(reason, "agent_directory.disk_unresponsive")) == (replicas == 2)
     assert len(disconnected) == replicas - 1
 
 

@@ -12,6 +12,7 @@ from hasys.reconciler.cache import ObjectCache
 from hasys.reconciler.drills import Drill, DrillCoordinator, DrillInconclusive
 from hasys.resources.application.cgroup import Cgroup
 from hasys.v1 import objects_pb2 as pb
+from tests.support.messages import english
 
 pytestmark = pytest.mark.anyio
 
@@ -73,7 +74,7 @@ async def test_drill_is_inconclusive_when_its_processes_are_killed(coordinator, 
         yield SimpleNamespace(stdin=SimpleNamespace(send=send), stdout=no_output())
 
     monkeypatch.setattr(coordinator, "_spawn", spawn)
-    await expect_inconclusive(coordinator, "interrupted: its processes on n1 were ended")
+    await expect_inconclusive(coordinator, english("agent.drill_killed", node="n1"))
 
 
 async def test_timeout_is_inconclusive_during_clone_but_failure_during_steps(coordinator, monkeypatch):
@@ -84,9 +85,9 @@ async def test_timeout_is_inconclusive_during_clone_but_failure_during_steps(coo
 
     monkeypatch.setattr(coordinator, "_execute", execute)
     begins = False
-    await expect_inconclusive(coordinator, "the clone of its data took longer than 0.01 s", 0.01)
+    await expect_inconclusive(coordinator, english("agent.drill_clone_timeout", seconds="0.01"), 0.01)
     begins = True
-    assert (await coordinator.run(["shop"], 0.01)).trouble == "it took longer than 0.01 s"
+    assert (await coordinator.run(["shop"], 0.01)).trouble == english("agent.drill_timeout", seconds="0.01")
 
 
 async def test_clone_cleanup_is_retried_after_it_is_killed(coordinator, monkeypatch):

@@ -22,6 +22,7 @@ from hasys.util import group_state_files
 from hasys.util.group_state_files import GroupState
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
+from tests.support.messages import english
 from tests.support.reconciler.fakes import AgentHarness, app, deleting, group, running_agent, vip
 
 pytestmark = pytest.mark.anyio
@@ -82,7 +83,7 @@ async def test_address_is_not_added_before_application_it_depends_on_runs(tmp_pa
         agent.permit("web", 1)
         await settle(0.5)
         assert agent.assigned_addresses == []
-        assert agent.store.reported_states("ip") == ["Stopped: waiting for db"]
+        assert agent.store.reported_states("ip") == ["Stopped: " + english("placement.step_waiting", names="db")]
         await settle(1)
         assert agent.assigned_addresses == ["10.0.0.9"]
 
@@ -464,9 +465,7 @@ async def test_fenced_group_is_reported_and_waits_for_newer_epoch(tmp_path: Path
         await settle(100)
         assert agent.log == ["gate 10.0.0.9"]
         assert agent.store.events() == ["Fenced"]
-        assert agent.store.reported_states("ip") == [
-            "Stopped: the guard gave up epoch 1: its lease ended or was revoked"
-        ]
+        assert agent.store.reported_states("ip") == ["Stopped: " + english("agent.epoch_fenced", epoch=1)]
         agent.put(group(epoch=2))
         agent.permit("web", 2)
         await settle()
@@ -538,7 +537,7 @@ async def test_renamed_application_starts_after_old_one_has_stopped(tmp_path: Pa
         agent.put(group(version=2), deleting(app(after=["ip"])), app("site"))
         await settle(5)
         assert [line for line in agent.log if not line.startswith("plan")] == ["stop app", "start site"]
-        assert "Stopped: waiting for app" in agent.store.reported_states("site")
+        assert "Stopped: " + english("placement.step_waiting", names="app") in agent.store.reported_states("site")
 
 
 async def test_new_agent_removes_resources_deleted_while_no_agent_ran(tmp_path: Path) -> None:

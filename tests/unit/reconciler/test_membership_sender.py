@@ -114,7 +114,7 @@ async def test_older_guard_keeps_stores_from_node_yaml(caplog: pytest.LogCapture
     harness.guard.next_error = Refused("guard: op: 'stores' is unknown")
     await harness.apply_members(N1, N2, W)
     assert harness.guard.updates == []
-    assert "keeps the stores of node.yaml" in caplog.text
+    assert "keeps using the stores in node.yaml" in caplog.text
     assert len(harness.servers) == 1
 
 

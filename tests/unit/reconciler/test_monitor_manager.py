@@ -21,6 +21,7 @@ from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
+from tests.support.messages import english, pattern
 from tests.support.reconciler.fakes import NODE, AgentHarness, app, group, running_agent
 
 pytestmark = pytest.mark.anyio
@@ -192,8 +193,8 @@ async def test_group_restarts_one_resource_in_place(tmp_path: Path) -> None:
         await anyio.sleep(5)
         assert agent.groups["web"].serving_epoch == 1
         agent.take_log()
-        assert agent.groups["web"].restart("app") == "app is stopped and started again"
-        with pytest.raises(TemporaryError, match="app does not run here now"):
+        assert agent.groups["web"].restart("app") == english("agent.resource_restarting", name="app")
+        with pytest.raises(TemporaryError, match=pattern("agent.resource_not_running", name="app")):
             agent.groups["web"].restart("app")
         await anyio.sleep(5)
         assert [line for line in agent.take_log() if "plan" not in line] == ["stop app", "start app"]

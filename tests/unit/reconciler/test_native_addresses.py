@@ -11,6 +11,7 @@ from hasys.guard.fence_plan_entries import AddressEntry
 from hasys.guard.protocol import Plan
 from hasys.resources.virtual_ip.addresses import AssignedAddress
 from hasys.v1 import objects_pb2 as pb
+from tests.support.messages import english
 from tests.support.reconciler.fakes import AgentHarness, deleting, group, running_agent, vip
 
 pytestmark = pytest.mark.anyio
@@ -45,7 +46,7 @@ async def test_native_address_is_neither_filtered_nor_removed(tmp_path: Path, ac
         await anyio.sleep(1)
         assert agent.addresses.assigned == {NATIVE}
         assert "ForeignAddressRemoved" not in agent.store.events()
-        refused = "Failed: 10.0.0.9 is this server's own address on eth1: give ip a free one"
+        refused = "Failed: " + english("agent.address_is_native", address="10.0.0.9", interface="eth1", name="ip")
         assert (refused in agent.store.reported_states("ip")) == (active == "n1")
 
 

@@ -16,6 +16,7 @@ from hasys.resources.application.output_files import OutputFiles
 from hasys.resources.application.process import CommandSpec
 from hasys.resources.application.script_runner import ScriptResult
 from tests.proofs import proves
+from tests.support.messages import english
 
 pytestmark = [pytest.mark.anyio, proves("A22")]
 
@@ -66,10 +67,13 @@ async def test_command_runs_once_per_boot_and_roles_begin_after_wait(harness: Co
 async def test_failed_command_is_retried_and_blocks_all_roles(harness: CommonStartHarness) -> None:
     harness.exit_codes = [1, None, 0]
     assert await harness.start(timeout=3.0) == pytest.approx(2 * node_boot_hook.RETRY_SECONDS)
-    assert harness.causes == ["exit status 1", "did not end within 3 s"]
+    assert harness.causes == [
+        english("application.exit_status", status=1),
+        english("application.script_timeout", seconds=3),
+    ]
 
 
 async def test_roles_begin_after_failure_when_continue_is_set(harness: CommonStartHarness) -> None:
     harness.exit_codes = [1]
     assert await harness.start(continue_on_failure=True) == 0.0
-    assert harness.causes == ["exit status 1"]
+    assert harness.causes == [english("application.exit_status", status=1)]

@@ -14,6 +14,7 @@ from hasys.model.errors import Refused
 from hasys.monitors.hasys_processes import list_own_processes
 from hasys.reconciler.process_restart import KILL_GRACE_SECONDS, RESTART_TIMEOUT_SECONDS, ProcessRestarter
 from hasys.util.role_lock import ProcessIdentity, RoleLock
+from tests.support.messages import english, pattern
 
 pytestmark = pytest.mark.anyio
 
@@ -58,7 +59,7 @@ def no_systemd(monkeypatch: pytest.MonkeyPatch) -> None:
 
 async def test_restart_sends_sigterm_and_reports_new_pid(tmp_path: Path) -> None:
     node = FakeNode(tmp_path, signal.SIGTERM)
-    assert await node.restart() == f"pid {OLD.pid} ended, pid {NEW.pid} took over"
+    assert await node.restart() == english("agent.process_replaced", old_pid=OLD.pid, new_pid=NEW.pid)
     assert [number for _, number in node.sent] == [signal.SIGTERM]
 
 
@@ -73,13 +74,15 @@ async def test_hung_process_is_killed_after_grace_period(tmp_path: Path) -> None
 async def test_restart_fails_when_no_new_process_appears(tmp_path: Path) -> None:
     node = FakeNode(tmp_path, None)
     started_at = anyio.current_time()
-    with pytest.raises(Refused, match=f"no new guard runs after {RESTART_TIMEOUT_SECONDS:g} s"):
+    with pytest.raises(
+        Refused, match=pattern("agent.process_not_replaced", process="guard", seconds=f"{RESTART_TIMEOUT_SECONDS:g}")
+    ):
         await node.restart()
     assert anyio.current_time() - started_at == pytest.approx(RESTART_TIMEOUT_SECONDS)
 
 
 async def test_restart_is_refused_when_process_is_not_running(tmp_path: Path) -> None:
-    with pytest.raises(Refused, match="no store runs here"):
+    with pytest.raises(Refused, match=pattern("agent.process_not_running", process="store")):
         await FakeNode(tmp_path, signal.SIGTERM).restart("store")
 
 
@@ -88,7 +91,7 @@ async def test_restart_is_refused_without_supervisor_or_systemd(
 ) -> None:
     node = FakeNode(tmp_path, signal.SIGTERM)
     (tmp_path / "supervisor.pid").unlink()
-    with pytest.raises(Refused, match="nothing would start the guard again"):
+    with pytest.raises(Refused, match=pattern("agent.process_unsupervised", process="guard")):
         await node.restart()
     assert node.sent == []
     monkeypatch.setenv("INVOCATION_ID", "x")  # systemd restarts the process

@@ -20,6 +20,7 @@ from hasys.reconciler.persistent_object_cache import DiskCache
 from hasys.reconciler.state_sender_base import RETRY_SECONDS
 from hasys.reconciler.store_client import AgentReport, WatchBatch, merge_initial_listing
 from hasys.resources.virtual_ip.addresses import AssignedAddress
+from tests.support.messages import english
 from tests.support.reconciler.fakes import NODE, AgentHarness, FakeDriver, app, group, running_agent, vip
 
 pytestmark = pytest.mark.anyio
@@ -205,6 +206,10 @@ async def test_guard_report_is_acknowledged_only_after_store_accepts_it(tmp_path
         event, note = report.events
         assert (event.reason, event.epoch, event.time.seconds) == ("OathSworn", 5, 1_700_000_000)
         assert "fire" in event.message
-        assert (note.reason, note.type, note.message) == ("NodeWentDown", "Warning", f"{NODE} is back: it lost power")
+        assert (note.reason, note.type, note.message) == (
+            "NodeWentDown",
+            "Warning",
+            english("event.NodeWentDown", node=NODE, cause="it lost power"),
+        )
         assert (note.regarding.kind, note.regarding.name, note.epoch) == ("Node", NODE, 5)
         assert source.acked_note == 9

@@ -14,6 +14,7 @@ from hasys.reconciler.store_client import WatchBatch
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
+from tests.support.messages import english
 
 pytestmark = [pytest.mark.anyio, proves("A18")]
 COMMAND = NodeCommand(("systemctl", "reboot"))
@@ -74,7 +75,7 @@ async def test_new_agent_in_same_boot_does_not_repeat_reboot(tmp_path: Path) -> 
 
 @pytest.mark.parametrize(
     ("command", "outcome", "expected_error"),
-    [(None, "", "node.yaml names no reboot command"), (COMMAND, "exit status 1", "exit status 1")],
+    [(None, "", english("agent.no_reboot_command")), (COMMAND, "exit status 1", "exit status 1")],
 )
 async def test_reboot_failure_is_reported(
     tmp_path: Path, command: NodeCommand | None, outcome: str, expected_error: str

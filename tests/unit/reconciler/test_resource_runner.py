@@ -19,6 +19,7 @@ from hasys.resources.driver import (
     State,
     TemporaryError,
 )
+from tests.support.messages import english
 from tests.support.reconciler.fakes import app
 
 pytestmark = pytest.mark.anyio
@@ -79,7 +80,7 @@ async def resource_runner(driver: Driver) -> AsyncIterator[ResourceRunner]:
     ("failure", "message"),
     [
         (PermanentError("no such user"), "no such user"),
-        (ZeroDivisionError("oops"), "internal error: ZeroDivisionError: oops"),
+        (ZeroDivisionError("oops"), english("agent.internal_error", type="ZeroDivisionError", output="oops")),
     ],
 )
 async def test_driver_exception_becomes_failed_condition(failure: Exception, message: str) -> None:
@@ -140,6 +141,6 @@ async def test_unexpected_exception_in_stop_is_reported_and_retried() -> None:
     async with resource_runner(driver := ScriptedDriver(stop_errors=[ZeroDivisionError("oops")])) as runner:
         runner.stop(force=False)
         await anyio.sleep(0.01)
-        assert driver.condition.message == "internal error: ZeroDivisionError: oops"
+        assert driver.condition.message == english("agent.internal_error", type="ZeroDivisionError", output="oops")
         await anyio.sleep(1)
         assert runner.gone

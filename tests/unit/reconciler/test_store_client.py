@@ -73,7 +73,7 @@ async def test_removed_node_logs_once_retries_and_resumes_when_added_again(
                 tasks.start_soon(read_first, stream)
     assert client.watch_count == 8
     assert [r.getMessage() for r in caplog.records] == [
-        "n3 is no member of the cluster any more: stop hasys here and remove its folder, or add it again",
+        "n3 is no longer a member of the cluster; stop hasys on this node and remove its directory, or add it again",
         "n3 is a member of the cluster again",
     ]
 

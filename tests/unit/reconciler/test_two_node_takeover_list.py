@@ -26,6 +26,7 @@ from hasys.reconciler.store_client import AgentReport, WatchBatch
 from hasys.reconciler.two_node_takeover_list import StandbySender, takeover_epoch
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
+from tests.support.messages import has_message
 from tests.support.reconciler.fakes import NODE, app, group, vip
 
 pytestmark = pytest.mark.anyio
@@ -275,7 +276,7 @@ async def test_revoked_override_is_saved_as_record_and_event_names_file(
 ) -> None:
     *_, ended = await reported_messages(tmp_path, *reports)
     (file,) = (tmp_path / "aside").iterdir()
-    assert str(file) in ended
+    assert has_message(ended, "agent.split_brain_record", path=file)
     record = yaml.safe_load(file.read_text())
     assert (record["from"], record["to"]) == ("2023-11-14T22:13:20Z", "2023-11-14T22:14:20Z")
     assert record["cause"] == OVERRIDE_STARTED.cause
@@ -288,7 +289,7 @@ async def test_revoked_override_is_saved_as_record_and_event_names_file(
 async def test_adopted_override_saves_no_split_brain_record(tmp_path: Path, cause: str, flag: bool) -> None:
     adopted = OverrideReport(8, 1_700_000_060.0, "web", 5, False, cause, adopted=flag)
     _, ended = await reported_messages(tmp_path, OVERRIDE_STARTED, adopted)
-    assert "aside" not in ended
+    assert not has_message(ended, "agent.split_brain_record")
     assert not (tmp_path / "aside").exists()
 
 
@@ -296,4 +297,4 @@ async def test_override_is_reported_when_split_brain_record_cannot_be_written(tm
     (tmp_path / "aside").write_text("a file where the folder should be")
     _, ended = await reported_messages(tmp_path, OVERRIDE_STARTED, OVERRIDE_REVOKED)
     assert "revoked by n1" in ended
-    assert "aside" not in ended
+    assert not has_message(ended, "agent.split_brain_record")

@@ -22,6 +22,7 @@ from hasys.resources.virtual_ip.driver import (
 )
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
+from tests.support.messages import english
 from tests.support.reconciler.virtual_ip_harness import VirtualIPHarness, running_ip
 
 pytestmark = pytest.mark.anyio
@@ -52,7 +53,7 @@ async def test_carrier_loss_is_no_failure_and_address_is_announced_on_return() -
         ip.set_link(carrier=False)
         await anyio.sleep(3600)
         assert ip.announced == []
-        assert ip.condition == ResourceCondition(State.RUNNING, "interface eth0 has no carrier: cable or switch port")
+        assert ip.condition == ResourceCondition(State.RUNNING, english("virtual_ip.no_carrier", interface="eth0"))
         ip.set_link()
         await anyio.sleep(0.01)
         assert ip.condition == ResourceCondition(State.RUNNING)
@@ -75,7 +76,10 @@ async def test_recreated_interface_is_tolerated_for_grace_period() -> None:
         await anyio.sleep(LINK_GRACE_SECONDS - 0.1)
         assert ip.condition.state is State.RUNNING
         await anyio.sleep(0.2)
-        assert ip.condition == ResourceCondition(State.STARTING, "waiting: interface eth0 does not exist")
+        assert ip.condition == ResourceCondition(
+            State.STARTING,
+            english("resource.waiting_because", reason=english("virtual_ip.interface_missing", interface="eth0")),
+        )
         ip.addresses.links["eth0"] = link
         ip.addresses.notify_change()
         await anyio.sleep(0.01)
@@ -86,14 +90,20 @@ async def test_link_set_down_gets_no_grace_period() -> None:
     async with running_ip(VirtualIPHarness()) as ip:
         ip.set_link(up=False)
         await anyio.sleep(0.001)
-        assert ip.condition == ResourceCondition(State.STARTING, "waiting: interface eth0 is down: ip link set eth0 up")
+        assert ip.condition == ResourceCondition(
+            State.STARTING,
+            english("resource.waiting_because", reason=english("virtual_ip.interface_down", interface="eth0")),
+        )
 
 
 async def test_driver_waits_for_missing_interface() -> None:
     ip = VirtualIPHarness()
     link = ip.addresses.links.pop("eth0")
     async with running_ip(ip):
-        assert ip.condition == ResourceCondition(State.STARTING, "waiting: interface eth0 does not exist")
+        assert ip.condition == ResourceCondition(
+            State.STARTING,
+            english("resource.waiting_because", reason=english("virtual_ip.interface_missing", interface="eth0")),
+        )
         await anyio.sleep(0.5)
         ip.addresses.links["eth0"] = link
         ip.addresses.notify_change()
@@ -138,7 +148,7 @@ async def test_ipv6_address_is_compared_in_canonical_form() -> None:
 
 async def test_driver_fails_with_advice_when_node_has_no_interface_configured() -> None:
     async with running_ip(VirtualIPHarness(interface=pb.Interface(per_node={"n2": "eth0"}))) as ip:
-        assert ip.condition == ResourceCondition(State.FAILED, "no interface is named for n1: add n1 to spec.interface")
+        assert ip.condition == ResourceCondition(State.FAILED, english("virtual_ip.no_interface_for_node", node="n1"))
         assert ip.driver.fence_targets() == ()
 
 

@@ -11,6 +11,7 @@ import pytest
 from hasys.resources.application import os_user_lookup
 from hasys.resources.application.os_user_lookup import AccountCache
 from hasys.resources.driver import PermanentError, TemporaryError
+from tests.support.messages import pattern
 
 pytestmark = pytest.mark.anyio
 
@@ -26,7 +27,7 @@ async def test_user_is_found_with_groups_and_numeric_id_needs_no_entry() -> None
     assert (root.uid, root.home, root.groups[0]) == (0, pwd.getpwuid(0).pw_dir, 0)
     assert (await AccountCache().find("0")).name == "root"
     assert (await AccountCache().find("3999999999")).groups == ()
-    with pytest.raises(PermanentError, match="user no-such-user does not exist on this node"):
+    with pytest.raises(PermanentError, match=pattern("application.user_not_found", user="no-such-user")):
         await AccountCache().find("no-such-user")
 
 
@@ -49,7 +50,10 @@ async def test_cached_user_is_still_found_when_user_database_is_unavailable(
     for _ in range(3):
         assert await cache.find("nobody") == before
     assert len(lookups) == (1 if hangs else 3), "what hangs is not asked again"
-    with pytest.raises(TemporaryError if hangs else PermanentError, match=r"who is daemon\?|does not exist"):
+    with pytest.raises(
+        TemporaryError if hangs else PermanentError,
+        match=pattern("application.user_lookup_timeout" if hangs else "application.user_not_found", user="daemon"),
+    ):
         await cache.find("daemon")
     unblock.set()
     with anyio.fail_after(5):

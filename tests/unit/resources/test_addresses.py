@@ -15,6 +15,7 @@ from hasys.linux.netlink import Link, Request
 from hasys.resources.driver import PermanentError
 from hasys.resources.virtual_ip.addresses import MAX_REFRESH_DELAY_SECONDS, AddressTable, AssignedAddress
 from hasys.resources.virtual_ip.netlink_listener import NetlinkListener
+from tests.support.messages import english
 
 pytestmark = pytest.mark.anyio
 
@@ -221,7 +222,9 @@ async def test_unresponsive_kernel_is_reported_and_retried_until_it_responds(
         tasks.start_soon(addresses.run)
         while not addresses.error:  # noqa: ASYNC110  # no event signals this
             await anyio.sleep(0.001)
-        assert addresses.error == "the kernel did not list interfaces within 0.01 s"
+        assert addresses.error == english(
+            "virtual_ip.netlink_timeout", action=english("virtual_ip.action_list_interfaces"), seconds="0.01"
+        )
         monkeypatch.undo()
         kernel_ready.set()
         while addresses.error:  # noqa: ASYNC110

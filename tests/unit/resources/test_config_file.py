@@ -25,6 +25,7 @@ from hasys.util.quarantine import Quarantine
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
+from tests.support.messages import has_message
 
 pytestmark = [pytest.mark.anyio, proves("D8")]
 
@@ -94,7 +95,7 @@ async def test_existing_file_is_adopted_when_spec_has_no_content(store: FakeStor
 async def test_driver_fails_without_content_and_file(store: FakeStore) -> None:
     driver = await store.run_driver()
     assert driver.condition.state is State.FAILED
-    assert "set spec.content" in driver.condition.message
+    assert has_message(driver.condition.message, "config_file.no_initial_content")
 
 
 async def test_unedited_file_is_replaced_and_edited_file_is_backed_up(store: FakeStore) -> None:
@@ -226,7 +227,7 @@ async def test_invalid_edit_stays_local_until_fixed(store: FakeStore, monkeypatc
         store.path.write_text("mistake\n")
         await anyio.sleep(5)
         assert (driver.condition.state, store.object.spec.content) == (State.RUNNING, "a\n")
-        assert "stays on this node: check exit status 1" in driver.condition.message
+        assert has_message(driver.condition.message, "config_file.edit_not_published", error="check: exit status 1")
         store.path.write_text("b\n")
         await anyio.sleep(5)
         tasks.cancel_scope.cancel()

@@ -17,6 +17,7 @@ from hasys.resources.application.output_files import OutputFiles
 from hasys.resources.application.service_interface import ServicePaths
 from hasys.resources.driver import PermanentError, ResourceInstance, TemporaryError
 from hasys.v1 import objects_pb2 as pb
+from tests.support.messages import english, pattern
 
 
 def test_absent_setting_has_schema_default() -> None:
@@ -43,18 +44,18 @@ def test_signal_is_parsed_from_several_spellings(spelling: str) -> None:
 
 @pytest.mark.parametrize("spelling", ["SIGNOTHING", "0", "99", ""])
 def test_invalid_signal_is_refused(spelling: str) -> None:
-    with pytest.raises(PermanentError, match="is no signal"):
+    with pytest.raises(PermanentError, match=pattern("application.invalid_stop_signal")):
         process.parse_signal(spelling)
 
 
 @pytest.mark.parametrize(
     ("code", "description"),
     [
-        (0, "exit status 0"),
-        (-9, "killed by SIGKILL"),
-        (-64 - 99, "killed by signal 163"),
-        (127, "exit status 127 (the command was not found)"),
-        (None, "ended"),
+        (0, english("application.exit_status", status=0)),
+        (-9, english("application.killed_by_signal", signal="SIGKILL")),
+        (-64 - 99, english("application.killed_by_signal_number", number=163)),
+        (127, english("application.exit_status", status=127) + f" ({english('application.launch_not_found')})"),
+        (None, english("application.exited")),
     ],
 )
 def test_exit_status_is_described(code: int | None, description: str) -> None:
@@ -129,7 +130,7 @@ def test_cgroup_mount_is_found_or_reported_missing(tmp_path: Path) -> None:
     mounts.write_text("cgroup2 /cg\\040roups cgroup2 rw 0 0\n")
     assert find_mount(mounts) == Path("/cg roups")
     mounts.write_text("")
-    with pytest.raises(PermanentError, match="cgroup2 is not mounted"):
+    with pytest.raises(PermanentError, match=pattern("application.cgroup2_not_mounted")):
         find_mount(mounts)
 
 

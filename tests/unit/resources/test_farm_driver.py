@@ -26,6 +26,7 @@ from hasys.resources.virtual_ip.farm_driver import (
 )
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
+from tests.support.messages import english
 from tests.support.resources.farm_ip_harness import ON_ETH0, ON_LO, InstanceHarness, running
 
 pytestmark = [pytest.mark.anyio, proves("B1")]
@@ -87,12 +88,15 @@ async def test_instance_that_receives_no_probes_is_not_running_and_reports_why(p
         assert instance.condition.state is State.RUNNING
         await anyio.sleep(2.2)
         assert instance.condition.state is State.STARTING
-        assert instance.condition.message.startswith("deaf: no frame for 03:48:0a:00:00:09 came to eth0 from n2, n3: ")
+        assert instance.condition.message.startswith(
+            "deaf: "
+            + english("virtual_ip.multicast_not_received", interface="eth0", mac="03:48:0a:00:00:09", names="n2, n3")
+        )
         assert is_sending_probes(pb.ResourceStatus(state="Starting", message=instance.condition.message))
         probe.is_ip_blocked = True
         await anyio.sleep(0.2)
         assert instance.condition.message.startswith(
-            "deaf: multicast snooping holds clients back from eth0: switch it off"
+            "deaf: " + english("virtual_ip.multicast_snooping", interface="eth0")
         )
         probe.received_at = anyio.current_time()
         await anyio.sleep(0.2)

@@ -17,6 +17,7 @@ from hasys.resources.volume.in_sync_replicas import STORE_TIMEOUT_SECONDS, InSyn
 from hasys.resources.volume.replicated_volume import DrbdReplica
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
+from tests.support.messages import english, pattern
 
 pytestmark = [pytest.mark.anyio, proves("B2")]
 
@@ -90,8 +91,15 @@ async def test_peer_may_take_over_only_while_in_sync() -> None:
         await replica.check_replication()
         assert failover_candidates(store) == expected
     assert events == [
-        "PartnerDropped: n2 may not take over any more: not connected to the other node (WFConnection)",
-        "PartnerJoined: n2 has everything, and may take over",
+        "PartnerDropped: "
+        + english(
+            "replicated_volume.replica_dropped",
+            node="n2",
+            reason=english(
+                "drbd_status.peer_disconnected", peer=english("drbd_status.unnamed_peer"), connection="WFConnection"
+            ),
+        ),
+        "PartnerJoined: " + english("replicated_volume.replica_in_sync", node="n2"),
     ]
     count = len(store.changes)
     await replica.check_replication()
@@ -107,7 +115,7 @@ async def test_new_primary_is_only_candidate_until_peer_has_caught_up() -> None:
 
 async def test_outdated_replica_is_not_promoted() -> None:
     store = FakeRecordStore(epoch=2, node="n2", record=ReplicaRecord(system="uid", primary="n1", epoch=1))
-    with pytest.raises(PermanentError, match="r0: the copy on n2 may be older than that on n1"):
+    with pytest.raises(PermanentError, match="r0: " + pattern("replica_record.outdated", node="n2", primary="n1")):
         await make_replica(store, FakeDrbd(DISCONNECTED)).promote(lambda reason: None)
 
 

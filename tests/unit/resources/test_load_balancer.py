@@ -35,6 +35,7 @@ from hasys.resources.load_balancer.ipvs import (
 )
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
+from tests.support.messages import english
 from tests.support.resources.fake_ipvs import FakeIpvs
 
 pytestmark = [pytest.mark.anyio, proves("E3")]
@@ -124,7 +125,9 @@ async def test_unhealthy_server_gets_no_clients_until_it_recovers(node: FakeNode
         await anyio.sleep(2)
         assert node.servers == {SERVER_1: CLOSED, SERVER_2: OPEN}
         assert driver.condition.servers == {"192.0.2.81:80": f"{SERVER_1.address} is down", "192.0.2.82:80": ""}
-        assert driver.condition.message == f"no new clients for 1 of 2 servers: {SERVER_1.address} is down"
+        assert driver.condition.message == english(
+            "load_balancer.servers_unhealthy", count=1, total=2, reason=f"{SERVER_1.address} is down"
+        )
         node.down.clear()
         await anyio.sleep(2)
         assert (node.servers, driver.condition.message) == ({SERVER_1: OPEN, SERVER_2: OPEN}, "")

@@ -17,6 +17,7 @@ from hasys.resources.application.service_interface import ServicePaths
 from hasys.resources.driver import DriverContext, ResourceInstance, State
 from hasys.resources.replicated_directory.driver import ReplicatedDirectoryDriver
 from hasys.v1 import objects_pb2 as pb
+from tests.support.messages import has_message
 
 pytestmark = pytest.mark.anyio
 
@@ -70,4 +71,4 @@ async def test_directory_runs_when_mounted_and_fails_with_reason_from_worker(tmp
 async def test_directory_added_after_group_start_is_not_running_until_restart(tmp_path: Path) -> None:
     conditions = await reported_conditions(FakeWorkerHandle(WorkerState(Role.WRITING), mounted=False), tmp_path)
     assert State.RUNNING not in [state for state, _ in conditions]
-    assert "hasys stop shop, then hasys start shop" in conditions[1][1]
+    assert has_message(conditions[1][1], "replicated_directory.restart_required", group="shop")

@@ -14,6 +14,7 @@ from hasys.resources.application.service_interface import ServicePaths
 from hasys.resources.driver import DriverContext, PermanentError, ResourceInstance
 from hasys.resources.volume.shared_disk import DeviceBusy, SharedDiskDriver
 from hasys.v1 import objects_pb2 as pb
+from tests.support.messages import pattern
 from tests.support.reconciler.fakes import FakeMounts
 
 pytestmark = pytest.mark.anyio
@@ -45,7 +46,7 @@ async def test_briefly_busy_device_is_mounted_after_retries() -> None:
 
 
 async def test_slow_refusal_by_multi_mount_protection_means_another_node() -> None:
-    with pytest.raises(PermanentError, match="/dev/sdb is in use on another node"):
+    with pytest.raises(PermanentError, match=pattern("shared_disk.mmp_active", device="/dev/sdb")):
         await BusyDiskDriver(refusals=1, seconds=11)._mount_with_retry()
 
 
@@ -59,9 +60,9 @@ async def test_device_that_stays_busy_fails_after_mount_timeout() -> None:
 @pytest.mark.parametrize("anyio_backend", ["asyncio"])  # threads ignore virtual time
 async def test_mount_point_that_cannot_be_created_is_reported_with_advice(tmp_path: Path) -> None:
     (tmp_path / "data").touch()
-    with pytest.raises(PermanentError, match="data is a file: move it away"):
+    with pytest.raises(PermanentError, match=pattern("shared_disk.mount_point_is_file", path=tmp_path / "data")):
         await BusyDiskDriver(mount_point=str(tmp_path / "data"))._create_mount_point()
-    with pytest.raises(PermanentError, match="cannot be made: Not a directory"):
+    with pytest.raises(PermanentError, match=pattern("shared_disk.mkdir_failed", error="Not a directory")):
         await BusyDiskDriver(mount_point=str(tmp_path / "data/below"))._create_mount_point()
 
 
@@ -69,7 +70,7 @@ async def test_mount_point_on_hanging_disk_does_not_block_start(monkeypatch: pyt
     unblock = threading.Event()
     monkeypatch.setattr(os, "makedirs", lambda *_, **__: unblock.wait(60))
     try:
-        with pytest.raises(PermanentError, match="does not answer"):
+        with pytest.raises(PermanentError, match=pattern("shared_disk.parent_timeout")):
             await BusyDiskDriver()._create_mount_point()
     finally:
         unblock.set()

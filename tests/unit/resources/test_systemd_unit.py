@@ -19,6 +19,7 @@ from hasys.resources.systemd_unit.driver import START_LINK, create_systemd_unit_
 from hasys.resources.systemd_unit.systemctl import UnitStatus
 from hasys.resources.systemd_unit.unit_checks_and_drop_in import DROP_IN_NAME
 from hasys.v1 import objects_pb2 as pb
+from tests.support.messages import has_message, pattern, starts_with_message
 
 pytestmark = pytest.mark.anyio
 
@@ -193,7 +194,7 @@ async def test_unit_without_process_is_reported_once_and_keeps_running(tmp_path:
         harness.systemd.set_unit_state("active", "exited")
         await anyio.sleep(60)
         assert harness.condition[0] is State.RUNNING
-        assert harness.condition[1].startswith("it has no process of its own")
+        assert starts_with_message(harness.condition[1], "systemd_unit.no_own_process")
         assert harness.events == ["RiskFound"]
 
 
@@ -201,7 +202,7 @@ async def test_unit_outside_unified_hierarchy_is_stopped_and_refused(tmp_path: P
     """A systemd that uses cgroup v1 puts no unit into a manually mounted cgroup2 file system."""
     async with running(tmp_path, lambda systemd: setattr(systemd, "cgroups", tmp_path / "v1")) as harness:
         assert harness.condition[0] is State.FAILED
-        assert "a fence could not kill it" in harness.condition[1]
+        assert has_message(harness.condition[1], "systemd_unit.no_cgroup")
         assert harness.systemd.properties["ActiveState"] == "inactive"
 
 
@@ -210,7 +211,7 @@ async def test_running_unit_that_loses_its_cgroup_is_reported(tmp_path: Path) ->
         harness.systemd.cgroups.rename(tmp_path / "v1")
         await anyio.sleep(10)
         assert harness.condition[0] is State.RUNNING
-        assert "a fence could not kill it" in harness.condition[1]
+        assert has_message(harness.condition[1], "systemd_unit.no_cgroup")
         assert harness.events == ["RiskFound"]
 
 
@@ -227,7 +228,7 @@ async def test_unit_with_unmet_condition_fails_to_start(tmp_path: Path) -> None:
 
     async with running(tmp_path, unmet) as harness:
         assert harness.condition[0] is State.FAILED
-        assert "a Condition...= of the unit does not hold on this node" in harness.condition[1]
+        assert has_message(harness.condition[1], "systemd_unit.condition_failed")
 
 
 async def test_unit_enabled_by_generator_is_reported_as_such(tmp_path: Path) -> None:
@@ -239,7 +240,7 @@ async def test_unit_enabled_by_generator_is_reported_as_such(tmp_path: Path) -> 
 
     async with running(tmp_path, generated) as harness:
         assert harness.condition[0] is State.FAILED
-        assert "a generator of systemd enables it" in harness.condition[1]
+        assert has_message(harness.condition[1], "systemd_unit.advice_generator")
 
 
 async def test_hung_start_is_stopped_before_next_attempt(tmp_path: Path) -> None:
@@ -269,7 +270,7 @@ async def test_stop_kills_processes_when_systemd_is_unresponsive(tmp_path: Path)
     async with running(tmp_path) as harness:
         pass
     harness.systemd.unresponsive = True
-    with pytest.raises(TemporaryError, match=f"processes of {UNIT} are still there"):
+    with pytest.raises(TemporaryError, match=pattern("systemd_unit.processes_remain", unit=UNIT)):
         await harness.driver.stop(force=False)
     cgroup = harness.systemd.cgroups / "system.slice" / UNIT
     assert (cgroup / "cgroup.kill").read_text() == "1"

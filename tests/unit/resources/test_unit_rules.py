@@ -8,6 +8,7 @@ import pytest
 
 from hasys.resources.systemd_unit.systemctl import UnitStatus, node_unit_name
 from hasys.resources.systemd_unit.unit_checks_and_drop_in import DROP_IN_NAME, find_obstacle, find_risks, render_drop_in
+from tests.support.messages import english, has_message
 
 UNIT = "web.service"
 
@@ -62,13 +63,40 @@ def test_inactive_unit_with_queued_job_is_pending() -> None:
     ("properties", "expected"),
     [
         ({}, ""),
-        ({"LoadState": "not-found"}, "web.service is not-found on this node: install it there"),
-        ({"LoadState": "masked"}, "web.service is masked on this node: systemctl unmask web.service"),
-        ({"UnitFileState": "enabled"}, "web.service would start at boot on every node: systemctl disable web.service"),
-        ({"UnitFileState": "enabled-runtime"}, "systemctl disable --runtime web.service"),
-        ({"Type": "oneshot", "RemainAfterExit": "no"}, "make it a Command, or give it RemainAfterExit=yes"),
+        (
+            {"LoadState": "not-found"},
+            english(
+                "systemd_unit.not_loaded",
+                unit=UNIT,
+                load_state="not-found",
+                advice=english("systemd_unit.advice_install"),
+            ),
+        ),
+        (
+            {"LoadState": "masked"},
+            english(
+                "systemd_unit.not_loaded",
+                unit=UNIT,
+                load_state="masked",
+                advice=english("systemd_unit.advice_unmask", unit=UNIT),
+            ),
+        ),
+        (
+            {"UnitFileState": "enabled"},
+            english(
+                "systemd_unit.enabled_at_boot",
+                unit=UNIT,
+                advice=english("systemd_unit.advice_disable", command=f"systemctl disable {UNIT}"),
+            ),
+        ),
+        (
+            {"UnitFileState": "enabled-runtime"},
+            english("systemd_unit.advice_disable", command=f"systemctl disable --runtime {UNIT}"),
+        ),
+        ({"Type": "oneshot", "RemainAfterExit": "no"}, english("systemd_unit.oneshot", unit=UNIT)),
         ({"Type": "oneshot", "RemainAfterExit": "yes"}, ""),
     ],
+    ids=["usable", "not found", "masked", "enabled", "enabled at runtime", "oneshot", "oneshot that remains"],
 )
 def test_unit_that_cannot_run_in_group_is_refused_with_fix(properties: dict[str, str], expected: str) -> None:
     obstacle = find_obstacle(UNIT, unit_status(**properties), None)
@@ -78,12 +106,16 @@ def test_unit_that_cannot_run_in_group_is_refused_with_fix(properties: dict[str,
 @pytest.mark.parametrize(
     ("unit", "fix"),
     [
-        ("postgresql@15-main.service", "write 'manual' into /etc/postgresql/15/main/start.conf instead of 'auto'"),
+        (
+            "postgresql@15-main.service",
+            english("systemd_unit.advice_start_conf", path="/etc/postgresql/15/main/start.conf"),
+        ),
         (
             UNIT,
-            "a generator of systemd enables it (/run/systemd/generator/x), which 'systemctl disable' does not change",
+            english("systemd_unit.advice_generator", path="/run/systemd/generator/x"),
         ),
     ],
+    ids=["postgresql", "other"],
 )
 def test_fix_for_generator_enabled_unit_is_not_systemctl_disable(unit: str, fix: str) -> None:
     assert fix in find_obstacle(
@@ -100,11 +132,15 @@ def test_each_risk_is_reported_with_its_fix() -> None:
     restart = find_risks(
         unit_status(Restart="always", DropInPaths=f"/etc/a.conf /run/{DROP_IN_NAME} {later_drop_in}"), []
     )
-    assert restart == [f"systemd restarts it behind hasys (Restart=always in {later_drop_in}): take that line out"]
+    assert restart == [english("systemd_unit.restart_configured", setting=f"Restart=always, {later_drop_in}")]
     [empty] = find_risks(unit_status(SubState="exited", ControlGroup="", ConsistsOf="postgresql@15-main.service"), [])
-    assert empty.endswith("would never fail and never be fenced: use postgresql@15-main.service instead")
+    assert empty.endswith(
+        english("systemd_unit.no_own_process")
+        + "; "
+        + english("systemd_unit.advice_use_parts", names="postgresql@15-main.service")
+    )
     [socket] = find_risks(unit_status(), [unit_status(Id="web.socket", UnitFileState="enabled")])
-    assert "systemctl disable web.socket" in socket
+    assert has_message(socket, "systemd_unit.trigger_enabled", trigger="web.socket")
 
 
 def test_drop_in_sorts_after_override_conf_and_reflects_manifest() -> None:

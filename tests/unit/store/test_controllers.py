@@ -22,6 +22,7 @@ from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2
 from tests.support.memory_engine import MemoryEngine
+from tests.support.messages import english, has_message
 from tests.support.store.builders import delay, group
 from tests.support.store.controller_harness import config, running_controllers
 
@@ -103,7 +104,7 @@ async def test_refused_operation_fails_with_reason() -> None:
         await env.settle()
         ended = env.operation("switchover-1")
         assert ended.state == "Failed"
-        assert "w is not one of the nodes of web" in ended.message
+        assert has_message(ended.message, "placement.node_not_in_group", node="w", group="web")
 
 
 @pytest.mark.anyio
@@ -254,7 +255,9 @@ async def test_status_without_leader_shows_only_local_knowledge() -> None:
         assert {n.name: n.state for n in status.nodes} == {"n1": "NotReady", "n2": "Lost", "w": "Lost"}
         web = status.groups[0]
         assert (web.active, web.phase, dict(web.nodes)) == ("", "Blocked", {})
-        assert web.reason == "n1 sees no majority; last recorded: Running on n1"
+        assert web.reason == english("group_status.no_quorum", node="n1") + "; " + english(
+            "group_status.last_recorded_on", phase="Running", node="n1"
+        )
 
 
 @pytest.mark.anyio
@@ -304,7 +307,7 @@ async def test_two_node_status_shows_policy_and_no_failover_bound() -> None:
         assert not status.cluster.HasField("failover_bound")
         assert not status.groups[0].HasField("failover_bound")
         env.engine.elect(None)
-        assert "nodes keep what they hold" in source().groups[0].reason
+        assert has_message(source().groups[0].reason, "group_status.nodes_keep_groups")
 
 
 @pytest.mark.anyio
@@ -434,7 +437,7 @@ async def test_first_grant_of_epoch_is_recorded_with_its_time_and_cause() -> Non
         assert (event.node, event.epoch, event.cause, event.clock) == (
             assignment.node,
             assignment.epoch,
-            "nobody else held it",
+            english("placement.handover_no_holder"),
             "n1",
         )
         assert 3000 < (assigned.time.ToNanoseconds() - event.time.ToNanoseconds()) / 1e9 <= 3600

@@ -15,6 +15,7 @@ from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2
 from hasys.v1.store_pb2 import Mutation
+from tests.support.messages import has_message
 from tests.support.store.builders import CommandLog, delay, group, vip
 
 NODES = ("n1", "n2", "n3")
@@ -178,7 +179,7 @@ def test_clients_are_moved_away_before_change_restarts_application(farm: Farm) -
 
     assert farm.reconcile() == []
     assert farm.reconciler.restarting_instances == {"web@n1"}
-    assert "with what was changed" in explain_no_clients(farm.view().groups["web@n1"], farm.view())
+    assert has_message(explain_no_clients(farm.view().groups["web@n1"], farm.view()), "placement.instance_restarting")
     farm.set_shares(n2=HIGH_BUCKETS, n3=LOW_BUCKETS)
     assert farm.reconcile() == ["web@n1"]
     farm.serving -= {"web@n1"}

@@ -13,6 +13,7 @@ from hasys.store.migration_backup import select_newest
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2
 from hasys.v1.api_pb2 import BackupHeader
+from tests.support.messages import pattern
 
 
 def held_backup(held: str, version: int, *, age: float = 0.0) -> Backup:
@@ -31,17 +32,18 @@ def test_newest_state_of_a_majority_is_selected() -> None:
 def test_etcd_needs_states_of_all_members() -> None:
     """The member that was held first has not read what the others wrote afterwards."""
     assert select_newest([held_backup(f"etcd:{name}", 7) for name in ("n1", "n2", "w")])
-    with pytest.raises(Refused, match="give the files of n2, w too"):
+    with pytest.raises(Refused, match=pattern("store_migration.files_missing", names="n2, w")):
         select_newest([held_backup("etcd:n1", 7)])
 
 
 @pytest.mark.parametrize(
     ("backups", "message"),
     [
-        ([held_backup("n1", 7)], "give the files of n2, w too"),
-        ([held_backup("", 7), held_backup("n1", 7)], "those of 'hasys store hold'"),
-        ([held_backup("n1", 7, age=7200), held_backup("n2", 7, age=7200)], "hold them again"),
+        ([held_backup("n1", 7)], pattern("store_migration.files_missing", names="n2, w")),
+        ([held_backup("", 7), held_backup("n1", 7)], pattern("store_migration.mixed_files")),
+        ([held_backup("n1", 7, age=7200), held_backup("n2", 7, age=7200)], pattern("store_migration.files_too_old")),
     ],
+    ids=["missing", "mixed", "too old"],
 )
 def test_possibly_incomplete_states_are_refused(backups: list[Backup], message: str) -> None:
     with pytest.raises(Refused, match=message):

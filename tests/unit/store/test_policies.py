@@ -12,6 +12,7 @@ from hasys.store.leader.view_conversion import group_of, observation_of
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
+from tests.support.messages import english
 from tests.support.store.builders import group
 
 
@@ -30,7 +31,7 @@ def test_disk_failure_is_visible_to_placement() -> None:
 
 
 RESULT_BY_REASON = {
-    "it has not looked yet": None,
+    english("placement.precondition_unchecked"): None,
     "": mpb.MonitorResult(state="Ok", observed_generation=1),
     "less than 95": mpb.MonitorResult(state="Failed", message="less than 95", observed_generation=1),
     "Restarting": mpb.MonitorResult(state="Restarting", observed_generation=1),
@@ -52,8 +53,13 @@ def test_a15_precondition_holds_only_while_its_monitor_is_ok(reason: str) -> Non
     if (result := RESULT_BY_REASON[reason]) is not None:
         monitor.monitor.status.nodes["n2"].CopyFrom(result)
     members = {Ref("Monitor", "web", "replica"): monitor}
-    assert group_of(web, members).unmet_preconditions == ({"n2": f"gate replica: {reason}"} if reason else {})
-    assert group_of(web, {}).unmet_preconditions == {"n2": "gate replica: there is no such monitor"}
+    unmet = english("placement.precondition_unmet", monitor="replica", reason=reason)
+    assert group_of(web, members).unmet_preconditions == ({"n2": unmet} if reason else {})
+    assert group_of(web, {}).unmet_preconditions == {
+        "n2": english(
+            "placement.precondition_unmet", monitor="replica", reason=english("placement.precondition_no_monitor")
+        )
+    }
 
 
 def test_a15_precondition_ignores_result_from_older_monitor_generation() -> None:
@@ -63,4 +69,9 @@ def test_a15_precondition_ignores_result_from_older_monitor_generation() -> None
     for node in web.spec.nodes:
         monitor.monitor.status.nodes[node.name].CopyFrom(mpb.MonitorResult(state="Ok", observed_generation=1))
     closed = group_of(web, {Ref("Monitor", "web", "replica"): monitor}).unmet_preconditions
-    assert closed == {node.name: "gate replica: it has not looked yet" for node in web.spec.nodes}
+    assert closed == {
+        node.name: english(
+            "placement.precondition_unmet", monitor="replica", reason=english("placement.precondition_unchecked")
+        )
+        for node in web.spec.nodes
+    }

@@ -7,6 +7,7 @@ import pytest
 from hasys.store.leader import replica_status
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
+from tests.support.messages import english
 from tests.support.store.replica_views import build_views
 
 
@@ -27,4 +28,4 @@ def test_replica_under_inspection_is_not_in_sync() -> None:
 )
 def test_resync_summary_names_what_blocks_it(reason: str, suffix: str) -> None:
     summary = replica_status.summarize([api.CopyView(node="n2", state="Joining", why=reason)])
-    assert summary == f"n2 is brought up to date: 0 B left{suffix}"
+    assert summary == english("replica_status.resyncing", node="n2", size="0 B") + suffix

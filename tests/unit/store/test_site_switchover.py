@@ -11,6 +11,7 @@ from hasys.store.leader.assignment_cache import AssignmentCache
 from hasys.store.sites.switchover import build_final_entry, list_blockers
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
+from tests.support.messages import english, has_message
 from tests.support.placement.builders import make_node
 from tests.support.store.builders import CommandLog, group
 
@@ -29,7 +30,11 @@ def test_final_entry_is_refused_while_a_node_may_hold_a_group(log: CommandLog) -
     for assignment in ({"node": "n1", "epoch": 1}, {"epoch": 2, "previous_node": "n1", "previous_epoch": 1}):
         log.assign(**assignment)
         outcome = log.apply(*build_final_entry(log.machine, "dr1", "kim"))
-        assert (outcome.code, outcome.message, log.machine.successor) == ("Conflict", "n1 has web still", "")
+        assert (outcome.code, outcome.message, log.machine.successor) == (
+            "Conflict",
+            english("transaction.group_still_held", node="n1", group="web"),
+            "",
+        )
 
 
 def test_no_writes_or_grants_after_final_entry(log: CommandLog) -> None:
@@ -38,7 +43,7 @@ def test_no_writes_or_grants_after_final_entry(log: CommandLog) -> None:
     assert log.apply(*build_final_entry(log.machine, "dr1", "kim")).done
     assert log.machine.successor == "dr1"
     assert cache().groups == {}
-    assert "everything goes on at another site, with dr1" in log.put(group("other")).message
+    assert has_message(log.put(group("other")).message, "transaction.site_switchover", node="dr1")
 
 
 def view(**record: object) -> ClusterView:
@@ -49,6 +54,10 @@ def view(**record: object) -> ClusterView:
 
 def test_blockers_list_groups_that_cannot_move_or_have_not_stopped() -> None:
     running = {"assignment": Assignment("n1", 3), "phase": Phase.RUNNING}
-    assert list(list_blockers("busan", view(**running), groups_run=True)) == ["web: dr1: Lost, no keep-alive"]
-    assert list(list_blockers("busan", view(**running), groups_run=False)) == ["web on n1 has not stopped yet"]
+    assert list(list_blockers("busan", view(**running), groups_run=True)) == [
+        "web: dr1: " + english("placement.node_state", state="Lost", reason=english("node_condition.no_keep_alive"))
+    ]
+    assert list(list_blockers("busan", view(**running), groups_run=False)) == [
+        english("site_blocker.not_stopped", group="web", node="n1")
+    ]
     assert list(list_blockers("busan", view(assignment=Assignment(epoch=4, stopped=True)), groups_run=False)) == []

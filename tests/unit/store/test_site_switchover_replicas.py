@@ -9,6 +9,7 @@ import pytest
 from hasys.model.placement_records import Phase
 from hasys.store.sites.switchover import destinations_at, list_blockers, prepare_destinations
 from tests.proofs import proves
+from tests.support.messages import english, has_message
 from tests.support.placement.decisions import decide
 from tests.support.store.two_sites import NOW, TwoSites
 
@@ -46,7 +47,7 @@ def test_move_to_original_site_prefers_complete_replica_to_preferred_node() -> N
 def test_move_is_refused_while_older_version_would_choose_by_priority() -> None:
     view = replace(after_disaster().view(), prepares_moves=False)
     assert list(list_blockers("", view, groups_run=True, prepared=True)) == [
-        "db: n1: pg: only the copy on dr1 and n2 has everything"
+        "db: n1: pg: " + english("placement.only_replicas_in_sync", primary="dr1", standby="n2")
     ]
 
 
@@ -84,7 +85,9 @@ def test_streaming_replica_blocks_move_until_it_is_synchronous_standby() -> None
     assert blockers(sites, "busan", prepared=True) == []
     prepare(sites, "busan")
     assert sites.record.destination == "dr1"
-    assert blockers(sites, "busan") == ["db: dr1: pg: only the copy on n1 and n2 has everything"]
+    assert blockers(sites, "busan") == [
+        "db: dr1: pg: " + english("placement.only_replicas_in_sync", primary="n1", standby="n2")
+    ]
     sites.change(copies={"pg": replace(sites.record.copies["pg"], partner="dr1")})
     assert blockers(sites, "busan") == []
     assert prepare_destinations(sites.machine, "busan", sites.view()) == []
@@ -114,7 +117,7 @@ def test_directory_replica_that_missed_last_batch_blocks_move() -> None:
     sites.add_directory("n1", "n2", dr1=20)
     sites.stop()
     assert list(list_blockers("busan", sites.view(), groups_run=False)) == [
-        "db: dr1: only the copy of its directories on n1 and n2 has everything"
+        "db: dr1: " + english("placement.directories_in_sync_only_on", names="n1, n2")
     ]
 
 
@@ -136,7 +139,7 @@ def test_blocked_group_does_not_block_move_that_lets_its_node_rejoin() -> None:
 def test_directory_replica_with_large_lag_blocks_move_before_stop() -> None:
     sites = TwoSites("n1", "n2", "dr1")
     sites.add_directory("n1", "n2", dr1=600)
-    assert "lags too far behind" in blockers(sites, "busan", prepared=True)[0]
+    assert has_message(blockers(sites, "busan", prepared=True)[0], "placement.directory_replica_lagging")
 
 
 @pytest.mark.parametrize(

@@ -12,6 +12,7 @@ from hasys.v1 import objects_pb2 as pb
 from hasys.v1.api_pb2 import WatchResponse
 from hasys.v1.store_pb2 import Mutation, Outcome
 from tests.proofs import proves
+from tests.support.messages import has_message, pattern
 from tests.support.store.builders import GROUP, CommandLog, delay, group, operation, vip
 
 IP = Ref("VirtualIP", "web", "ip")
@@ -127,7 +128,7 @@ def test_address_belongs_to_one_group_regardless_of_prefix(log: CommandLog, othe
     log.must_put(group(), group("db"), vip())
     outcome = log.put(vip("ip2", "db", other))
     assert outcome.code == "Invalid"
-    assert "belongs to VirtualIP/ip of group 'web'" in outcome.message
+    assert has_message(outcome.message, "transaction.address_taken", other="VirtualIP/ip", group="'web'")
 
 
 def test_equal_addresses_in_one_command_are_refused(log: CommandLog) -> None:
@@ -322,7 +323,7 @@ def test_listeners_see_each_change_once_and_deletions_with_their_version(log: Co
 
 def test_undecodable_snapshot_is_refused_and_changes_nothing(log: CommandLog) -> None:
     log.must_put(group())
-    with pytest.raises(ValueError, match="snapshot"):
+    with pytest.raises(ValueError, match=pattern("transaction.snapshot_undecodable")):
         log.machine.restore(9, b"\xff\xff")
     assert log.machine.revision == 1
     assert log.machine.group("web") is not None
@@ -345,7 +346,7 @@ def test_too_many_group_members_are_refused_and_change_nothing(log: CommandLog) 
     log.must_put(*(delay(f"d{number}") for number in range(transaction.MAX_GROUP_MEMBERS - 1)))
     outcome = log.put(delay("last"), delay("one-more"))
     assert (outcome.done, outcome.code) == (False, "TooLarge")
-    assert f"Group/web: more than {transaction.MAX_GROUP_MEMBERS} resources" in outcome.message
+    assert has_message(outcome.message, "transaction.group_too_large", group="web", count=transaction.MAX_GROUP_MEMBERS)
     assert log.machine.get(Ref("Delay", "web", "last")) is None
     log.must_put(delay("last"))
 

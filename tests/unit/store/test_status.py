@@ -8,13 +8,18 @@ from hasys.model.placement_records import NodeState
 from hasys.placement.node_conditions import NodeCondition
 from hasys.store.leader.status import mark_unconfirmed, network_advice
 from hasys.v1 import api_pb2 as api
+from tests.support.messages import english
 
 LOST = NodeCondition(NodeState.LOST, "no keep-alive")
 
 
 @pytest.mark.parametrize("node", [LOST, None], ids=["lost", "no leader to ask"])
 @pytest.mark.parametrize(
-    ("message", "expected"), [("", "Running as last reported"), ("x", "Running as last reported; x")]
+    ("message", "expected"),
+    [
+        ("", english("group_status.last_reported", state="Running")),
+        ("x", english("group_status.last_reported", state="Running") + "; x"),
+    ],
 )
 def test_running_resource_on_unreachable_node_is_shown_as_unknown(
     node: NodeCondition | None, message: str, expected: str

@@ -18,6 +18,7 @@ from hasys.v1 import objects_pb2 as pb
 from hasys.v1.api_pb2 import WatchResponse
 from hasys.v1.store_pb2 import Mutation
 from tests.proofs import proves
+from tests.support.messages import pattern
 from tests.support.store.builders import GROUP, CommandLog, delay, group, vip
 from tests.support.store.watch_changes import ADDED, DELETED, MODIFIED, SYNCED, change_summary
 
@@ -116,7 +117,7 @@ async def test_slow_watcher_must_relist_instead_of_being_buffered() -> None:
     await take(stream, 1)
     for number in range(11):
         log.must_put(group(f"g{number}"))
-    with pytest.raises(Relist, match="behind"):
+    with pytest.raises(Relist, match=pattern("store_watch.too_slow")):
         await anext(stream)
 
 

@@ -11,6 +11,7 @@ import pytest
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql import control_data, data_directories
 from hasys.resources.postgresql.control_data import MarkerKind
+from tests.support.messages import pattern
 
 
 @pytest.fixture
@@ -44,12 +45,12 @@ def test_tablespace_of_interrupted_clone_is_reused_by_next_clone(cluster, tmp_pa
 def test_clone_is_refused_when_tablespace_directory_has_foreign_files(cluster, tmp_path):
     (tmp_path / "music").mkdir()
     (tmp_path / "music/song").touch()
-    with pytest.raises(PermanentError, match="music is not empty"):
+    with pytest.raises(PermanentError, match=pattern("postgresql.tablespace_not_empty", path=tmp_path / "music")):
         data_directories.check_clone_target(cluster, [str(tmp_path / "music")], 0)
 
 
 def test_existing_replica_is_kept_when_clone_does_not_fit(cluster):
-    with pytest.raises(PermanentError, match="nothing was removed"):
+    with pytest.raises(PermanentError, match=pattern("postgresql.no_space_for_base_backup")):
         data_directories.check_clone_target(cluster, [], 1 << 60)
 
 

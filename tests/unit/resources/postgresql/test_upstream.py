@@ -10,6 +10,7 @@ from hasys.resources.postgresql import upstream
 from hasys.resources.postgresql.decisions import is_wal_removed
 from hasys.resources.postgresql.interfaces import Peer
 from hasys.resources.postgresql.upstream import Upstream, UpstreamUnavailable
+from tests.support.messages import pattern
 
 QUERY_RESULT = {
     "version": 15,
@@ -38,7 +39,7 @@ def query_upstream(monkeypatch: pytest.MonkeyPatch, **overrides: object) -> Upst
 
 def test_server_promoted_during_query_is_not_yet_primary(monkeypatch):
     """The query found no timeline, and a moment later found the server out of recovery."""
-    with pytest.raises(UpstreamUnavailable, match="no primary yet"):
+    with pytest.raises(UpstreamUnavailable, match=pattern("postgresql.upstream_not_primary")):
         query_upstream(monkeypatch, line=None)
 
 

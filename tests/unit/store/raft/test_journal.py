@@ -19,6 +19,7 @@ from hasys.store.log.file_operations import LogDirectory
 from hasys.store.raft.journal import JOURNAL_FILE, SNAPSHOT_FILE, Journal, LogItem, open_journal
 from tests.proofs import proves
 from tests.sim.raft_disk import PowerCut, SimulatedDisk
+from tests.support.messages import has_message
 
 
 @dataclass
@@ -153,7 +154,7 @@ def test_mid_file_damage_starts_new_non_voting_incarnation() -> None:
     assert content is not None
     disk.corrupt(JOURNAL_FILE, len(content) // 2)
     opened = open_journal(disk)
-    assert "damaged" in opened.loss_reason
+    assert has_message(opened.loss_reason, "raft_journal.damaged")
     assert not opened.existed
     assert not opened.journal.voting
     assert opened.journal.incarnation != journal.incarnation
@@ -198,7 +199,7 @@ def test_missing_acknowledged_tail_is_detected() -> None:
     assert content is not None
     disk.create(JOURNAL_FILE, content[:-3])
     opened = open_journal(disk)
-    assert "was acknowledged" in opened.loss_reason
+    assert has_message(opened.loss_reason, "raft_journal.truncated")
     assert not opened.journal.voting
 
 
@@ -212,14 +213,14 @@ def test_restored_older_journal_file_is_detected() -> None:
         journal.append(b"\0x", index, 1)
         flush(journal)
     disk.create(JOURNAL_FILE, earlier)
-    assert "not the one" in open_journal(disk).loss_reason
+    assert has_message(open_journal(disk).loss_reason, "raft_journal.replaced")
 
 
 def test_missing_journal_file_is_detected() -> None:
     disk = SimulatedDisk()
     fill_journal(disk)
     disk.rename(JOURNAL_FILE, "elsewhere")
-    assert "missing" in open_journal(disk).loss_reason
+    assert has_message(open_journal(disk).loss_reason, "raft_journal.missing")
 
 
 def test_damaged_snapshot_starts_new_incarnation() -> None:
@@ -230,7 +231,7 @@ def test_damaged_snapshot_starts_new_incarnation() -> None:
     journal.compact(SnapshotFile(8, 1, b"state"), keep=0)
     flush(journal)
     disk.corrupt(SNAPSHOT_FILE, 30)
-    assert "snapshot" in open_journal(disk).loss_reason
+    assert has_message(open_journal(disk).loss_reason, "raft_journal.snapshot_damaged")
 
 
 def test_journal_without_its_snapshot_is_rejected() -> None:
@@ -241,7 +242,7 @@ def test_journal_without_its_snapshot_is_rejected() -> None:
     journal.compact(SnapshotFile(8, 1, b"state"), keep=0)
     flush(journal)
     disk.rename(SNAPSHOT_FILE, "elsewhere")
-    assert "missing" in open_journal(disk).loss_reason
+    assert has_message(open_journal(disk).loss_reason, "raft_journal.snapshot_missing")
 
 
 def test_command_that_resembles_batch_is_not_parsed_as_one() -> None:

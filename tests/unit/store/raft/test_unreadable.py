@@ -15,6 +15,7 @@ from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import raft_pb2 as pb
 from tests.sim.raft_disk import SimulatedDisk
 from tests.support.memory_engine import voters
+from tests.support.messages import has_message
 
 
 def follower() -> RaftCore:
@@ -43,18 +44,18 @@ def test_undecodable_internal_entry_is_not_appended(kind: bytes) -> None:
     core = follower()
     receive(core, append=append(kind + b"\xff"))
     assert core.journal.items[1:] == []
-    assert "entry 2" in core.non_voting_reason()
+    assert has_message(core.non_voting_reason(), "raft.invalid_entry", index=2)
     receive(core, append=append(ENTRY_COMMAND + b"x"))
     assert [index for _, index, _ in core.journal.items[1:]] == [2]
-    assert "entry 2" not in core.non_voting_reason()
+    assert not has_message(core.non_voting_reason(), "raft.invalid_entry", index=2)
 
 
 def test_undecodable_snapshot_is_not_installed() -> None:
     core = follower()
     receive(core, snapshot_chunk=pb.SnapshotChunk(index=5, index_term=2, total=1, data=b"\xff"))
     assert core.commit_index == 1
-    assert "snapshot" in core.non_voting_reason()
+    assert has_message(core.non_voting_reason(), "raft.snapshot_unreadable")
     good = ClusterStateMachine().snapshot() or b""
     receive(core, snapshot_chunk=pb.SnapshotChunk(index=6, index_term=2, total=len(good), data=good))
     assert core.commit_index == 6
-    assert "snapshot" not in core.non_voting_reason()
+    assert not has_message(core.non_voting_reason(), "raft.snapshot_unreadable")
