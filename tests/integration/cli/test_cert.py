@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import datetime
 import json
+import re
 import stat
 from pathlib import Path
 
@@ -14,6 +15,7 @@ from hasys.config import node_yaml_parser as node_config
 from hasys.node import pki
 from hasys.node.pki import CertificateAuthority, common_name, organizational_unit, read_certificate
 from tests.support.cli.fixtures import Run
+from tests.support.messages import has_message, pattern
 
 
 def test_show_lists_every_certificate_in_directory_with_expiry(hasys: Run, cluster_dir: Path) -> None:
@@ -48,7 +50,7 @@ def test_show_fails_when_a_certificate_is_expired(hasys: Run, tmp_path: Path, mo
     result = hasys("cert", "show", out / "n1")
     assert result.exit_code == 1
     assert "expired" in result.stdout
-    assert "hasys cert renew" in result.stderr
+    assert has_message(result.stderr, "cli_cert.expired")
 
 
 @pytest.mark.parametrize(("directory", "file"), [("n1", "node"), ("client", "client")])
@@ -73,7 +75,7 @@ def test_renew_accepts_several_members_at_once(hasys: Run, cluster_dir: Path) ->
     before = [next(member.glob("*.key")).read_bytes() for member in members]
     result = hasys("cert", "renew", *members, "--ca", cluster_dir / "ca")
     assert result.exit_code == 0, result.output
-    assert result.stdout.count("renewed until") == 3
+    assert len(re.findall(pattern("cli_cert.renewed"), result.stdout)) == 3
     assert all(next(member.glob("*.key")).read_bytes() != old for member, old in zip(members, before, strict=True))
 
 
@@ -83,7 +85,7 @@ def test_renew_with_ca_of_another_cluster_is_refused(hasys: Run, cluster_dir: Pa
     before = (cluster_dir / "n1" / "node.crt").read_bytes()
     result = hasys("cert", "renew", cluster_dir / "n1", "--ca", other / "ca")
     assert result.exit_code == 1
-    assert "another cluster" in result.stderr
+    assert has_message(result.stderr, "cli_cert.other_cluster")
     assert (cluster_dir / "n1" / "node.crt").read_bytes() == before
 
 
@@ -107,7 +109,7 @@ def test_unreadable_client_settings_are_reported_in_one_line(
     result = hasys("cert", "issue", "bob", "--ca", cluster_dir / "ca", "--out", tmp_path / "bob")
     assert result.exit_code == 1
     assert result.stderr.count("\n") == 1
-    assert "not client settings" in result.stderr
+    assert has_message(result.stderr, "cli_cert.invalid_client_settings")
 
 
 @pytest.mark.parametrize("broken", [b"", b"-----BEGIN EC PRIVATE KEY-----\nAAAA\n-----END EC PRIVATE KEY-----\n"])

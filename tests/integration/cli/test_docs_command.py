@@ -12,6 +12,7 @@ import yaml
 from hasys.cli.commands.docs import list_pages
 from tests import ROOT
 from tests.support.cli.fixtures import Run
+from tests.support.messages import english
 
 PAGE_REFERENCE = re.compile(r"hasys docs ([a-z][\w/.-]*)")
 
@@ -54,7 +55,7 @@ def test_unknown_page_is_refused_with_hint_to_list_pages(hasys: Run) -> None:
     result = hasys("docs", "../pyproject")
     assert (result.exit_code, result.stderr) == (
         1,
-        "hasys: no page '../pyproject': 'hasys docs --list' prints the name of each\n",
+        f"hasys: {english('cli_docs.page_not_found', page=repr('../pyproject'))}\n",
     )
 
 

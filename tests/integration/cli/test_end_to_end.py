@@ -15,6 +15,7 @@ from tests.proofs import proves
 from tests.support.cli.fixtures import Run
 from tests.support.cli.samples import WEB_MANIFEST
 from tests.support.cli.terminal import Terminal
+from tests.support.messages import english, has_message
 from tests.support.ports import free_port
 
 pytestmark = pytest.mark.slow
@@ -87,7 +88,7 @@ def test_node_certificate_can_read_but_not_apply(hasys: Run, context: Path, tmp_
     assert hasys("get", "nodes", "--context", tmp_path / "node.yaml").exit_code == 0
     refused = hasys("apply", "-f", "-", "--context", tmp_path / "node.yaml", text=WEB_MANIFEST)
     assert refused.exit_code == 1
-    assert "use an admin certificate" in refused.stderr
+    assert has_message(refused.stderr, "authorization.admin_required")
 
 
 def test_certificate_of_another_cluster_is_refused_in_one_line(hasys: Run, context: Path, tmp_path: Path) -> None:
@@ -98,7 +99,7 @@ def test_certificate_of_another_cluster_is_refused_in_one_line(hasys: Run, conte
     (directory / "client.yaml").write_text(json.dumps(settings))
     result = hasys("get", "nodes", "--context", directory / "client.yaml")
     assert result.exit_code == 3
-    assert "refuses our certificate" in result.stderr
+    assert has_message(result.stderr, "cli_connection.certificate_rejected")
     assert result.stderr.count("\n") == 1
 
 
@@ -106,7 +107,9 @@ def test_operation_that_stays_pending_exits_with_4(hasys: Run, context: Path) ->
     hasys("apply", "-f", "-", text=WEB_MANIFEST)
     result = hasys("pause", "web", "--timeout", "100ms", "--reason", "patch day")
     assert result.exit_code == 4
-    assert "pause of web is still Pending" in result.stderr
+    assert has_message(
+        result.stderr, "operation_wait.still_pending", description="pause of web", state=re.compile("Pending.*")
+    )
     assert "patch day" in hasys("history", "web").stdout
 
 
@@ -153,4 +156,4 @@ def test_site_recover_does_not_fall_back_to_another_server(
     unreachable_node = f"n1=127.0.0.1:{free_port()}"
     assert hasys("init", "--cluster", "off", "--node", unreachable_node, "--out", tmp_path / "off").exit_code == 0
     result = hasys("site", "recover", "--yes", "--config", tmp_path / "off" / "n1" / "node.yaml")
-    assert (result.exit_code, result.stderr) == (1, "hasys: the store of n1 does not answer: 'hasys doctor' says why\n")
+    assert (result.exit_code, result.stderr) == (1, f"hasys: {english('site_recovery.store_unreachable', node='n1')}\n")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import stat
 from collections.abc import Iterator
 from pathlib import Path
@@ -16,6 +17,7 @@ from tests.support.cli.fixtures import Run
 from tests.support.cli.groups import apply_group, group_names
 from tests.support.cli.real_cluster import RealCluster
 from tests.support.etcd_server import EtcdServer, delete_cluster_keys
+from tests.support.messages import has_message
 
 CLUSTER_ARGS = ("--cluster", "c", "--node", "n1=127.0.0.1:21411", "--node", "n2=127.0.0.1:21421")
 
@@ -38,7 +40,7 @@ def test_every_member_gets_etcd_endpoints_and_credentials(
     out = tmp_path / "c"
     result = hasys("init", *CLUSTER_ARGS, *etcd_args(tls_files, "10.0.0.1:2379", "https://10.0.0.2:2379"), "--out", out)
     assert result.exit_code == 0, result.output
-    assert "its state is kept by etcd at 10.0.0.1:2379, 10.0.0.2:2379" in result.stdout
+    assert has_message(result.stdout, "cli_init.etcd_summary", names="10.0.0.1:2379, 10.0.0.2:2379")
     config = load(out / "n2")
     assert config.etcd is not None
     assert config.etcd.servers == ("10.0.0.1:2379", "10.0.0.2:2379")
@@ -51,22 +53,22 @@ def test_every_member_gets_etcd_endpoints_and_credentials(
 
 
 @pytest.mark.parametrize(
-    ("changed", "message"),
+    ("changed", "code"),
     [
-        (("--etcd", "nowhere"), "write HOST:PORT"),
-        (("--etcd", "http://10.0.0.3:2379"), "by TLS alone"),
-        (("--etcd", "10.0.0.1:2379"), "the same server twice"),
-        (("--profile", "fast"), "an election of etcd outlasts its leases"),
-        (("--policy", "safe"), "the majority of etcd decides"),
-        (("--site", "n1=busan"), "of one site"),
-        (("--etcd-key", "{ca}"), "not a private key"),
-        (("--etcd-key", "{other}"), "is not the key of"),
-        (("--etcd-cert", "{old}"), "ended on"),
-        (("--etcd-ca", "{none}"), "No such file"),
+        (("--etcd", "nowhere"), "etcd_options.invalid_server"),
+        (("--etcd", "http://10.0.0.3:2379"), "etcd_options.tls_required"),
+        (("--etcd", "10.0.0.1:2379"), "etcd_options.duplicate_server"),
+        (("--profile", "fast"), "etcd_options.profile_unsupported"),
+        (("--policy", "safe"), "etcd_options.policy_unsupported"),
+        (("--site", "n1=busan"), "etcd_options.sites_unsupported"),
+        (("--etcd-key", "{ca}"), "etcd_options.invalid_key"),
+        (("--etcd-key", "{other}"), "etcd_options.key_mismatch"),
+        (("--etcd-cert", "{old}"), "etcd_options.certificate_expired"),
+        (("--etcd-ca", "{none}"), None),
     ],
 )
 def test_invalid_etcd_settings_are_refused_before_anything_is_written(
-    hasys: Run, tmp_path: Path, tls_files: CertificateFiles, changed: tuple[str, str], message: str
+    hasys: Run, tmp_path: Path, tls_files: CertificateFiles, changed: tuple[str, str], code: str | None
 ) -> None:
     other = issue(make_ca("etcd"), tmp_path / "other", "hasys")
     expired = issue(make_ca("etcd"), tmp_path / "old", "hasys", valid_days=-1)
@@ -76,7 +78,7 @@ def test_invalid_etcd_settings_are_refused_before_anything_is_written(
         extra_args += ["--etcd-key", str(expired.key)]
     result = hasys("init", *CLUSTER_ARGS, *etcd_args(tls_files, "10.0.0.1:2379"), *extra_args, "--out", tmp_path / "c")
     assert result.exit_code == 1
-    assert message in result.stderr
+    assert has_message(result.stderr, code) if code else "No such file" in result.stderr
     assert result.stderr.count("\n") == 1
     assert not (tmp_path / "c").exists()
 
@@ -84,7 +86,7 @@ def test_invalid_etcd_settings_are_refused_before_anything_is_written(
 def test_etcd_options_without_etcd_store_are_a_usage_error(hasys: Run, tmp_path: Path) -> None:
     result = hasys("init", *CLUSTER_ARGS, "--etcd", "10.0.0.1:2379", "--out", tmp_path / "c")
     assert result.exit_code == 2
-    assert "go with --store etcd" in result.stderr
+    assert has_message(result.stderr, "cli_init.etcd_options_need_store")
 
 
 # ---------------------------------------------------------------- Tests with a real etcd.
@@ -112,11 +114,13 @@ def test_members_can_be_added_and_removed_online(cluster: RealCluster) -> None:
     assert leader != "n4", "it came last"
     cluster.run_ok("member", "remove", leader)
     assert leader not in cluster.states()
-    cluster.wait_until(lambda: "is no member any more" in cluster.log(leader), "it knows")
+    cluster.wait_until(
+        lambda: f"{leader} is no longer a member" in cluster.log(leader), "the removed leader to log its removal"
+    )
     assert group_names(cluster) == {"before"}
     _, *others = sorted({"n1", "n2", "w"} - {leader})
     cluster.kill("n4", *others)  # etcd provides the quorum, so one member is enough.
-    cluster.wait_until(cluster.states, "it leads")
+    cluster.wait_until(cluster.states, "a leader")
     apply_group(cluster, "after", "n4")
 
 
@@ -127,13 +131,13 @@ def test_backup_is_restored_only_into_empty_namespace(cluster: RealCluster) -> N
     cluster.run_ok("backup", file)
     apply_group(cluster, "lost")
     restore = ("restore", file, "--config", cluster.directory / "n1" / "node.yaml")
-    assert "still runs: stop hasys on every member first" in cluster.run_refused(*restore)
+    assert has_message(cluster.run_refused(*restore), "backup_restore.member_running")
     cluster.kill("n1", "n2", "w")
-    assert "etcdctl del --prefix /hasys/" in cluster.run_refused(*restore)
+    assert has_message(cluster.run_refused(*restore), "etcd_engine.state_exists", prefix=re.compile(r"/hasys/\S*"))
     config = load(cluster.directory / "n1").etcd
     assert config is not None
     asyncio.run(delete_cluster_keys(config))
-    assert "start hasys on every member" in cluster.run_ok(*restore)
+    assert has_message(cluster.run_ok(*restore), "cli_restore.start_all")
     cluster.start(["n1", "n2", "w"])
     cluster.wait_until(cluster.states, "a leader")
     assert group_names(cluster) == {"kept"}

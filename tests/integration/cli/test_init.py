@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ipaddress
+import re
 import ssl
 import stat
 from pathlib import Path
@@ -22,6 +23,7 @@ from hasys.node.member_directories import write_cluster
 from hasys.node.pki import CertificateAuthority, common_name, organization, organizational_unit
 from tests.proofs import proves
 from tests.support.cli.fixtures import Run
+from tests.support.messages import has_message, pattern
 
 TWO_NODES = ["--node", "n1=10.0.0.1", "--node", "n2=10.0.0.2"]
 TWO_NODES_AND_WITNESS = (
@@ -141,7 +143,7 @@ def test_existing_files_are_not_overwritten(hasys: Run, cluster_dir: Path) -> No
     before = {p: p.read_bytes() for p in cluster_dir.rglob("*") if p.is_file()}
     result = hasys("init", "--cluster", "demo", "--node", "n1=10.0.0.1", "--out", cluster_dir)
     assert result.exit_code == 1
-    assert "exists: nothing is overwritten" in result.stderr
+    assert has_message(result.stderr, "init.directory_exists")
     assert {p: p.read_bytes() for p in cluster_dir.rglob("*") if p.is_file()} == before
 
 
@@ -164,7 +166,10 @@ def test_two_node_policy_is_printed_and_validated_on_load(hasys: Run, tmp_path: 
     assert [node_config.load(out / n).policy for n in ("n1", "n2")] == ["safe", "safe"]
     file = out / "n1" / "node.yaml"
     file.write_text(file.read_text().replace("policy: safe", "policy: brave"))
-    with pytest.raises(ConfigRefused, match="policy: 'brave': use one of safe"):
+    with pytest.raises(
+        ConfigRefused,
+        match="policy: " + pattern("node_config.invalid_choice", value="'brave'", advice=re.compile("use one of safe")),
+    ):
         node_config.load(out / "n1")
 
 
@@ -173,41 +178,64 @@ def test_cluster_with_three_voters_has_no_policy(cluster_dir: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("options", "message"),
+    ("options", "code", "arguments"),
     [
-        (["--node", "n1=10.0.0.1", "--witness", "w=10.0.0.2"], "one node and a witness"),
-        (["--node", "n1=10.0.0.1", "--node", "n2=10.0.0.2", "--observer", "o=10.0.0.3"], "take no observer"),
-        (["--node", "n1=10.0.0.1", "--node", "n2=10.0.0.2", "--policy", "arbiter"], "add --arbiter /dev"),
-        ([*TWO_NODES, "--arbiter", "/dev/sdx"], "add that, or leave it out"),
-        ([*TWO_NODES, "--policy", "arbiter", "--arbiter", "sdx"], "write the whole path"),
-
-        (["--node", "n1=10.0.0.1", "--node", "n2=10.0.0.2", "--policy", "brave"], "unknown: use one of safe"),
-        ([*TWO_NODES_AND_WITNESS, "--policy", "safe"], "without a third voter"),
-        (["--node", "n1=10.0.0.1", "--node", "n1=10.0.0.2", "--node", "n3=10.0.0.3"], "named 'n1'"),
-        (["--node", "n1=10.0.0.1", "--node", "n2=10.0.0.1", "--node", "n3=10.0.0.3"], "both use 10.0.0.1:7411"),
-        (["--node", "n1=10.0.0.1:7411", "--node", "n2=10.0.0.1:7413", "--node", "n3=10.0.0.3"], "use 10.0.0.1:7413"),
-        ([*TWO_NODES_AND_WITNESS, "--node", "n4=10.77.0.4"], "4 voters survive no more losses than 3"),
-        ([*TWO_NODES_AND_WITNESS, *(f"--observer=o{n}=10.0.1.{n}" for n in range(1, 99))], "101 members: at most 100"),
-        (["--node", "N1=10.0.0.1"], "no DNS label"),
-        (["--node", "n_1=10.0.0.1"], "no DNS label"),
-        (["--node", "ca=10.0.0.1"], "cannot be a node's name"),
-        (["--node", "n1"], "write NAME=ADDR"),
-        (["--node", "n1=server.example"], "is no IP address"),
-        (["--node", "n1=10.0.0.1,10.0.0.1"], "the same address twice"),
-        (["--node", "n1=10.0.0.1:0"], "is no port"),
-        (["--node", "n1=10.0.0.1:65535"], "is no port"),
-        (["--node", "n1=10.0.0.1:7411,10.1.0.1:7511"], "two ports"),
-        (["--node", "n1=[fd00::1"], "write [IPV6]:PORT"),
-        (["--node", "n1=0.0.0.0"], "no address of a machine"),
-        (["--observer", "o=10.0.0.1"], "no voter"),
+        (["--node", "n1=10.0.0.1", "--witness", "w=10.0.0.2"], "init.single_node_with_witness", {}),
+        (
+            ["--node", "n1=10.0.0.1", "--node", "n2=10.0.0.2", "--observer", "o=10.0.0.3"],
+            "init.observer_needs_witness",
+            {},
+        ),
+        (["--node", "n1=10.0.0.1", "--node", "n2=10.0.0.2", "--policy", "arbiter"], "init.arbiter_required", {}),
+        ([*TWO_NODES, "--arbiter", "/dev/sdx"], "init.arbiter_without_policy", {}),
+        ([*TWO_NODES, "--policy", "arbiter", "--arbiter", "sdx"], "init.arbiter_not_absolute", {}),
+        (
+            ["--node", "n1=10.0.0.1", "--node", "n2=10.0.0.2", "--policy", "brave"],
+            "init.unknown_policy",
+            {"names": "safe"},
+        ),
+        ([*TWO_NODES_AND_WITNESS, "--policy", "safe"], "init.policy_needs_two_voters", {}),
+        (
+            ["--node", "n1=10.0.0.1", "--node", "n1=10.0.0.2", "--node", "n3=10.0.0.3"],
+            "init.duplicate_name",
+            {"name": "'n1'"},
+        ),
+        (
+            ["--node", "n1=10.0.0.1", "--node", "n2=10.0.0.1", "--node", "n3=10.0.0.3"],
+            "init.duplicate_endpoint",
+            {"address": "10.0.0.1:7411"},
+        ),
+        (
+            ["--node", "n1=10.0.0.1:7411", "--node", "n2=10.0.0.1:7413", "--node", "n3=10.0.0.3"],
+            "init.duplicate_endpoint",
+            {"address": "10.0.0.1:7413"},
+        ),
+        ([*TWO_NODES_AND_WITNESS, "--node", "n4=10.77.0.4"], "init.even_voters", {"count": 4, "fewer": 3}),
+        (
+            [*TWO_NODES_AND_WITNESS, *(f"--observer=o{n}=10.0.1.{n}" for n in range(1, 99))],
+            "init.too_many_members",
+            {"count": 101, "limit": 100},
+        ),
+        (["--node", "N1=10.0.0.1"], "init.invalid_name", {}),
+        (["--node", "n_1=10.0.0.1"], "init.invalid_name", {}),
+        (["--node", "ca=10.0.0.1"], "init.reserved_name", {}),
+        (["--node", "n1"], "init.invalid_member", {}),
+        (["--node", "n1=server.example"], "init.not_ip_address", {}),
+        (["--node", "n1=10.0.0.1,10.0.0.1"], "init.duplicate_address", {}),
+        (["--node", "n1=10.0.0.1:0"], "init.invalid_port", {}),
+        (["--node", "n1=10.0.0.1:65535"], "init.invalid_port", {}),
+        (["--node", "n1=10.0.0.1:7411,10.1.0.1:7511"], "init.conflicting_ports", {}),
+        (["--node", "n1=[fd00::1"], "init.invalid_ipv6_endpoint", {}),
+        (["--node", "n1=0.0.0.0"], "init.not_unicast_address", {}),
+        (["--observer", "o=10.0.0.1"], "init.no_voter", {}),
     ],
-)  # fmt: skip
+)
 def test_bad_input_is_refused_in_one_line_and_nothing_is_written(
-    hasys: Run, tmp_path: Path, options: list[str], message: str
+    hasys: Run, tmp_path: Path, options: list[str], code: str, arguments: dict[str, object]
 ) -> None:
     result = hasys("init", "--cluster", "demo", *options, "--out", tmp_path / "out")
     assert result.exit_code == 1, result.output
-    assert message in result.stderr
+    assert has_message(result.stderr, code, **arguments)
     assert len(result.stderr.splitlines()) == 1
     assert not (tmp_path / "out").exists()
 
@@ -236,7 +264,7 @@ def test_endpoints_list_all_first_networks_before_any_second() -> None:
 
 
 def test_host_names_are_not_resolved(cluster_dir: Path) -> None:
-    with pytest.raises(ConfigRefused, match="names are not used"):
+    with pytest.raises(ConfigRefused, match=pattern("init.not_ip_address")):
         parse_member("n1=localhost", "Voter")
 
 

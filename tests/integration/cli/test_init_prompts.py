@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import pytest
@@ -11,6 +12,7 @@ from hasys.config import node_yaml_parser as node_config
 from tests.support.cli.fake_systemctl import FakeSystemctl
 from tests.support.cli.fixtures import Run
 from tests.support.cli.terminal import Terminal
+from tests.support.messages import english, has_message, pattern
 
 
 @pytest.fixture
@@ -40,7 +42,7 @@ def test_two_node_cluster_prompts_for_witness_and_writes_loadable_config(hasys: 
     group, address = load([("web.yaml", (out / "web.yaml").read_text())]).objects
     assert [node.name for node in group.group.spec.nodes] == ["n1", "n2"]
     assert (address.virtual_ip.spec.address, address.virtual_ip.spec.interface.name) == ("10.0.0.100/24", "")
-    assert f"hasys apply -f {out / 'web.yaml'} --wait" in result.stdout
+    assert has_message(result.stdout, "cli_init.then_apply", path=out / "web.yaml")
 
 
 @pytest.mark.usefixtures("terminal")
@@ -65,12 +67,21 @@ def test_invalid_answer_is_explained_and_prompted_again(hasys: Run, tmp_path: Pa
     result = hasys("init", text=text)
     assert result.exit_code == 0, result.output
     for message in (
-        "'Shop!' is no DNS label", "'ca' cannot be a node's name", "'server.example' is no IP address",
-        "n1: the same address twice", "two members are named 'n1'", "n1 and n2 both use 10.1.0.1:7411",
-        "'maybe' is not", "'slow' is not", "10.0.0.1 is n1's own", "n1, n2: no address in 10.9.0.0/24",
-        "spec.interface", "metadata.name", "exists: nothing is overwritten",
-    ):  # fmt: skip
-        assert message in result.stdout, message
+        pattern("init.invalid_name", name="'Shop!'"),
+        pattern("init.reserved_name", name="'ca'"),
+        pattern("init.not_ip_address", host="'server.example'"),
+        pattern("init_prompt.duplicate_address", name="n1"),
+        pattern("init.duplicate_name", name="'n1'"),
+        pattern("init.duplicate_endpoint", other="n1", member="n2", address="10.1.0.1:7411"),
+        "'maybe' is not",
+        "'slow' is not",
+        pattern("init_prompt.address_in_use", host="10.0.0.1", node="n1"),
+        pattern("init_prompt.outside_network", names="n1, n2", network="10.9.0.0/24"),
+        r"spec\.interface",
+        r"metadata\.name",
+        pattern("init.directory_exists"),
+    ):
+        assert re.search(message, result.stdout), message
     assert node_config.load(out / "n1").me.addresses == ("10.0.0.1", "10.1.0.1")
 
 
@@ -87,7 +98,7 @@ def test_values_given_as_options_are_not_prompted_for(hasys: Run, tmp_path: Path
 def test_invalid_option_is_refused_before_any_prompt(hasys: Run) -> None:
     result = hasys("init", "--node", "n1=10.0.0.1", "--node", "n1=10.0.0.2", text="shop\n")
     assert (result.exit_code, result.stdout) == (1, "")
-    assert "two members are named 'n1'" in result.stderr
+    assert has_message(result.stderr, "init.duplicate_name", name="'n1'")
 
 
 @pytest.mark.usefixtures("terminal")
@@ -96,7 +107,7 @@ def test_nothing_is_written_when_declined_or_input_ends(hasys: Run, tmp_path: Pa
     out = tmp_path / "shop"
     result = hasys("init", text=_answers("shop", "1", "n1", "10.0.0.1", "", "default", "", out, *end))
     assert result.exit_code == 1
-    assert "Cluster shop, to be written to" in result.stdout
+    assert has_message(result.stdout, "init_prompt.summary", cluster="shop")
     assert not out.exists()
 
 
@@ -111,30 +122,41 @@ def test_init_offers_to_start_service_on_member_with_systemd(
         "init", "--node", "n1=127.0.0.1", text=_answers("shop", "default", "none", tmp_path / "c", "y", answer)
     )
     assert result.exit_code == 0, result.output
-    assert "This machine is n1. Install its service and start it now" in result.stdout
-    assert ("hasys-shop-n1.service runs" in result.stdout) == (answer == "y")
+    assert has_message(result.stdout, "cli_init.this_machine", node="n1", question=english("cli_init.ask_install"))
+    assert (has_message(result.stdout, "install.node_started", unit="hasys-shop-n1.service")) == (answer == "y")
     assert systemctl.calls[1:2] == (["enable --now hasys-shop-n1.service"] if answer == "y" else [])
 
 
 def test_init_does_not_prompt_without_terminal(hasys: Run) -> None:
     result = hasys("init", text="shop\n")
     assert result.exit_code == 2
-    assert "--cluster, --node and --out are needed" in result.stderr
+    assert has_message(result.stderr, "cli_init.options_required")
 
 
 @pytest.mark.slow
 def test_init_prompts_step_by_step_on_real_terminal(tmp_path: Path) -> None:
     dialogue = [
-        ("Name of the cluster [demo]: ", "shop"), ("How many servers run the service [2]: ", ""),
-        ("Name of the server [n1]: ", ""), ("Address of n1 (IP, or IP:PORT): ", "240.0.0.1"),
-        ("for heartbeats [none]: ", ""), ("Name of the server [n2]: ", ""),
-        ("Address of n2 (IP, or IP:PORT): ", "240.0.0.1"), ("n1 and n2 both use 240.0.0.1:7411", None),
-        ("Address of n2 (IP, or IP:PORT): ", "240.0.0.2"), ("for heartbeats [none]: ", ""),
-        ("Is there a witness [Y/n]: ", ""), ("Name of the witness [w]: ", ""), ("Address of w", "240.0.0.3"),
-        ("for heartbeats [none]: ", ""), ("(default, fast, wan) [default]: ", ""), ("[none]: ", "240.0.0.100/24"),
-        ("Name of the group that has it [service]: ", ""),
-        ("Folder to write to [/etc/hasys/shop]: ", "shop"), ("group    service", None), ("Write it [Y/n]: ", None),
-    ]  # fmt: skip
+        (english("init_prompt.cluster_name") + " [demo]: ", "shop"),
+        (english("init_prompt.server_count") + " [2]: ", ""),
+        (english("init_prompt.server_name") + " [n1]: ", ""),
+        (english("init_prompt.address", name="n1") + ": ", "240.0.0.1"),
+        (english("init_prompt.second_address", name="n1") + " [none]: ", ""),
+        (english("init_prompt.server_name") + " [n2]: ", ""),
+        (english("init_prompt.address", name="n2") + ": ", "240.0.0.1"),
+        (english("init.duplicate_endpoint", other="n1", member="n2", address="240.0.0.1:7411").partition(";")[0], None),
+        (english("init_prompt.address", name="n2") + ": ", "240.0.0.2"),
+        (english("init_prompt.second_address", name="n2") + " [none]: ", ""),
+        (english("init_prompt.has_witness") + " [Y/n]: ", ""),
+        (english("init_prompt.witness_name") + " [w]: ", ""),
+        (english("init_prompt.address", name="w"), "240.0.0.3"),
+        (english("init_prompt.second_address", name="w") + " [none]: ", ""),
+        ("(default, fast, wan) [default]: ", ""),
+        ("[none]: ", "240.0.0.100/24"),
+        (english("init_prompt.group_name") + " [service]: ", ""),
+        (english("init_prompt.output_directory") + " [/etc/hasys/shop]: ", "shop"),
+        ("group    service", None),
+        (english("init_prompt.confirm_write") + " [Y/n]: ", None),
+    ]
     with Terminal(["init"], {}, tmp_path) as terminal:
         for question, answer in dialogue:
             terminal.expect(question)
@@ -144,5 +166,5 @@ def test_init_prompts_step_by_step_on_real_terminal(tmp_path: Path) -> None:
         terminal.press("y\r")
         output = terminal.read_to_end()
         assert terminal.process.returncode == 0, output
-    assert "then: hasys apply -f shop/service.yaml --wait" in output
+    assert has_message(output, "cli_init.then_apply", path="shop/service.yaml")
     assert node_config.load(tmp_path / "shop" / "n2").me.addresses == ("240.0.0.2",)

@@ -22,6 +22,7 @@ from hasys.util.files import exclusive_lock
 from tests.proofs import proves
 from tests.support.cli.fixtures import Run
 from tests.support.cli.join_servers import JoinableCluster, join_server_pids, joinable
+from tests.support.messages import has_message
 
 __all__ = ["join_server_pids", "joinable"]
 
@@ -34,7 +35,7 @@ def test_join_moves_member_directory_to_token_holder(hasys: Run, joinable: Joina
     [token] = joinable.invite("n2")
     result = hasys("join", token, "--home", tmp_path / "second")
     assert result.exit_code == 0, result.output
-    assert "this machine is n2 of cluster demo" in result.stdout
+    assert has_message(result.stdout, "cli_join.joined", node="n2", cluster="demo")
     node_dir = tmp_path / "second" / "n2"
     assert {name: (node_dir / name).read_bytes() for name in before} == before
     assert node_config.load(node_dir).name == "n2"
@@ -80,10 +81,10 @@ def test_token_admits_one_machine_and_join_is_idempotent(hasys: Run, joinable: J
     args = ("join", token, "--home", tmp_path / "second")
     assert hasys(*args).exit_code == 0
     again = hasys(*args)
-    assert (again.exit_code, "this machine is n2" in again.stdout) == (0, True), again.output
+    assert (again.exit_code, has_message(again.stdout, "cli_join.joined", node="n2")) == (0, True), again.output
     other = hasys("join", token, "--home", tmp_path / "third")
     assert other.exit_code == 1
-    assert "the token was used already" in other.stderr
+    assert has_message(other.stderr, "join_client.token_used")
     assert not (tmp_path / "third").exists()
 
 
@@ -132,7 +133,10 @@ def test_full_disk_leaves_no_files_and_token_stays_valid(
     with monkeypatch.context() as patched:
         patched.setattr(join, "write_new", disk_full)
         result = hasys("join", token, "--home", tmp_path / "second")
-    assert (result.exit_code, "No space left on device: nothing was kept" in result.stderr) == (1, True), result.output
+    assert (result.exit_code, has_message(result.stderr, "join.save_failed", output="No space left on device")) == (
+        1,
+        True,
+    ), result.output
     assert not (tmp_path / "second").exists()
     assert hasys("join", token, "--home", tmp_path / "second").exit_code == 0
 
@@ -145,20 +149,20 @@ def test_wrong_machine_gets_no_secrets(
     monkeypatch.setattr(join, "filter_local_addresses", lambda addresses: [])
     result = hasys("join", token, "--home", tmp_path / "second")
     assert result.exit_code == 1
-    assert "this machine has no address of n2 (127.0.0.2): type the line on n2" in result.stderr
+    assert has_message(result.stderr, "join.wrong_machine", member="n2", addresses="127.0.0.2")
     assert not (tmp_path / "second").exists()
     assert (joinable.base_dir / "n2" / "node.key").exists()
 
 
-@pytest.mark.parametrize(("skew", "message"), [(86_400.0, "the clocks differ by 24 hours"), (-86_400.0 * 3, "3 days")])
+@pytest.mark.parametrize(("skew", "shown"), [(86_400.0, "24 hours"), (-86_400.0 * 3, "3 days")])
 def test_large_clock_skew_is_reported_before_download(
-    hasys: Run, joinable: JoinableCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, skew: float, message: str
+    hasys: Run, joinable: JoinableCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, skew: float, shown: str
 ) -> None:
     [token] = joinable.invite("n2")
     now = time.time()
     monkeypatch.setattr("hasys.node.join.time.time", lambda: now + skew)
     result = hasys("join", token, "--home", tmp_path / "second")
-    assert (result.exit_code, message in result.stderr) == (1, True), result.output
+    assert (result.exit_code, has_message(result.stderr, "join.clock_skew", skew=shown)) == (1, True), result.output
     assert not (tmp_path / "second").exists()
 
 
@@ -166,7 +170,10 @@ def test_existing_files_are_not_overwritten(hasys: Run, joinable: JoinableCluste
     [token] = joinable.invite("n2")
     (tmp_path / "second" / "client").mkdir(parents=True)
     result = hasys("join", token, "--home", tmp_path / "second")
-    assert (result.exit_code, "client exists: this machine was set up before" in result.stderr) == (1, True)
+    assert (
+        result.exit_code,
+        has_message(result.stderr, "join.already_configured", path=tmp_path / "second" / "client"),
+    ) == (1, True)
     assert list((tmp_path / "second").iterdir()) == [tmp_path / "second" / "client"]
 
 
@@ -176,13 +183,13 @@ def test_token_is_revoked_by_newer_token_and_expires_after_an_hour(
 ) -> None:
     [first], [second] = joinable.invite("n2"), joinable.invite("n2")
     refused = hasys("join", first, "--home", tmp_path / "second")
-    assert (refused.exit_code, "the token is too old, or a newer one was made" in refused.stderr) == (1, True)
+    assert (refused.exit_code, has_message(refused.stderr, "join_client.token_expired")) == (1, True)
     invitations = node_invitations.read(joinable.base_dir)
     assert 3590 < invitations.all[-1].ends - node_invitations.uptime() <= node_invitations.TOKEN_LIFETIME_SECONDS
     monkeypatch.setattr(node_invitations, "TOKEN_LIFETIME_SECONDS", 0.0)
     [third] = joinable.invite("n2")
     for token in (second, third):
-        assert "the token is too old" in hasys("join", token, "--home", tmp_path / "second").stderr
+        assert has_message(hasys("join", token, "--home", tmp_path / "second").stderr, "join_client.token_expired")
 
 
 def test_unknown_token_is_reported(hasys: Run, joinable: JoinableCluster, tmp_path: Path) -> None:
@@ -190,7 +197,10 @@ def test_unknown_token_is_reported(hasys: Run, joinable: JoinableCluster, tmp_pa
 
     joinable.invite("n2")
     result = hasys("join", create_token("127.0.0.1", joinable.port), "--home", tmp_path / "second")
-    assert (result.exit_code, "127.0.0.1 does not know this token" in result.stderr) == (1, True), result.output
+    assert (result.exit_code, has_message(result.stderr, "join_client.unknown_token", address="127.0.0.1")) == (
+        1,
+        True,
+    ), result.output
 
 
 def test_unreachable_join_server_exits_with_3_and_suggests_fix(
@@ -199,7 +209,7 @@ def test_unreachable_join_server_exits_with_3_and_suggests_fix(
     from hasys.api.join.token import create_token
 
     result = hasys("join", create_token("127.0.0.1", joinable.port), "--home", tmp_path / "second")
-    assert (result.exit_code, "'hasys invite NAME' there prints a new token" in result.stderr) == (3, True)
+    assert (result.exit_code, has_message(result.stderr, "join_client.server_restarted")) == (3, True)
 
 
 def test_init_on_member_starts_join_server_and_prints_join_commands(
@@ -224,14 +234,14 @@ def test_token_is_prompted_for_to_keep_it_out_of_process_list(
 ) -> None:
     [token] = joinable.invite("n2")
     result = hasys("join", "--home", tmp_path / "second", text=f"{token}\n")
-    assert (result.exit_code, "this machine is n2" in result.stdout) == (0, True), result.output
+    assert (result.exit_code, has_message(result.stdout, "cli_join.joined", node="n2")) == (0, True), result.output
 
 
 def test_concurrent_join_is_refused(hasys: Run, joinable: JoinableCluster, tmp_path: Path) -> None:
     [token] = joinable.invite("n2")
     with exclusive_lock(tmp_path, ""):
         result = hasys("join", token, "--home", tmp_path / "second")
-    assert (result.exit_code, "another 'hasys join' is under way" in result.stderr) == (1, True), result.output
+    assert (result.exit_code, has_message(result.stderr, "join.already_running")) == (1, True), result.output
 
 
 def test_join_server_dying_midway_is_reported_and_join_can_be_retried(
@@ -243,9 +253,9 @@ def test_join_server_dying_midway_is_reported_and_join_can_be_retried(
         patched.setattr(join.JoinAttempt, "_save_files", lambda *args: (save(*args), joinable.kill()))
         result = hasys("join", token, "--home", tmp_path / "second")
     assert result.exit_code == 3, result.output
-    assert "broke: type the same line again" in result.stderr
+    assert has_message(result.stderr, "join_client.connection_lost")
     again = hasys("join", token, "--home", tmp_path / "second")
-    assert "nobody waits at" in again.stderr
+    assert has_message(again.stderr, "join_client.connection_refused")
     [newer] = joinable.invite("n2")
     assert hasys("join", newer, "--home", tmp_path / "second").exit_code == 0
 
@@ -262,7 +272,7 @@ def test_join_server_inherits_no_descriptors_from_caller(joinable: JoinableClust
 
 def test_init_without_local_address_writes_nothing_to_etc(hasys: Run, tmp_path: Path) -> None:
     result = hasys("init", "--cluster", "shop", "--node=n1=240.0.0.1", "--node=n2=240.0.0.2")
-    assert (result.exit_code, "none of these addresses: type it on a member" in result.stderr) == (1, True)
+    assert (result.exit_code, has_message(result.stderr, "init.no_local_address")) == (1, True)
     assert not (tmp_path / "etc").exists()
 
 
@@ -270,5 +280,5 @@ def test_init_checks_join_port_before_writing(hasys: Run, joinable: JoinableClus
     nodes = ("--node=n1=127.0.0.1", "--node=n2=240.0.0.2")
     with socket.create_server(("127.0.0.1", joinable.port)):
         result = hasys("init", "--cluster", "shop", *nodes, "--door-port", joinable.port)
-    assert (result.exit_code, "is in use: choose another --door-port" in result.stderr) == (1, True), result.output
+    assert (result.exit_code, has_message(result.stderr, "init.join_port_in_use")) == (1, True), result.output
     assert not (tmp_path / "etc").exists()

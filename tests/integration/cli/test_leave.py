@@ -14,6 +14,7 @@ from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.members import check_can_leave
 from tests.support.cli.fixtures import Run
 from tests.support.cli.real_cluster import RealCluster
+from tests.support.messages import has_message, pattern
 
 
 def members(**states: str) -> list[api.MemberView]:
@@ -34,26 +35,32 @@ def test_one_of_two_nodes_with_witness_can_leave() -> None:
 
 
 @pytest.mark.parametrize(
-    ("member_views", "groups", "policy", "message"),
+    ("member_views", "groups", "policy", "code", "arguments"),
     [
-        (members(n1="Leader", n2="Follower", w="Silent"), [], "", "there would be no majority: w must run first"),
-        (members(n2="Leader", w="Follower", x="Joining"), [], "", "there would be no majority: x must run first"),
-        (members(n2="Leader", w="Follower"), [], "", "n2 is the only server"),
-        (members(n2="Leader"), [], "", "n2 is the only server"),
-        (HEALTHY_MEMBERS, [group("n1", "n2"), group("n2")], "", "group web can run on n2 alone"),
-        (members(n1="Leader", n2="Follower"), [], "safe", "two nodes with policy safe stay two"),
+        (members(n1="Leader", n2="Follower", w="Silent"), [], "", "member_workflow.would_lose_quorum", {"names": "w"}),
+        (members(n2="Leader", w="Follower", x="Joining"), [], "", "member_workflow.would_lose_quorum", {"names": "x"}),
+        (members(n2="Leader", w="Follower"), [], "", "member_workflow.only_server", {"node": "n2"}),
+        (members(n2="Leader"), [], "", "member_workflow.only_server", {"node": "n2"}),
+        (
+            HEALTHY_MEMBERS,
+            [group("n1", "n2"), group("n2")],
+            "",
+            "member_workflow.only_node_of_group",
+            {"group": "web", "node": "n2"},
+        ),
+        (members(n1="Leader", n2="Follower"), [], "safe", "member_workflow.two_node_policy", {"policy": "safe"}),
     ],
 )
 def test_leave_that_would_harm_cluster_is_refused(
-    member_views: list[api.MemberView], groups: list[pb.Group], policy: str, message: str
+    member_views: list[api.MemberView], groups: list[pb.Group], policy: str, code: str, arguments: dict[str, object]
 ) -> None:
-    with pytest.raises(Refused, match=message):
+    with pytest.raises(Refused, match=pattern(code, **arguments)):
         check_can_leave("n2", member_views, groups, policy)
 
 
 def test_leave_on_non_member_is_refused(hasys: Run) -> None:
     result = hasys("leave", "--yes")
-    assert (result.exit_code, "name its node.yaml with --config" in result.stderr) == (1, True), result.output
+    assert (result.exit_code, has_message(result.stderr, "local_member.not_found")) == (1, True), result.output
 
 
 @pytest.fixture
@@ -84,14 +91,14 @@ spec: {address: 10.0.0.100/24, interface: {n1: eth0, n2: ens3}}
 def test_leave_removes_node_from_groups_and_cluster_and_is_resumable(cluster: RealCluster, tmp_path: Path) -> None:
     cluster.run_ok("apply", "-f", "-", text=GROUP)
     args = ("leave", "--yes", "--config", cluster.directory / "n2")
-    assert "no member any more, but still runs here: stop it" in cluster.run_refused(*args)
+    assert has_message(cluster.run_refused(*args), "leave.still_running")
     assert cluster.states().keys() == {"n1", "w"}
     assert "n2" not in cluster.run_ok("get", "group/web", "-o", "yaml")
     assert (cluster.directory / "n2").exists()
     cluster.kill("n2")
     drop_in_dir = tmp_path / "none" / "hasys-real-n2-agent.service.d"
     drop_in_dir.mkdir(parents=True)  # As ``systemctl edit`` does.
-    assert "keeps the authority" in cluster.run_ok(*args)
+    assert has_message(cluster.run_ok(*args), "leave.removed_except_ca")
     assert not (cluster.directory / "n2").exists()
     assert not drop_in_dir.exists()
 
@@ -106,8 +113,11 @@ def specs(cluster: RealCluster) -> dict[tuple[str, str], object]:
 def test_refused_leave_changes_nothing(cluster: RealCluster) -> None:
     cluster.run_ok("apply", "-f", "-", text=GROUP.replace("{name: n1}, ", "").replace("n1: eth0, ", ""))
     before = specs(cluster)
-    assert "group web can run on n2 alone" in cluster.run_refused(
-        "leave", "--yes", "--config", cluster.directory / "n2"
+    assert has_message(
+        cluster.run_refused("leave", "--yes", "--config", cluster.directory / "n2"),
+        "member_workflow.only_node_of_group",
+        group="web",
+        node="n2",
     )
     assert specs(cluster) == before
     assert cluster.run("leave", "--config", cluster.directory / "n2").exit_code == 1, "nobody said yes"

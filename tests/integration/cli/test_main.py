@@ -15,6 +15,7 @@ from hasys.cli.lazy_group import LazyCommand, LazyGroup
 from hasys.cli.main import COMMANDS, app
 from hasys.model.errors import Conflict, HasysError, NotFound, Refused, TimedOut, Unavailable, Unknown, Unreached
 from tests.support.cli.fixtures import Run
+from tests.support.messages import has_message
 
 
 class _FailingCommand(LazyCommand):
@@ -69,7 +70,7 @@ def test_usage_error_exits_with_2(hasys: Run) -> None:
 
 
 def test_mistyped_command_suggests_closest_match(hasys: Run) -> None:
-    assert "did you mean 'switchover'?" in hasys("swichover").stderr
+    assert has_message(hasys("swichover").stderr, "cli.did_you_mean_command", command="'switchover'")
 
 
 def test_every_command_loads_and_has_help(hasys: Run) -> None:

@@ -20,6 +20,7 @@ from tests.proofs import proves
 from tests.support.cli.fixtures import Run
 from tests.support.cli.join_servers import join_server_pids
 from tests.support.cli.real_cluster import RealCluster
+from tests.support.messages import english, pattern
 from tests.support.ports import free_port
 
 __all__ = ["join_server_pids"]
@@ -55,7 +56,7 @@ def cluster(hasys: Run, tmp_path: Path, join_server_pids: object) -> Iterator[Re
 @proves("F9", "F10", "F16")
 def test_manager_acts_on_behalf_of_user_until_revoked(cluster: RealCluster, tmp_path: Path) -> None:
     cluster.wait_until(
-        lambda: cluster.run("apply", "-f", "-", text=OBJECTS).exit_code == 0, "every member tells its level"
+        lambda: cluster.run("apply", "-f", "-", text=OBJECTS).exit_code == 0, "every member to report its level"
     )
     output = cluster.run_ok("manager", "invite", "office", "--door-port", free_port())
     directory = asyncio.run(join_manager(output.splitlines()[-1], tmp_path / "clusters" / "real"))
@@ -76,7 +77,7 @@ def test_manager_acts_on_behalf_of_user_until_revoked(cluster: RealCluster, tmp_
             await keep_servers(office, directory)
             assert set(load_context(directory).servers) == set(office.context.servers) == set(all_servers)
             await asyncio.to_thread(revoke)
-            with pytest.raises(Denied, match="'office' is not let in here, or not any more"):
+            with pytest.raises(Denied, match=pattern("authorization.manager_not_enrolled", name="'office'")):
                 await asyncio.wait_for(_drain(watch), 5)
 
     def revoke() -> None:
@@ -113,7 +114,7 @@ def test_manager_learns_remote_site_server_as_last_endpoint(
 
 def test_user_runs_cli_with_personal_certificate(cluster: RealCluster, tmp_path: Path) -> None:
     cluster.wait_until(
-        lambda: cluster.run("apply", "-f", "-", text=OBJECTS).exit_code == 0, "every member tells its level"
+        lambda: cluster.run("apply", "-f", "-", text=OBJECTS).exit_code == 0, "every member to report its level"
     )
     cluster.run_ok("cert", "issue", "김철수", "--person", "--ca", cluster.directory / "ca", "--out", tmp_path / "own")
 
@@ -124,9 +125,14 @@ def test_user_runs_cli_with_personal_certificate(cluster: RealCluster, tmp_path:
         result = run_as_user(*args)
         assert (result.exit_code, "db" in result.output) == (0, False), result.output
     refused = run_as_user("pause", "db")
-    assert (refused.exit_code, refused.stderr) == (
-        1, "hasys: 김철수 may not pause groups: it takes the role Operator in group db\n"
-    )  # fmt: skip
+    denial = english(
+        "authorization.role_required",
+        actor="김철수",
+        action=english("permission.pause"),
+        role="Operator",
+        scope=english("authorization.scope_group", group="db"),
+    )
+    assert (refused.exit_code, refused.stderr) == (1, f"hasys: {denial}\n")
     assert run_as_user("run", "n1", "--", "id").exit_code == 1
 
 

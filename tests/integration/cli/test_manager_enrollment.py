@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import socket
 import stat
 from pathlib import Path
@@ -18,6 +19,7 @@ from hasys.node.pki import common_name, fingerprint, organizational_unit, read_c
 from hasys.v1 import objects_pb2 as pb
 from tests.support.cli.fake_cluster import FakeCluster
 from tests.support.cli.join_servers import JoinableCluster, join_server_pids, joinable
+from tests.support.messages import has_message, pattern
 
 __all__ = ["join_server_pids", "joinable"]
 
@@ -57,7 +59,7 @@ def test_token_enrolls_one_manager_with_registered_certificate(
     assert (stored.certificate, stored.ceiling) == (fingerprint(certificate), pb.Access.Editor)
     assert stat.S_IMODE(context.key.stat().st_mode) == 0o600
     assert not (joinable.base_dir / "office.manager").exists()
-    with pytest.raises(Refused, match="the token was used already"):
+    with pytest.raises(Refused, match=pattern("join_client.token_used")):
         asyncio.run(join_manager(token, tmp_path / "other"))
     assert not (tmp_path / "other").exists()
 
@@ -66,10 +68,10 @@ def test_member_and_manager_tokens_are_not_interchangeable(
     upgraded_cluster: FakeCluster, joinable: JoinableCluster, tmp_path: Path
 ) -> None:
     [member_token] = joinable.invite("n2")
-    with pytest.raises(Refused, match="this token is for the server n2: type 'hasys join TOKEN' there"):
+    with pytest.raises(Refused, match=pattern("enrollment.member_token", member="n2")):
         asyncio.run(join_manager(member_token, tmp_path / "x"))
     result = joinable.run("join", invite_manager(joinable), "--home", tmp_path / "y")
-    assert (result.exit_code, "this token lets a web manager in" in result.stderr) == (1, True), result.output
+    assert (result.exit_code, has_message(result.stderr, "join.manager_token")) == (1, True), result.output
     assert not (tmp_path / "x").exists()
     assert not (tmp_path / "y").exists()
 
@@ -79,7 +81,7 @@ def test_existing_directory_is_not_overwritten_and_token_stays_valid(
 ) -> None:
     token = invite_manager(joinable)
     (tmp_path / "x").mkdir()
-    with pytest.raises(Refused, match="x exists: nothing is overwritten"):
+    with pytest.raises(Refused, match=pattern("enrollment.directory_exists", directory=tmp_path / "x")):
         asyncio.run(join_manager(token, tmp_path / "x"))
     result = joinable.run("manager", "join", token, "--out", tmp_path / "z")
     assert (result.exit_code, (tmp_path / "z" / "client.yaml").is_file()) == (0, True), result.output
@@ -97,7 +99,9 @@ def test_unnamed_managers_get_unique_names_and_can_be_listed_and_revoked(
     assert upgraded_cluster.deleted == [Ref("Manager", "", "manager")]
     assert not (joinable.base_dir / "manager.manager").exists()
     result = joinable.run("manager", "revoke", "nobody")
-    assert (result.exit_code, "no manager 'nobody' is let in" in result.stderr) == (1, True), result.output
+    assert (result.exit_code, has_message(result.stderr, "cli_manager.not_enrolled", name="'nobody'")) == (1, True), (
+        result.output
+    )
 
 
 def test_manager_invited_during_upgrade_is_read_only_and_user_is_warned(
@@ -113,14 +117,19 @@ def test_manager_invited_during_upgrade_is_read_only_and_user_is_warned(
 
     monkeypatch.setattr(upgraded_cluster, "list", list_on_old_leader)
     result = joinable.run("manager", "invite", "--door-port", joinable.port)
-    assert (result.exit_code, "may look at everything, and change nothing" in result.stderr) == (0, True), result.output
+    assert (result.exit_code, has_message(result.stderr, "cli_manager.read_only_during_upgrade")) == (0, True), (
+        result.output
+    )
     assert not upgraded_cluster.applied
 
 
 def test_invite_requires_ca_key(upgraded_cluster: FakeCluster, joinable: JoinableCluster) -> None:
     (joinable.base_dir / "ca").rename(joinable.base_dir / "safe")
     result = joinable.run("manager", "invite")
-    assert (result.exit_code, "ca.key is not here: type it where" in result.stderr) == (1, True), result.output
+    assert (result.exit_code, has_message(result.stderr, "cli_manager.no_ca_key", path=re.compile(r"ca\.key"))) == (
+        1,
+        True,
+    ), result.output
     assert not upgraded_cluster.applied
     assert invite_manager(joinable, "--ca", str(joinable.base_dir / "safe"))
 

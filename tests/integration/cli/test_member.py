@@ -13,6 +13,7 @@ from tests.proofs import proves
 from tests.support.cli.fixtures import Run
 from tests.support.cli.groups import GROUP, apply_group, group_names
 from tests.support.cli.real_cluster import RealCluster
+from tests.support.messages import has_message
 
 pytestmark = pytest.mark.slow
 
@@ -36,7 +37,7 @@ def test_replace_swaps_dead_voter_and_restores_fault_tolerance(cluster: RealClus
         cluster.start(["n4"])
         output, _ = replacing.communicate(timeout=40)
     assert replacing.returncode == 0
-    assert "n2 is replaced by n4" in output
+    assert has_message(output, "member_workflow.replaced", old="n2", node="n4")
     assert cluster.states().keys() == {"n1", "n4", "w"}
     cluster.kill("w")  # Two of the three current voters remain, but only one of the original three.
     apply_group(cluster, "after")
@@ -47,25 +48,27 @@ def test_replace_removes_no_member_until_replacement_votes_and_is_resumable(clus
     args = ("member", "replace", "n2", "n4", *cluster.member_options("n4"), "--timeout", "100ms")
     result = cluster.run(*args)
     assert result.exit_code == 4
-    assert "n4 does not vote yet (Joining); nothing was removed" in result.stderr
+    assert has_message(result.stderr, "member_workflow.not_voting", node="n4", state="Joining")
     assert cluster.states().keys() == {"n1", "n2", "n4", "w"}
     cluster.start(["n4"])
     cluster.wait_until_voter("n4")
-    assert "n2 is replaced by n4" in cluster.run_ok(*args)
+    assert has_message(cluster.run_ok(*args), "member_workflow.replaced", old="n2", node="n4")
 
 
 def test_voters_are_added_one_at_a_time_and_removed_voter_logs_its_removal(cluster: RealCluster) -> None:
     output = cluster.run_ok(*cluster.add_args("n4"))
     assert "hasys node run --config n4/node.yaml" in output
     assert cluster.states()["n4"] == "Joining"
-    assert "n4 has not caught up yet: one change at a time" in cluster.run_refused(*cluster.add_args("n5"))
+    assert has_message(cluster.run_refused(*cluster.add_args("n5")), "raft.learner_behind", names="n4")
     assert not (cluster.directory / "n5").exists(), "a refused change leaves no folder"
     cluster.start(["n4"])
     cluster.wait_until_voter("n4")
     output = cluster.run_ok("member", "remove", "n4")
-    assert "n4 is no member any more: stop hasys there" in output
+    assert has_message(output, "cli_member.removed", node="n4")
     for name in ("n1", "n2", "w"):
-        cluster.wait_until(lambda name=name: f"{name} says that n4 is no member" in cluster.log("n4"), "n4 knows")  # type: ignore[misc]
+        cluster.wait_until(
+            lambda name=name: f"{name} reports that n4 is no longer a member" in cluster.log("n4"), "n4 knows"
+        )  # type: ignore[misc]
     assert cluster.states().keys() == {"n1", "n2", "w"}
 
 
@@ -91,23 +94,31 @@ def test_observers_are_added_and_removed_without_voting(cluster: RealCluster) ->
 @proves("S2")
 def test_unsafe_membership_changes_are_refused_with_reason(cluster: RealCluster, hasys: Run, tmp_path: Path) -> None:
     apply_group(cluster, "web", "n2")
-    assert "group 'web' can run on n2" in cluster.run_refused("member", "remove", "n2")
-    assert "'n9' is no member of this cluster" in cluster.run_refused("member", "remove", "n9")
-    assert "no DNS label" in cluster.run_refused(*cluster.add_args("N4"))
-    assert "n2 is a Voter: remove it before it returns as a Witness" in cluster.run_refused(
-        *cluster.add_args("n2", "--role", "Witness")
+    assert has_message(
+        cluster.run_refused("member", "remove", "n2"), "api.member_in_group_spec", group="'web'", node="n2"
+    )
+    assert has_message(cluster.run_refused("member", "remove", "n9"), "api.member_not_found", node="'n9'")
+    assert has_message(cluster.run_refused(*cluster.add_args("N4")), "init.invalid_name", name="'N4'")
+    assert has_message(
+        cluster.run_refused(*cluster.add_args("n2", "--role", "Witness")),
+        "node_config.role_change",
+        node="n2",
+        role="Voter",
+        new_role="Witness",
     )
     taken = ("member", "add", "n4", "--address", cluster.address("n2"), *cluster.member_options("n4")[2:])
-    assert f"n2 uses {cluster.address('n2')} with one of these ports already" in cluster.run_refused(*taken)
+    assert has_message(
+        cluster.run_refused(*taken), "api.member_port_conflict", node="n2", address=cluster.address("n2")
+    )
     assert hasys("init", "--cluster", "other", "--node", "n1=127.0.0.1", "--out", tmp_path / "o").exit_code == 0
     foreign = ("member", "add", "n4", "--address", cluster.address("n4"), "--ca", tmp_path / "o" / "ca")
-    assert "the authority of another cluster" in cluster.run_refused(*foreign, "--out", cluster.directory)
+    assert has_message(cluster.run_refused(*foreign, "--out", cluster.directory), "new_member.foreign_ca")
     cluster.kill("n2")
     cluster.wait_until(lambda: cluster.states().get("n2") == "Silent", "n2 is missed")
     for survivor in ("n1", "w"):  # One of them is the leader.
         output = cluster.run_refused("member", "remove", survivor)
         assert f"cannot remove {survivor}" in output
-        assert "a majority of 2 is needed" in output
+        assert has_message(output, "raft.would_lose_quorum", count=2)
     assert cluster.states().keys() == {"n1", "n2", "w"}, "nothing of all that changed anything"
 
 
@@ -115,7 +126,7 @@ def test_last_voter_cannot_be_removed(hasys: Run, tmp_path: Path) -> None:
     cluster = RealCluster(hasys, tmp_path / "c")
     try:
         cluster.init(["n1"])
-        assert "cannot remove n1: it is the only voter" in cluster.run_refused("member", "remove", "n1")
+        assert has_message(cluster.run_refused("member", "remove", "n1"), "raft.only_voter", action="remove n1")
     finally:
         cluster.close()
 
@@ -157,16 +168,16 @@ def test_wiped_voter_does_not_count_for_quorum_while_another_is_down(cluster: Re
 def test_backup_is_restored_on_one_member_and_replicated_to_the_others(cluster: RealCluster) -> None:
     apply_group(cluster, "kept")
     file = cluster.directory / "backup"
-    assert "cluster real at version" in cluster.run_ok("backup", file)
+    assert has_message(cluster.run_ok("backup", file), "cli_backup.written", cluster="real")
     assert file.stat().st_mode & 0o777 == 0o600
     apply_group(cluster, "lost")
     restore = ("restore", file, "--config", cluster.directory / "n1" / "node.yaml")
-    assert "still runs: stop hasys on every member first" in cluster.run_refused(*restore)
+    assert has_message(cluster.run_refused(*restore), "backup_restore.member_running")
     cluster.kill("n1", "n2", "w")
-    assert "is not empty" in cluster.run_refused(*restore)
+    assert has_message(cluster.run_refused(*restore), "backup_restore.data_dir_not_empty")
     for name in ("n1", "n2", "w"):
         cluster.wipe(name)
-    assert "start n1 first: alone it leads" in cluster.run_ok(*restore)
+    assert has_message(cluster.run_ok(*restore), "cli_restore.start_first", node="n1")
     cluster.start(["n1"])
     cluster.wait_until(lambda: cluster.states().get("n1") == "Leader", "the restored one leads alone")
     assert group_names(cluster) == {"kept"}

@@ -16,6 +16,7 @@ from hasys.model.errors import HasysError, NoMajority, Refused, TimedOut, Unavai
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.support.cli.fixtures import Run
+from tests.support.messages import english, starts_with_message
 
 
 @dataclass
@@ -74,8 +75,7 @@ def test_add_with_unknown_outcome_keeps_directory_and_explains_next_step(
     assert (tmp_path / "n4").exists(), "it may be a member, and its keys are nowhere else"
     assert result.exit_code == 4
     (line,) = result.stderr.splitlines()
-    assert line.startswith(f"hasys: {error}; {tmp_path / 'n4'} is kept: if 'hasys member list' shows n4, go on with it")
-    assert line.endswith("if not, remove the folder and repeat the command")
+    assert line == f"hasys: {error}; " + english("member_workflow.directory_kept", directory=tmp_path / "n4", node="n4")
 
 
 @pytest.fixture
@@ -99,7 +99,7 @@ def test_add_interrupted_by_ctrl_c_keeps_directory_and_reports_it(
     result = run_member(hasys, tmp_path, "add", "n4")
     assert (tmp_path / "n4").exists()
     assert result.exit_code == 130
-    assert result.stderr.startswith(f"{tmp_path / 'n4'} is kept: ")
+    assert starts_with_message(result.stderr, "member_workflow.directory_kept", directory=tmp_path / "n4")
 
 
 @pytest.mark.parametrize("error", [Refused("no"), Unavailable("no leader"), NoMajority("none"), Unreached("nobody")])
@@ -126,5 +126,11 @@ def test_replace_exits_with_3_only_when_no_member_was_added(
     membership.names, membership.remove_error = names, Unreached("no server reached")
     result = run_member(hasys, tmp_path, "replace", "n2", "n4")
     assert result.exit_code == status, result.output
-    message = "n4 is added, n2 is not removed: no server reached; the same command again goes on"
+    message = english(
+        "member_workflow.partly_replaced",
+        node="n4",
+        old="n2",
+        error="no server reached",
+        advice=english("member_workflow.repeat_to_continue"),
+    )
     assert (message in result.stderr) == (status == 4)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import AsyncIterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
@@ -18,6 +19,7 @@ from hasys.v1 import objects_pb2 as pb
 from tests.support.cli.fake_cluster import FakeCluster
 from tests.support.cli.fake_volumes import FakeVolumeCluster, respond_ready, use_cluster
 from tests.support.cli.fixtures import Run
+from tests.support.messages import english, has_message, pattern
 
 INSTALL_MARIADB = ("module", "install", "mariadb", "--set", "address=192.0.2.9/24", "--set", "unit=mariadb.service")
 
@@ -45,7 +47,7 @@ def test_install_shows_plan_and_changes_nothing_without_confirmation(hasys: Run,
     result = hasys(*INSTALL_MARIADB)
     assert result.exit_code == 1
     assert "systemctl disable --now mariadb.service" in result.stdout
-    assert "nothing was changed: type --yes to apply it" in result.stderr
+    assert has_message(result.stderr, "cli_module.not_confirmed")
     assert all(dry for _, dry, _ in cluster.applied)
 
 
@@ -67,15 +69,27 @@ def test_missing_parameters_are_listed_with_descriptions(hasys: Run) -> None:
 @pytest.mark.parametrize(
     ("setting", "message"),
     [
-        ("adress=1", "mariadb has no parameter 'adress'; did you mean 'address'?"),
-        ("address", "write it as name=answer"),
-        ("device=/dev/sdb", "counts only with data=volume,disk"),
-        ("address=192.0.2.9", "address: '192.0.2.9' has no prefix length: write 192.0.2.9/24"),
+        (
+            "adress=1",
+            pattern(
+                "cli_module.unknown_parameter",
+                module="mariadb",
+                name="'adress'",
+                suggestion=english("manifest.suggestion", name="'address'"),
+            ),
+        ),
+        ("address", pattern("cli_module.invalid_setting")),
+        ("device=/dev/sdb", pattern("cli_module.parameter_not_applicable", condition="data=volume,disk")),
+        (
+            "address=192.0.2.9",
+            "address: " + pattern("format.prefix_missing", text="'192.0.2.9'", address="192.0.2.9", length=24),
+        ),
     ],
+    ids=["unknown name", "no value", "not applicable", "no prefix length"],
 )
 def test_invalid_parameter_is_refused_with_correction(hasys: Run, setting: str, message: str) -> None:
     result = hasys(*INSTALL_MARIADB, "--set", setting)
-    assert (result.exit_code, message in result.stderr) == (1, True), result.stderr
+    assert (result.exit_code, bool(re.search(message, result.stderr))) == (1, True), result.stderr
 
 
 def test_address_given_for_network_parameter_is_refused_with_its_network(hasys: Run) -> None:
@@ -83,7 +97,9 @@ def test_address_given_for_network_parameter_is_refused_with_its_network(hasys: 
     result = hasys(
         "module", "install", "postgresql", *(arg for parameter in parameters for arg in ("--set", parameter))
     )
-    assert "clients: 192.0.2.9/24 is one address: write 192.0.2.0/24" in result.stderr
+    assert (
+        "clients: " + english("format.network_host_bits", text="192.0.2.9/24", network="192.0.2.0/24") in result.stderr
+    )
 
 
 def test_upgrade_keeps_parameters_and_prunes_obsolete_objects(
@@ -96,7 +112,7 @@ def test_upgrade_keeps_parameters_and_prunes_obsolete_objects(
     group.spec.module.answers.update({"address": "192.0.2.9/24", "unit": "mysql.service", "folder": "/srv/db"})
     cluster.put(group)
     result = hasys("module", "upgrade", "db", "--set", "address=192.0.2.10/24")
-    assert "nothing was changed" in result.stderr
+    assert has_message(result.stderr, "cli_module.not_confirmed")
     refs, dry, prune = cluster.applied[-1]
     assert (dry, prune) == (True, True)
     assert "SystemdUnit/db/db-server" in refs or any("db-server" in name for name in refs)
@@ -112,12 +128,12 @@ def test_custom_module_is_created_checked_signed_and_installed(
     module_dir, file = tmp_path / "scada", tmp_path / "scada.hasys"
     assert hasys("module", "new", module_dir).exit_code == 0
     parameters = ("--set", "unit=scada.service", "--set", "folder=/srv/scada", "--set", "address=192.0.2.9/24")
-    assert "nothing wrong" in hasys("module", "check", module_dir, "--times", "0").stdout
+    assert has_message(hasys("module", "check", module_dir, "--times", "0").stdout, "cli_module.valid")
     packed = hasys("module", "pack", module_dir, "--out", file)
     signer = packed.stdout.partition("signed by ")[2].partition("\n")[0]
     assert hasys("module", "show", file).exit_code == 0  # Viewing a module requires no trust.
     refused = hasys("module", "install", file, *parameters, "--out", tmp_path / "a.yaml")
-    assert f"signed by {signer}: compare that with its maker" in refused.stderr
+    assert has_message(refused.stderr, "cli_module.untrusted_signer", key=signer)
     assert hasys("module", "install", file, *parameters, "--key", signer, "--out", tmp_path / "a.yaml").exit_code == 0
     assert hasys("module", "install", file, *parameters, "--out", tmp_path / "b.yaml").exit_code == 0
 
@@ -125,32 +141,45 @@ def test_custom_module_is_created_checked_signed_and_installed(
 @pytest.mark.parametrize(
     ("test", "message"),
     [
-        ("write: x\n", "kill is missing"),
-        ("write: x\nkill: y\nreed: z\n", "'reed' is unknown; did you mean 'read'?"),
-        ("write: x\nkill: y\nset: {unitt: a}\n", "there is no parameter 'unitt'; did you mean 'unit'?"),
-        ("- write\n", "fields with values are expected"),
-        ("write: [\n", "test.yaml: while parsing"),
+        ("write: x\n", pattern("module_test_spec.field_missing", name="kill")),
+        (
+            "write: x\nkill: y\nreed: z\n",
+            pattern(
+                "module_test_spec.unknown_field", name="'reed'", advice=english("manifest.suggestion", name="'read'")
+            ),
+        ),
+        (
+            "write: x\nkill: y\nset: {unitt: a}\n",
+            pattern(
+                "module_test_spec.unknown_parameter",
+                name="'unitt'",
+                advice=english("manifest.suggestion", name="'unit'"),
+            ),
+        ),
+        ("- write\n", pattern("module_test_spec.expected_mapping")),
+        ("write: [\n", r"test\.yaml: while parsing"),
     ],
+    ids=["missing field", "unknown field", "unknown parameter", "not a mapping", "invalid YAML"],
 )
 def test_invalid_module_test_is_refused_before_it_runs(hasys: Run, tmp_path: Path, test: str, message: str) -> None:
     module = tmp_path / "own"
     hasys("module", "new", module)
     (module / "test.yaml").write_text(test)
     result = hasys("module", "check", module)
-    assert (result.exit_code, message in result.stderr) == (1, True), result.stderr
+    assert (result.exit_code, bool(re.search(message, result.stderr))) == (1, True), result.stderr
 
 
 def test_module_test_that_cannot_run_is_a_failure(hasys: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("hasys.cli.commands.module.module_test.missing", lambda: "needs root")
     hasys("module", "new", tmp_path / "own")
     result = hasys("module", "check", tmp_path / "own")
-    assert (result.exit_code, "its test was not played: the lab needs root" in result.stderr) == (1, True)
+    assert (result.exit_code, has_message(result.stderr, "cli_module.lab_unavailable", cause="needs root")) == (1, True)
 
 
 def test_every_builtin_module_test_sets_required_parameters(hasys: Run) -> None:
     for name, module in builtin_modules().items():
         if parse_tests(module):
-            assert "nothing wrong" in hasys("module", "check", name, "--times", "0").stdout, name
+            assert has_message(hasys("module", "check", name, "--times", "0").stdout, "cli_module.valid"), name
 
 
 def test_install_without_confirmation_runs_only_preflight_checks_on_servers(
@@ -175,8 +204,11 @@ def test_discovered_parameter_is_printed_and_can_use_earlier_parameters(hasys: R
     )
     (module / "module.yaml").write_text(definition)
     parameters = ("--set", "unit=a.service", "--set", "folder=/srv/a", "--set", "address=192.0.2.9/24")
-    assert (
-        "found here: twice=a.servicea.service" in hasys("module", "check", module, *parameters, "--times", "0").stdout
+    assert has_message(
+        hasys("module", "check", module, *parameters, "--times", "0").stdout,
+        "cli_module.parameter_detected",
+        parameter="twice",
+        value="a.servicea.service",
     )
 
 
@@ -235,8 +267,8 @@ def test_empty_disk_becomes_volume_and_is_filled_after_service_stops(
 
 def test_disk_is_untouched_without_confirmation(hasys: Run, servers: FakeVolumeCluster) -> None:
     result = hasys(*INSTALL_ON_VOLUME)
-    assert "before: /dev/drbd2 is made on both servers, and gets what /srv/db has on n2" in result.stdout
-    assert "nothing was changed" in result.stderr
+    assert has_message(result.stdout, "cli_module.plan_volume", device="/dev/drbd2", directory="/srv/db", node="n2")
+    assert has_message(result.stderr, "cli_module.not_confirmed")
     assert servers.steps[-1] == "try the objects"
 
 
@@ -244,7 +276,14 @@ def test_data_larger_than_disk_is_refused_before_anything_is_created(hasys: Run,
     original = servers._respond
     servers._respond = lambda step, *args: {"bytes": 1 << 33} if step == "used" else original(step, *args)
     result = hasys(*INSTALL_ON_VOLUME, "--yes")
-    assert "/srv/db has 8GiB, /dev/sdb1 room for 7.2GiB: name a larger disk" in result.stderr
+    assert has_message(
+        result.stderr,
+        "volume_workflow.disk_too_small",
+        directory="/srv/db",
+        used="8GiB",
+        disk="/dev/sdb1",
+        capacity="7.2GiB",
+    )
     assert "make n1" not in servers.steps
 
 
@@ -255,11 +294,17 @@ def test_service_gets_separate_address_at_remote_site_and_stores_it(
         cluster.view.nodes.add(name=name, site=site, addresses=[address])
     cluster.put(pb.Node(metadata=pb.Metadata(name="dr1"), spec=pb.NodeSpec(role=pb.NodeSpec.Observer)))
     result = hasys(*INSTALL_MARIADB, "--group", "db", "--out", tmp_path / "without.yaml")
-    assert "dr1 at busan cannot have 192.0.2.9: add --site-address busan=..." in result.stdout
+    assert has_message(
+        result.stdout,
+        "site_address.add_option",
+        reason=english("site_address.outside_network", nodes="dr1", site="busan", address="192.0.2.9"),
+        option="--site-address",
+        site="busan",
+    )
     assert "spec: {address: 192.0.2.9/24, nodes: [n2, n1]}" in (tmp_path / "without.yaml").read_text()
     file = tmp_path / "db.yaml"
     result = hasys(*INSTALL_MARIADB, "--site-address", "busan=198.51.100.9/24", "--group", "db", "--out", file)
-    assert "at busan clients find it at 198.51.100.9" in result.stdout
+    assert has_message(result.stdout, "site_address.client_hint", site="busan", address="198.51.100.9")
     objects = load([("db.yaml", file.read_text())]).objects
     specs = {obj.virtual_ip.metadata.name: obj.virtual_ip.spec for obj in objects if obj.HasField("virtual_ip")}
     assert {name: (spec.address, list(spec.nodes)) for name, spec in specs.items()} == {

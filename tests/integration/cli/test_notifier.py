@@ -12,6 +12,7 @@ from hasys.manager.notifier.process import open_state
 from hasys.manager.notifier.protocol import parse_token
 from hasys.manager.v1 import manager_pb2 as pb
 from tests.support.cli.fixtures import Run
+from tests.support.messages import english
 
 
 def _invite(hasys: Run, data_dir: DataDirectory) -> str:
@@ -44,7 +45,7 @@ def test_notifier_test_sends_to_stored_contacts(hasys: Run, tmp_path: Path) -> N
 
         asyncio.run(store_contact())
         assert hasys("manager", "notifier", "test", "--data", str(tmp_path)).exit_code == 0
-        assert b"a test message" in receiver.recv(4096)
+        assert english("notification.test_subject").encode() in receiver.recv(4096)
 
 
 def test_service_runs_as_dedicated_user(hasys: Run) -> None:

@@ -13,6 +13,7 @@ import pytest
 
 from hasys.cli.optional_dependencies import MODULES_BY_EXTRA
 from tests import ROOT
+from tests.support.messages import english
 
 _SCRIPT_WITHOUT_EXTRAS = """\
 import sys
@@ -35,10 +36,10 @@ def test_missing_library_error_names_the_extra_to_install(extra: str, args: list
     result = subprocess.run(
         [sys.executable, "-c", program], capture_output=True, text=True, env={"TERM": "xterm"}, check=False
     )
+    command = f"{sys.executable} -m pip install 'hasys[{extra}]'"
     assert (result.returncode, result.stderr) == (
         1,
-        f"hasys: hasys {extra} needs libraries that are not installed: "
-        f"{sys.executable} -m pip install 'hasys[{extra}]'\n",
+        f"hasys: {english('cli.extra_not_installed', extra=extra, command=command)}\n",
     )
 
 

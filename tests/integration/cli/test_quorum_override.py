@@ -15,6 +15,7 @@ from hasys.node import quorum_override
 from hasys.v1 import objects_pb2 as pb
 from tests.support.cli.fake_cluster import FakeCluster
 from tests.support.cli.fixtures import Run
+from tests.support.messages import english, has_message, starts_with_message
 
 NO_MAJORITY = NoMajority("no majority: 1 of 3 voters see each other (this one)")
 
@@ -37,7 +38,7 @@ def test_override_on_another_machine_names_the_node_to_run_it_on(hasys: Run, no_
     (no_quorum / "guard.sock").unlink()
     result = hasys("failover", "web", "--force", "--to", "n1", "--yes")
     assert result.exit_code == 1
-    assert "can only be moved on n1 itself" in result.stderr
+    assert has_message(result.stderr, "cli_failover.no_local_guard", node="n1")
 
 
 def test_unreachable_cluster_exits_with_3_on_another_machine(hasys: Run, no_quorum: Path, cluster: FakeCluster) -> None:
@@ -50,21 +51,21 @@ def test_override_requires_root(hasys: Run, no_quorum: Path, monkeypatch: pytest
     monkeypatch.setattr("hasys.cli.commands.quorum_override.os.geteuid", lambda: 1000)
     result = hasys(*RESOLVE, "--yes")
     assert result.exit_code == 1
-    assert "works as root only" in result.stderr
+    assert has_message(result.stderr, "cli_failover.override_needs_root")
 
 
 def test_override_without_terminal_requires_yes_and_warns_of_the_risk(hasys: Run, no_quorum: Path) -> None:
     result = hasys(*RESOLVE)
     assert result.exit_code == 1
-    assert "WARNING: there is no majority" in result.stderr
-    assert "both sides serve the same address" in result.stderr
-    assert "nothing was done" in result.stderr
+    assert has_message(result.stderr, "cli_failover.override_warning", group="web", node="n1")
+    assert "both sides serve the same address" in " ".join(result.stderr.split())
+    assert has_message(result.stderr, "cli_failover.not_confirmed")
 
 
 def test_override_reports_unresponsive_guard(hasys: Run, no_quorum: Path) -> None:
     result = hasys(*RESOLVE, "--yes")
     assert result.exit_code == 1
-    assert "is 'hasys guard run' running?" in result.stderr
+    assert has_message(result.stderr, "guard_client.cannot_connect")
 
 
 @pytest.mark.parametrize("command", ["pause web", "switchover web", "drain n1", "apply -f -"])
@@ -121,23 +122,24 @@ class FakeFarmGuard:
 
 @pytest.mark.anyio
 @pytest.mark.parametrize(
-    ("held", "overridden", "message"),
+    ("held", "overridden", "code"),
     [
-        ((), ["web@n1", "web"], "n1 holds web on your word"),
-        (("web@n1",), ["web"], "n1 holds web on your word"),
-        (("web@n1", "web"), [], "n1 serves all clients of web on your word"),
+        ((), ["web@n1", "web"], "local_override.started"),
+        (("web@n1",), ["web"], "local_override.started"),
+        (("web@n1", "web"), [], "local_override.farm_started"),
     ],
 )
 async def test_farm_override_includes_the_nodes_own_instance(
-    held: tuple[str, ...], overridden: list[str], message: str, monkeypatch: pytest.MonkeyPatch
+    held: tuple[str, ...], overridden: list[str], code: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     farm = pb.Group(metadata=pb.Metadata(name="web"), spec=pb.GroupSpec(mode=pb.GroupSpec.Farm))
     monkeypatch.setattr(quorum_override, "_load_cached_group", lambda request, config: farm)
     guard, request = FakeFarmGuard(*held), quorum_override.OverrideRequest("web", "n1", True, "", True, 1.0)
-    assert (
-        await quorum_override._start_override(request, cast("GuardClient", guard), cast("NodeConfig", None))
-    ).startswith(message)
+    output = await quorum_override._start_override(request, cast("GuardClient", guard), cast("NodeConfig", None))
+    assert starts_with_message(output, code, node="n1", group="web")
     assert guard.overridden == overridden
     if overridden:
-        assert await quorum_override._end_override(request, cast("GuardClient", guard)) == "n1 holds web no longer"
+        assert await quorum_override._end_override(request, cast("GuardClient", guard)) == english(
+            "local_override.ended", node="n1", group="web"
+        )
     assert guard.overridden == []

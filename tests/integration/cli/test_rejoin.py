@@ -12,6 +12,7 @@ from hasys.node import invitations
 from tests.support.cli.fixtures import Run
 from tests.support.cli.join_servers import join_server_pids
 from tests.support.cli.real_cluster import RealCluster
+from tests.support.messages import has_message
 from tests.support.ports import free_port
 
 __all__ = ["join_server_pids"]
@@ -26,7 +27,7 @@ def test_machine_with_empty_disk_rejoins_as_same_member_with_new_keys(hasys: Run
         node_dir = cluster.directory / "n2"
         old_key = (node_dir / "node.key").read_bytes()
         shutil.move(node_dir, cluster.directory.parent / "elsewhere")
-        assert "n2 has joined and runs" in cluster.run_refused("invite", "n2")
+        assert has_message(cluster.run_refused("invite", "n2"), "cli_member.already_running", node="n2")
         cluster.kill("n2")
         cluster.wait_until(lambda: cluster.states().get("n2") == "Silent", "n2 is missed")
         output = cluster.run_ok("invite", "n2", "--door-port", free_port())
@@ -37,7 +38,9 @@ def test_machine_with_empty_disk_rejoins_as_same_member_with_new_keys(hasys: Run
         assert (node_dir / "node.key").read_bytes() != old_key
         cluster.start(["n2"])
         cluster.wait_until_voter("n2")
-        assert "'n9'" in cluster.run_refused("invite", "n9") or "n9 is no member" in cluster.run_refused("invite", "n9")
+        assert "'n9'" in cluster.run_refused("invite", "n9") or has_message(
+            cluster.run_refused("invite", "n9"), "cli_member.not_a_member", node="n9"
+        )
     finally:
         cluster.close()
 
@@ -73,8 +76,6 @@ def test_member_add_prints_join_command(hasys: Run, tmp_path: Path) -> None:
         cluster.start(["n4"])
         cluster.wait_until_voter("n4")
         shutil.rmtree(cluster.directory / "ca")
-        assert "no authority here: type it where" in cluster.run_refused(
-            "member", "add", "n5", "--address", "127.0.0.9"
-        )
+        assert has_message(cluster.run_refused("member", "add", "n5", "--address", "127.0.0.9"), "cli_member.no_ca")
     finally:
         cluster.close()

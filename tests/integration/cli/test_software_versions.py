@@ -17,6 +17,7 @@ from hasys.node.doctor.host_checks import GOOD, WARN
 from hasys.node.doctor.software_versions import Library
 from tests import ROOT
 from tests.support.cli.fixtures import Run
+from tests.support.messages import english
 
 
 def test_first_line_has_stable_format_for_scripts(hasys: Run) -> None:
@@ -88,5 +89,8 @@ def test_untested_library_is_reported_with_install_command(monkeypatch: pytest.M
     libraries = [Library("psutil", "<8,>=6", "9.1"), Library("rich", ">=14", ""), Library("click", ">=8", "8.5")]
     monkeypatch.setattr(software_versions, "list_libraries", lambda: libraries)
     finding = host_checks.check_libraries()
-    assert (finding.state, finding.detail) == (WARN, "psutil 9.1, rich missing: not tested")
+    assert (finding.state, finding.detail) == (
+        WARN,
+        english("doctor.libraries_untested", names="psutil 9.1, rich missing"),
+    )
     assert finding.fix.endswith("-m pip install 'psutil<8,>=6' 'rich>=14'")

@@ -19,6 +19,7 @@ from tests.support.cli import degraded_cluster
 from tests.support.cli.fake_cluster import FakeCluster, contract_view, operation_ends
 from tests.support.cli.fixtures import Run
 from tests.support.cli.top_support import TERMINAL_SIZE, example_cluster, example_view, screen_text
+from tests.support.messages import english, has_message
 
 pytestmark = [pytest.mark.anyio, pytest.mark.slow, proves("A21")]
 
@@ -45,7 +46,7 @@ demo  leader n1 (term 4)  quorum  3 voters  profile default
 
 
 
-Tab: next table   Enter: all about a line   Escape: back
+Tab: next table   Enter: details   Escape: back
  ⏎ Details  s Switchover  f Force  p Pause/stop  r Retry  / Filter  q Quit"""
 
 
@@ -83,7 +84,7 @@ async def test_screen_uses_selected_language(monkeypatch: pytest.MonkeyPatch) ->
     async with TopApp(example_cluster()).run_test(size=TERMINAL_SIZE) as pilot:
         await wait_for_screen(pilot, "그룹", "실행 중", "감시 노드", "과반수 확보")
         await pilot.press("s")
-        await wait_for_screen(pilot, "web 그룹을 n1 노드에서 순서대로 옮깁니다", "아니요, 그대로 둡니다", "예: n2")
+        await wait_for_screen(pilot, "web 그룹을 n1 노드에서 정상 중지한 뒤", "아니요, 취소합니다", "예: n2")
 
 
 async def test_switchover_is_confirmed_and_its_result_is_shown() -> None:
@@ -92,10 +93,18 @@ async def test_switchover_is_confirmed_and_its_result_is_shown() -> None:
     async with TopApp(fake).run_test(size=TERMINAL_SIZE) as pilot:
         await wait_for_screen(pilot, "Running")
         await pilot.press("s")
-        await wait_for_screen(pilot, "Move web away from n1", "No, leave it", "Yes: the best other node", "Yes: n2")
+        await wait_for_screen(
+            pilot,
+            english("top.ask_switchover", group="web", node="n1"),
+            english("top.choice_cancel"),
+            english("top.choice_yes", message=english("top.choice_best_node")),
+            "Yes: n2",
+        )
         assert fake.operations == []
         await pilot.press("down", "down", "enter")
-        await wait_for_screen(pilot, "switchover of web to n2 done in 140ms")
+        await wait_for_screen(
+            pilot, english("cli_operation.done_in", operation="switchover of web to n2", duration="140ms")
+        )
     assert fake.operations == [pb.OperationSpec(type=pb.OperationSpec.Switchover, group="web", node="n2")]
 
 
@@ -105,9 +114,9 @@ async def test_escape_and_default_choice_do_nothing(keys: Sequence[str]) -> None
     async with TopApp(fake).run_test(size=TERMINAL_SIZE) as pilot:
         await wait_for_screen(pilot, "Running")
         await pilot.press("p")
-        await wait_for_screen(pilot, "automatic failover of web off?")
+        await wait_for_screen(pilot, english("top.ask_pause", group="web"))
         await pilot.press(*keys)
-        await wait_for_screen(pilot, "not confirmed: nothing was done")
+        await wait_for_screen(pilot, english("cli.not_confirmed"))
     assert fake.operations == []
 
 
@@ -118,13 +127,12 @@ async def test_forced_failover_requires_typing_group_name(typed: str, confirmed:
     async with TopApp(fake).run_test(size=TERMINAL_SIZE) as pilot:
         await wait_for_screen(pilot, "Running")
         await pilot.press("f")
-        await wait_for_screen(pilot, "FORCED: conditions are skipped", "Yes: n2")
+        await wait_for_screen(pilot, english("top.force_warning").partition(",")[0], "Yes: n2")
         await pilot.press("down", "enter")
-        await wait_for_screen(pilot, "type web and Enter to confirm")
+        await wait_for_screen(pilot, english("top.type_to_confirm", name="web"))
         await pilot.press(*typed, "enter")
-        await wait_for_screen(
-            pilot, "failover of web to n2 failed: n2 is not ready" if confirmed else "nothing was done"
-        )
+        failure = english("cli_operation.failed", operation="failover of web to n2", message="n2 is not ready")
+        await wait_for_screen(pilot, failure if confirmed else english("cli.not_confirmed"))
     assert len(fake.operations) == int(confirmed)
 
 
@@ -134,11 +142,13 @@ async def test_footer_shows_keys_of_focused_table() -> None:
     async with TopApp(fake).run_test(size=TERMINAL_SIZE) as pilot:
         assert "Drain" not in await wait_for_screen(pilot, "s Switchover")
         await pilot.press("tab")
-        assert "Switchover" not in await wait_for_screen(pilot, "d Drain/undrain", "c Confirm it is off")
+        assert "Switchover" not in await wait_for_screen(
+            pilot, "d Drain/undrain", "c " + english("top.key_fence_confirm")
+        )
         await pilot.press("down", "d")
-        await wait_for_screen(pilot, "Move everything away from n2")
+        await wait_for_screen(pilot, english("top.ask_drain", node="n2", note=""))
         await pilot.press("down", "enter")
-        await wait_for_screen(pilot, "drain of n2 done")
+        await wait_for_screen(pilot, english("cli_operation.done", operation="drain of n2"))
     assert fake.operations == [pb.OperationSpec(type=pb.OperationSpec.Drain, node="n2")]
 
 
@@ -146,7 +156,9 @@ async def test_enter_opens_group_details_and_escape_closes_them() -> None:
     async with TopApp(example_cluster()).run_test(size=TERMINAL_SIZE) as pilot:
         await wait_for_screen(pilot, "GroupRunning")
         await pilot.press("enter")
-        page = await wait_for_screen(pilot, "flow (in order of start)", "| no such page", "last move: preferred node")
+        page = await wait_for_screen(
+            pilot, english("top.resources_heading"), "| no such page", "last move: preferred node"
+        )
         assert "NODE  ROLE" not in page
         await pilot.press("escape")
         await wait_for_screen(pilot, "NODE  ROLE")
@@ -156,13 +168,13 @@ async def test_filter_applies_to_every_table_until_escape() -> None:
     async with TopApp(example_cluster()).run_test(size=TERMINAL_SIZE) as pilot:
         await wait_for_screen(pilot, "GroupRunning")
         await pilot.press("slash")
-        await wait_for_screen(pilot, "words to look for")
+        await wait_for_screen(pilot, english("top.filter_placeholder"))
         await pilot.press("n", "2", "enter")
-        screen = await wait_for_screen(pilot, "[only: n2]", "Switchover")
+        screen = await wait_for_screen(pilot, english("top.filter_active", filter_text="n2"), "Switchover")
         assert " n2    Voter" in screen
         assert not any(word in screen for word in (" n1    Voter", "Witness", "MONITOR", "GroupRunning"))
         await pilot.press("escape")
-        assert "[only" not in await wait_for_screen(pilot, "Witness", "MONITOR", "GroupRunning")
+        assert not has_message(await wait_for_screen(pilot, "Witness", "MONITOR", "GroupRunning"), "top.filter_active")
 
 
 async def test_selection_is_kept_when_rows_change() -> None:
@@ -189,8 +201,9 @@ async def test_lost_server_is_reported_and_last_state_stays_visible() -> None:
         await wait_for_screen(pilot, "quorum")
         app.feed.last_response_at -= 10
         app.redraw()
-        # 10 s, 11 s or 12 s.
-        await wait_for_screen(pilot, "demo: no server has answered for 1", " s; trying on", "web    Running")
+        # The headline shows 10 s, 11 s or 12 s, and its end does not fit on the screen.
+        before, after = english("top.no_response", cluster="demo", seconds="N").split("N")
+        await wait_for_screen(pilot, before + "1", after[:12], "web    Running")
         app.feed.last_response_at = asyncio.get_running_loop().time() + 600
         app.redraw()
         await wait_for_screen(pilot, "leader n1 (term 4)")
@@ -230,4 +243,4 @@ async def test_permanent_error_exits_with_reason() -> None:
 def test_top_without_terminal_is_refused_in_one_line(hasys: Run, cluster: FakeCluster) -> None:
     result = hasys("top")
     assert result.exit_code == 1
-    assert result.stderr == "hasys: top needs a terminal; in a script or a pipe use 'hasys status -w'\n"
+    assert result.stderr == f"hasys: {english('top.needs_terminal')}\n"

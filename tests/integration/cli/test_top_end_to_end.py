@@ -14,6 +14,7 @@ from tests.proofs import proves
 from tests.support.cli.fixtures import Run
 from tests.support.cli.samples import WEB_MANIFEST
 from tests.support.cli.terminal import Terminal
+from tests.support.messages import english, has_message
 from tests.support.ports import free_port
 
 pytestmark = [pytest.mark.slow, proves("A11", "A21")]
@@ -51,21 +52,21 @@ def test_forced_failover_needs_typed_confirmation_and_results_are_shown(
         terminal.expect("Force")
         for typed in ("wbe", "web"):
             terminal.press("f")
-            terminal.expect("FORCED: conditions are skipped")
+            terminal.expect(english("top.force_warning").partition(",")[0])
             terminal.expect("Yes: n2")
             terminal.press(DOWN + DOWN + ENTER)
-            terminal.expect("type web and Enter to confirm")
-            assert "failover" not in hasys("history", "web").stdout, "nothing is done before the word"
+            terminal.expect(english("top.type_to_confirm", name="web"))
+            assert "failover" not in hasys("history", "web").stdout, "nothing is done before the confirmation"
             terminal.press(typed + ENTER)
-            terminal.expect("not confirmed: nothing was done" if typed != "web" else "failover of web to n2 failed")
-        terminal.expect("n2 cannot take web")
-        assert "n2 cannot take web" in hasys("history", "web").stdout
+            terminal.expect(english("cli.not_confirmed") if typed != "web" else "failover of web to n2 failed")
+        terminal.expect(english("placement.node_cannot_take", node="n2", group="web", reason=""))
+        assert has_message(hasys("history", "web").stdout, "placement.node_cannot_take", node="n2", group="web")
         terminal.press("\t")
         terminal.expect("Drain/undrain")
         terminal.press("d")
-        terminal.expect("Move everything away from n1")
+        terminal.expect(english("top.ask_drain", node="n1", note=""))
         terminal.press(DOWN + ENTER)
-        terminal.expect("drain of n1 done")
+        terminal.expect(english("cli_operation.done", operation="drain of n1"))
         terminal.press("q")
         terminal.read_to_end()
     assert terminal.process.returncode == 0

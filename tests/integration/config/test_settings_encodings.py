@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import pytest
@@ -10,6 +11,7 @@ from hasys.api.client.context import load_context
 from hasys.config.node_yaml_parser import load
 from hasys.model.errors import ConfigRefused
 from tests.support.cli.fixtures import Run, cluster_dir, hasys  # noqa: F401  (fixtures)
+from tests.support.messages import pattern
 
 
 def reencode(path: Path, codec: str) -> None:
@@ -28,5 +30,5 @@ def test_settings_saved_by_windows_editor_are_parsed_identically(cluster_dir: Pa
 def test_settings_in_unsupported_code_page_are_refused_with_fix(cluster_dir: Path) -> None:  # noqa: F811
     path = cluster_dir / "n1" / "node.yaml"
     path.write_bytes("# für\n".encode("cp1252") + path.read_bytes())
-    with pytest.raises(ConfigRefused, match=r"node\.yaml:1: not UTF-8, nor certainly Korean"):
+    with pytest.raises(ConfigRefused, match=pattern("encoding.unknown", path=re.compile(r"\S*node\.yaml"), line=1)):
         load(path)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import datetime
+import re
 import socket
 import ssl
 import threading
@@ -19,6 +20,7 @@ from hasys.cli.connection_diagnosis import diagnose_unreachable
 from hasys.node import pki
 from tests.support import waiting
 from tests.support.cli.fixtures import Run
+from tests.support.messages import has_message, pattern, starts_with_message
 
 
 @pytest.fixture(autouse=True)
@@ -72,22 +74,32 @@ def _context(directory: Path, target: str) -> Context:
 def test_server_of_another_cluster_is_reported(cluster_dir: Path, foreign_dir: Path) -> None:
     with tls_server(foreign_dir / "n1") as target:
         diagnosis = diagnose_unreachable(_context(cluster_dir, target))
-    assert diagnosis.startswith(f"{target} is there, but its certificate is not of our cluster")
+    assert starts_with_message(
+        diagnosis,
+        "cli_connection.server_problem",
+        target=target,
+        cause=re.compile(pattern("cli_connection.foreign_certificate")),
+    )
 
 
 def test_server_that_rejects_client_certificate_is_reported(cluster_dir: Path, foreign_dir: Path) -> None:
     context = replace(load_context(foreign_dir / "client"), ca=cluster_dir / "client" / "ca.crt")
     with tls_server(cluster_dir / "n1") as target:
         diagnosis = diagnose_unreachable(replace(context, servers=(target,)))
-    assert diagnosis.startswith(f"{target} is there, but it refuses our certificate")
+    assert starts_with_message(
+        diagnosis,
+        "cli_connection.server_problem",
+        target=target,
+        cause=re.compile(pattern("cli_connection.certificate_rejected")),
+    )
 
 
 def test_non_api_port_is_distinguished_from_rejected_certificate(cluster_dir: Path) -> None:
     """The consensus port uses TLS with the same certificates, and closes the connection of an administrator."""
     with tls_server(cluster_dir / "n1", http2=False) as target:
         diagnosis = diagnose_unreachable(_context(cluster_dir, target))
-    assert "refuses our certificate" not in diagnosis
-    assert f"is {target.rpartition(':')[2]} the API's port?" in diagnosis
+    assert not has_message(diagnosis, "cli_connection.certificate_rejected")
+    assert has_message(diagnosis, "cli_connection.wrong_port", port=target.rpartition(":")[2])
 
 
 def test_port_without_tls_is_distinguished_from_rejected_certificate(cluster_dir: Path) -> None:
@@ -102,7 +114,7 @@ def test_port_without_tls_is_distinguished_from_rejected_certificate(cluster_dir
         thread.start()
         diagnosis = diagnose_unreachable(_context(cluster_dir, f"127.0.0.1:{listener.getsockname()[1]}"))
         thread.join()
-    assert "this is no API of hasys" in diagnosis
+    assert has_message(diagnosis, "cli_connection.wrong_port")
 
 
 def test_unresponsive_servers_are_probed_concurrently(cluster_dir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -127,13 +139,13 @@ def test_expired_certificate_is_detected_without_server(
     out = tmp_path / "old"
     assert hasys("init", "--cluster", "c", "--node", "n1=127.0.0.1", "--out", out).exit_code == 0
     diagnosis = diagnose_unreachable(load_context(out / "client"))
-    assert "ended on" in diagnosis
+    assert has_message(diagnosis, "cli_connection.certificate_expired")
     assert "hasys cert renew" in diagnosis
 
 
 def test_key_that_does_not_match_certificate_is_detected(cluster_dir: Path, foreign_dir: Path) -> None:
     mixed = replace(load_context(cluster_dir / "client"), key=foreign_dir / "client" / "client.key")
-    assert "cannot be used" in diagnose_unreachable(mixed)
+    assert has_message(diagnose_unreachable(mixed), "cli_connection.certificate_unusable")
 
 
 def test_closed_port_yields_no_diagnosis(cluster_dir: Path) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import shutil
 import socket
 from dataclasses import replace
@@ -27,6 +28,7 @@ from hasys.reconciler import persistent_object_cache
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 from tests.support.cli.fixtures import Run
+from tests.support.messages import english, has_message
 
 
 def test_every_problem_comes_with_a_fix(hasys: Run, cluster_dir: Path) -> None:
@@ -41,16 +43,18 @@ def test_every_problem_comes_with_a_fix(hasys: Run, cluster_dir: Path) -> None:
 def test_members_own_config_is_checked_by_default(hasys: Run, cluster_dir: Path) -> None:
     shutil.copytree(cluster_dir / "n1", node_paths.CLUSTERS_DIR / "demo" / "n1")
     findings = json.loads(hasys("doctor", "-o", "json").stdout)
-    assert "n1 of demo, 3 members" in [finding["found"] for finding in findings]
+    assert english("cli_doctor.config_summary", node="n1", cluster="demo", count=3) in [
+        finding["found"] for finding in findings
+    ]
 
 
 def test_exit_status_is_1_only_when_a_finding_is_bad(hasys: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     for state, status in ((GOOD, 0), (WARN, 0), (BAD, 1)):
-        finding = Finding(state, "kernel", "Linux", "mend it")
+        finding = Finding(state, "kernel", "Linux", "fix it")
         monkeypatch.setattr("hasys.cli.commands.doctor.run_checks", lambda _path, finding=finding: [finding])
         result = hasys("doctor")
         assert result.exit_code == status
-        assert "mend it" in result.stdout
+        assert "fix it" in result.stdout
 
 
 def test_cgroup_check_uses_the_same_mount_as_guard_and_agent(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
@@ -175,7 +179,7 @@ def test_kernel_that_rejects_the_guards_rules_is_bad(monkeypatch: pytest.MonkeyP
 
 def test_slow_disk_is_reported_with_its_latency(tmp_path: Path) -> None:
     assert host_checks.check_fsync_latency(tmp_path, limit=0.0).state == WARN
-    assert "worst" in host_checks.check_fsync_latency(tmp_path, limit=60.0).detail
+    assert has_message(host_checks.check_fsync_latency(tmp_path, limit=60.0).detail, "doctor.fsync_latency")
 
 
 def test_arbiter_disk_is_read_and_its_problems_are_reported(hasys: Run, tmp_path: Path) -> None:
@@ -192,18 +196,22 @@ def test_arbiter_disk_is_read_and_its_problems_are_reported(hasys: Run, tmp_path
     assert slot is not None
     good = host_checks.check_arbiter_disk(slot, 5.0)
     assert good.state in (GOOD, WARN)
-    assert "n1 has not written yet, n2 has not written yet" in good.detail
+    assert ", ".join(english("doctor.arbiter_not_written", node=node) for node in ("n1", "n2")) in good.detail
     disk.write_bytes(b"x" * arbiter_disk.MIN_DISK_BYTES)
     bad = host_checks.check_arbiter_disk(slot, 5.0)
     assert bad.state == BAD
-    assert "holds something else" in bad.detail
+    assert has_message(bad.detail, "arbiter_disk.other_data")
     findings = json.loads(hasys("doctor", "--config", out / "n1", "-o", "json").stdout)
     assert ("arbiter's disk", BAD) in [(finding["check"], finding["state"]) for finding in findings]
 
 
 @pytest.mark.parametrize(
     ("line", "message"),
-    [("", "arbiter: policy arbiter needs the disk"), ("arbiter: sdx", "arbiter: 'sdx': write the whole path")],
+    [
+        ("", english("node_config.arbiter_required")),
+        ("arbiter: sdx", english("node_config.arbiter_not_absolute", path="'sdx'")),
+    ],
+    ids=["missing", "relative path"],
 )
 def test_arbiter_policy_without_valid_disk_is_refused_on_load(
     hasys: Run, tmp_path: Path, line: str, message: str
@@ -211,7 +219,7 @@ def test_arbiter_policy_without_valid_disk_is_refused_on_load(
     hasys("init", "--cluster", "c", "--node", "n1=127.0.0.1", "--node", "n2=127.0.0.2", "--out", tmp_path / "c")
     file = tmp_path / "c" / "n1" / "node.yaml"
     file.write_text(file.read_text().replace("policy: safe", "policy: arbiter\n" + line))
-    with pytest.raises(ConfigRefused, match=message):
+    with pytest.raises(ConfigRefused, match=re.escape(f"arbiter: {message}")):
         load(file.parent)
 
 

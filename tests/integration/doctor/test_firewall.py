@@ -10,6 +10,7 @@ import pytest
 from hasys.config import Member
 from hasys.node.doctor.firewall import _rule_allows, check_firewall
 from hasys.node.doctor.host_checks import GOOD, WARN
+from tests.support.messages import ends_with_message
 
 MEMBER = Member("n1", "Voter", ("10.0.0.1",))
 FIREWALLD = """#!/bin/sh
@@ -41,7 +42,10 @@ def test_closed_ports_are_reported_with_command_to_open_them(bin_dir: Path, name
     write_script(bin_dir / name, text)
     finding = check_firewall(MEMBER)
     assert finding is not None
-    assert (finding.state, finding.detail.endswith("keep the other members out: 7413/udp, 7413/tcp")) == (WARN, True)
+    assert (finding.state, ends_with_message(finding.detail, "doctor.firewall_closed", ports="7413/udp, 7413/tcp")) == (
+        WARN,
+        True,
+    )
     assert name in finding.fix
     assert all(port in finding.fix for port in ("7410/tcp", "7411/tcp", "7412/tcp", "7413/udp", "7413/tcp"))
 

@@ -74,13 +74,13 @@ async def test_endpoint_returns_200_and_503_as_soon_as_guard_withdraws_permit(
         assert await http_request(port, "GET /healthz/web HTTP/1.1") == (200, "web serves on n1\n")
         assert await http_request(port, "HEAD /healthz/web?x=1 HTTP/1.0") == (200, "")
         guard.permitted = False
-        body = "web does not serve on n1: this node may not serve it now\n"
+        body = "web does not serve on n1: this node has no permit for the group\n"
         assert await http_request(port, "GET /healthz/web HTTP/1.1") == (503, body)
         assert await http_request(port, "HEAD /healthz/web HTTP/1.1") == (503, "")
         guard.permitted, guard.unresponsive = True, True
         assert await http_request(port, "GET /healthz/web HTTP/1.1") == (
             503,
-            "web does not serve on n1: the guard does not answer\n",
+            "web does not serve on n1: the guard does not respond\n",
         )
         (tmp_path / "guard.sock").unlink()
         assert (await http_request(port, "GET /healthz/web HTTP/1.1"))[0] == 503

@@ -15,6 +15,7 @@ from hasys.monitors.inventory import collect_inventory, inspect_path, list_disks
 from hasys.node import diagnostics_helper
 from hasys.node.diagnostics_helper import _RoleLog
 from hasys.v1 import api_pb2 as api
+from tests.support.messages import english
 
 LSBLK = {
     "blockdevices": [
@@ -49,7 +50,7 @@ def fake_runner(**programs: str) -> Callable[[Sequence[str]], str]:
 def test_inventory_names_missing_parts_and_reports_the_rest() -> None:
     inventory = collect_inventory("n1", ["/"], fake_runner(drbdadm="r0 r1\n"))
     assert list(inventory.drbd) == ["r0", "r1"]
-    assert list(inventory.missing) == ["disks: there is no lsblk"]
+    assert list(inventory.missing) == [english("inventory.program_missing", field="disks", program="lsblk")]
     assert "root" in inventory.users
     assert any("127.0.0.1/8" in interface.addresses for interface in inventory.interfaces)
     assert inventory.paths[0].kind == "directory"

@@ -16,6 +16,7 @@ from hasys.model.errors import ConfigRefused
 from hasys.node.installer import render_units
 from tests.support.cli.fake_systemctl import FakeSystemctl
 from tests.support.cli.fixtures import Run
+from tests.support.messages import english, has_message
 
 
 def test_dry_run_prints_every_unit_and_writes_nothing(hasys: Run, cluster_dir: Path, tmp_path: Path) -> None:
@@ -124,15 +125,18 @@ def test_command_files_get_own_unit_and_restricted_directory(hasys: Run, cluster
 
 
 @pytest.mark.parametrize(
-    ("name", "context", "message"),
-    [("n1", "none.yaml", "no client settings there: name them with --context FILE"), ("w", "x", "w is a witness")],
+    ("name", "context", "code", "arguments"),
+    [
+        ("n1", "none.yaml", "install.command_files_no_settings", {}),
+        ("w", "x", "install.command_files_on_witness", {"node": "w"}),
+    ],
 )
 def test_unusable_command_files_setup_is_refused(
-    hasys: Run, cluster_dir: Path, tmp_path: Path, name: str, context: str, message: str
+    hasys: Run, cluster_dir: Path, tmp_path: Path, name: str, context: str, code: str, arguments: dict[str, object]
 ) -> None:
     args = ["install", "--config", cluster_dir / name, "--command-files", tmp_path / "in"]
     result = hasys("--context", tmp_path / context, *args)
-    assert (result.exit_code, message in result.stderr) == (1, True), result.output
+    assert (result.exit_code, has_message(result.stderr, code, **arguments)) == (1, True), result.output
 
 
 def test_start_enables_and_starts_service(
@@ -141,7 +145,7 @@ def test_start_enables_and_starts_service(
     systemctl = FakeSystemctl(tmp_path, monkeypatch)
     result = hasys("install", "--config", cluster_dir / "n1", "--unit-dir", tmp_path, "--start")
     assert result.exit_code == 0, result.output
-    assert "hasys-demo-n1.service runs" in result.stdout
+    assert has_message(result.stdout, "install.node_started", unit="hasys-demo-n1.service")
     assert systemctl.calls == [
         "daemon-reload", "enable --now hasys-demo-n1.service", "is-active --quiet hasys-demo-n1.service",
     ]  # fmt: skip
@@ -154,7 +158,13 @@ def test_start_failure_reports_systemd_error(
     FakeSystemctl(tmp_path, monkeypatch).fail_on("enable")
     result = hasys("install", "--config", cluster_dir / "n1", "--unit-dir", tmp_path, "--start")
     assert result.exit_code == 1
-    assert "systemctl enable --now hasys-demo-n1.service failed: no way; look at: " in result.stderr
+    assert has_message(
+        result.stderr,
+        "install.systemctl_failed",
+        command="enable --now hasys-demo-n1.service",
+        output="no way",
+        advice=english("install.inspect_unit", unit="hasys-demo-n1.service"),
+    )
 
 
 def test_start_without_systemd_suggests_node_run(
@@ -162,7 +172,7 @@ def test_start_without_systemd_suggests_node_run(
 ) -> None:
     monkeypatch.setattr("hasys.node.systemd.RUNTIME_DIR", tmp_path / "none")
     result = hasys("install", "--config", cluster_dir / "n1", "--unit-dir", tmp_path / "x", "--start")
-    assert (result.exit_code, "hasys node run" in result.stderr) == (1, True)
+    assert (result.exit_code, has_message(result.stderr, "install.no_systemd")) == (1, True)
 
 
 def test_witness_has_only_store_unit_and_no_handover(cluster_dir: Path) -> None:
@@ -205,14 +215,14 @@ def test_remove_stops_node_gracefully_and_deletes_only_its_units(
         assert hasys("install", "--config", cluster_dir / name, "--unit-dir", unit_dir, "--apply").exit_code == 0
     result = hasys("install", "--config", cluster_dir / "n1", "--unit-dir", unit_dir, "--remove")
     assert result.exit_code == 0, result.output
-    assert "hasys-demo-n1.service is stopped and removed" in result.stdout
-    assert f"left as it is: {cluster_dir / 'n1'} (keys and data)" in result.stdout
+    assert has_message(result.stdout, "install.node_removed", unit="hasys-demo-n1.service")
+    assert has_message(result.stdout, "cli_install.data_kept", path=cluster_dir / "n1")
     role_units = " ".join(f"hasys-demo-n1-{role}.service" for role in ("store", "guard", "agent"))
     assert systemctl.calls == ["disable --now hasys-demo-n1.service", f"stop {role_units}", "daemon-reload"]
     assert {path.name for path in unit_dir.iterdir()} == set(render_units(load(cluster_dir / "n2")))
     assert (cluster_dir / "n1" / "node.key").exists()
     again = hasys("install", "--config", cluster_dir / "n1", "--unit-dir", unit_dir, "--remove")
-    assert (again.exit_code, "no units of n1" in again.stdout) == (0, True)
+    assert (again.exit_code, has_message(again.stdout, "install.no_node_units", node="n1")) == (0, True)
 
 
 def test_remove_keeps_units_when_node_cannot_be_stopped(

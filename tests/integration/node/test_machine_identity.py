@@ -13,6 +13,7 @@ from hasys.config.node_yaml_parser import load
 from hasys.node.machine_identity import filter_local_addresses, wait_for_own_address
 from tests.proofs import proves
 from tests.support.cli.fixtures import Run
+from tests.support.messages import has_message
 
 
 class FakeMachine:
@@ -50,8 +51,8 @@ def test_cloned_config_on_another_machine_waits_and_logs_reason_once(config: Nod
     machine.wait(config)
     assert machine.sleeps == 3
     (line,) = machine.messages
-    assert "none of its addresses (192.0.2.1, 198.51.100.1)" in line
-    assert "copy" in line
+    assert has_message(line, "local_member.wrong_machine", addresses="192.0.2.1, 198.51.100.1")
+    assert "copied" in line
     assert "NAT" in line
 
 

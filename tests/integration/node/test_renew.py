@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -29,6 +30,7 @@ from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.support.cli.fake_systemctl import FakeSystemctl
 from tests.support.cli.fixtures import Run
+from tests.support.messages import english, has_message, pattern
 
 
 def _status(**states: str) -> api.StatusResponse:
@@ -85,7 +87,7 @@ def test_restart_waits_until_every_member_is_ready(cluster_dir: Path, response: 
 def test_restart_waits_until_groups_are_redundant_again(cluster_dir: Path) -> None:
     before, after = _status(), _status()
     after.groups[0].redundant = False
-    assert describe_degradation(after, {"web"}) == "web is not redundant"
+    assert describe_degradation(after, {"web"}) == english("renew.group_not_redundant", group="web")
     after.groups[0].stopped = True
     assert describe_degradation(after, {"web"}) == "", "its operator stopped it meanwhile"
     after.groups[0].stopped = False
@@ -99,14 +101,14 @@ def test_restart_waits_until_groups_are_redundant_again(cluster_dir: Path) -> No
 
 
 def test_old_version_keeps_running_when_cluster_stays_degraded(cluster_dir: Path) -> None:
-    with pytest.raises(TimedOut, match="store is still that of the version before: n2 is Lost; type 'hasys renew'"):
+    with pytest.raises(TimedOut, match=pattern("renew.timed_out", role="store", reason="n2 is Lost")):
         Simulation(_status(n2="Lost")).preconditions(cluster_dir).wait("store")
 
 
 def test_guard_start_time_is_compared_with_current_lease(cluster_dir: Path) -> None:
     cluster = Simulation(_status())
     cluster.guard_start_seconds, cluster.lease_seconds = 0.25, 0.5
-    with pytest.raises(TimedOut, match=r"lease of 0.5 s \(apply a Cluster with 'timing: \{ttl: 2s\}'"):
+    with pytest.raises(TimedOut, match=pattern("renew.guard_start_too_slow", ttl="0.5", setting="timing: {ttl: 2s}")):
         cluster.preconditions(cluster_dir).wait("guard")
     cluster.guard_start_seconds, cluster.lease_seconds = 0.5, 2.0
     cluster.preconditions(cluster_dir).wait("guard")
@@ -116,7 +118,7 @@ def test_guard_that_starts_too_slowly_is_not_restarted_while_groups_run(cluster_
     busy = Simulation(_status())
     busy.guard_start_seconds = 0.8
     busy.preconditions(cluster_dir).wait("store")
-    with pytest.raises(TimedOut, match=r"'systemctl restart hasys-demo-n1\.service', which moves the groups first"):
+    with pytest.raises(TimedOut, match=pattern("renew.guard_start_too_slow", unit="hasys-demo-n1.service")):
         busy.preconditions(cluster_dir).wait("guard")
     elsewhere = _status()
     elsewhere.groups[0].active = "n2"
@@ -127,7 +129,7 @@ def test_guard_that_starts_too_slowly_is_not_restarted_while_groups_run(cluster_
 def test_only_voter_is_not_restarted_while_groups_run(cluster_dir: Path) -> None:
     single_voter = _status()
     single_voter.cluster.voters = 1
-    with pytest.raises(Refused, match=r"systemctl restart hasys-demo-n1\.service"):
+    with pytest.raises(Refused, match=pattern("renew.single_voter", unit="hasys-demo-n1.service")):
         Simulation(single_voter).preconditions(cluster_dir).wait("store")
 
 
@@ -180,7 +182,7 @@ def test_stopped_node_is_not_started(
 ) -> None:
     systemctl = FakeSystemctl(tmp_path, monkeypatch)
     systemctl.fail_on("is-active")
-    assert "n1 does not run" in hasys("renew", "--unit-dir", unit_dir).output
+    assert has_message(hasys("renew", "--unit-dir", unit_dir).output, "renew.not_running", node="n1")
     assert [call for call in systemctl.calls if call.startswith("restart")] == []
 
 
@@ -191,13 +193,13 @@ def test_services_of_another_installation_are_skipped_with_advice(
     monkeypatch.setattr(sys, "executable", "/usr/lib/hasys/bin/python")
     assert find_installed_members(unit_dir) == []
     output = hasys("renew", "--unit-dir", unit_dir).output
-    assert output.count(f"hasys install --config {cluster_dir / 'n1/node.yaml'} --apply && hasys renew") == 1
+    assert output.count(english("cli_renew.switch_installation", path=cluster_dir / "n1/node.yaml")) == 1
 
 
 def test_concurrent_renew_is_refused(hasys: Run, unit_dir: Path, cluster_dir: Path) -> None:
     with exclusive_lock(cluster_dir / "n1" / "node.yaml", ""):
         result = hasys("renew", "--unit-dir", unit_dir)
-    assert (result.exit_code, "another 'hasys renew' replaces n1 now" in result.stderr) == (1, True)
+    assert (result.exit_code, has_message(result.stderr, "renew.already_running", node="n1")) == (1, True)
     assert hasys("renew", "--unit-dir", unit_dir).exit_code == 0
 
 
@@ -209,7 +211,8 @@ def test_manually_edited_unit_is_backed_up_in_node_directory(hasys: Run, unit_di
     output = hasys("renew", "--unit-dir", unit_dir).stderr
     assert store.read_text() == written
     assert (cluster_dir / "n1" / f"{store.name}.changed").read_text() == changed
-    assert output.count(".changed: 'systemctl edit hasys-demo-n1-store.service' keeps it") == 1
+    notice = pattern("install.unit_overwritten", unit="hasys-demo-n1-store.service", path=re.compile(r"\S+\.changed"))
+    assert len(re.findall(notice, output)) == 1
     assert hasys("renew", "--unit-dir", unit_dir).stderr == ""
 
 
@@ -224,8 +227,8 @@ def test_reinstalled_package_prints_command_to_start_existing_member(
     for unit in unit_dir.iterdir():
         unit.unlink()
     output = hasys("renew", "--unit-dir", unit_dir).output.splitlines()
-    line = f"hasys install --config {tmp_path / 'base/shop/n2/node.yaml'} --start"
-    assert [text for text in output if "--start" in text] == [f"to start the node that was set up here before: {line}"]
+    line = english("cli_renew.start_existing_node", path=tmp_path / "base/shop/n2/node.yaml")
+    assert [text for text in output if "--start" in text] == [line]
 
 
 def test_remove_deletes_all_units_of_this_installation(
@@ -267,14 +270,17 @@ def test_version_that_cannot_read_the_data_is_refused(
     monkeypatch.setattr("hasys.api.client.Client", _Level3Client)
     result = hasys("renew", "--unit-dir", unit_dir, "--for-level", level)
     assert result.exit_code == exit_code
-    assert ("needs level 3, that version understands 2" in result.stderr) == bool(exit_code)
+    assert (has_message(result.stderr, "renew.level_unsupported", needed=3, level=2)) == bool(exit_code)
 
 
 @pytest.mark.slow
 def test_installation_is_verified_before_any_process_stops(monkeypatch: pytest.MonkeyPatch) -> None:
     upgrade_restart._verify_installation()
     monkeypatch.setattr(upgrade_restart, "_IMPORT_CHECK_SCRIPT", "import hasys.nowhere")
-    with pytest.raises(Refused, match=r"what runs goes on: ModuleNotFoundError: No module named 'hasys\.nowhere'"):
+    with pytest.raises(
+        Refused,
+        match=pattern("renew.installation_broken", output="ModuleNotFoundError: No module named 'hasys.nowhere'"),
+    ):
         upgrade_restart._verify_installation()
 
 

@@ -16,6 +16,7 @@ from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.support.cli.fake_cluster import FakeCluster, operation_ends, web_group
 from tests.support.cli.fake_systemctl import FakeSystemctl
+from tests.support.messages import english, has_message, pattern
 
 
 def hand_over(config: NodeConfig) -> None:
@@ -36,7 +37,7 @@ def test_handover_drains_node_and_waits_for_completion(
     local_cluster.changes = [operation_ends("Running"), operation_ends("Succeeded", "n1 has no groups")]
     hand_over(load(cluster_dir / "n1"))
     assert local_cluster.operations == [pb.OperationSpec(type=pb.OperationSpec.Drain, node="n1", reason="shutdown")]
-    assert capsys.readouterr().err == "hand-over: web: n1 has no groups\n"
+    assert capsys.readouterr().err == english("hand_over.result", message="web: n1 has no groups") + "\n"
 
 
 def test_shutdown_job_timeout_is_extended_for_long_stop(
@@ -70,7 +71,7 @@ def test_node_without_groups_reports_that_and_is_still_drained(
     local_cluster.changes = [operation_ends("Succeeded")]
     hand_over(load(cluster_dir / "n2"))
     assert len(local_cluster.operations) == 1
-    assert "no group runs here" in capsys.readouterr().err
+    assert has_message(capsys.readouterr().err, "hand_over.no_groups")
 
 
 @pytest.mark.parametrize("reason", ["no server reached", "there is no majority"])
@@ -79,7 +80,7 @@ def test_handover_gives_up_and_lets_node_stop_when_cluster_is_unavailable(
 ) -> None:
     local_cluster.connect_error = Unreached(reason)
     hand_over(load(cluster_dir / "n1"))
-    assert f"given up, stopping all the same: {reason}" in capsys.readouterr().err
+    assert has_message(capsys.readouterr().err, "hand_over.failed", error=reason)
 
 
 def test_failed_drain_is_reported_with_its_reason(
@@ -99,7 +100,12 @@ def test_wait_is_bounded_by_stop_timeout_of_groups(
     group.spec.failover.stop_timeout.FromMilliseconds(20)
     local_cluster.put(group)
     hand_over(load(cluster_dir / "n1"))
-    assert "timed out after 0.02s: drain of n1 is still Pending" in capsys.readouterr().err
+    assert has_message(
+        capsys.readouterr().err,
+        "workflow.timed_out",
+        seconds="0.02",
+        reason=re.compile(pattern("operation_wait.still_pending", description="drain of n1", state="Pending")),
+    )
 
 
 def append_settings(directory: Path, text: str) -> Path:
@@ -119,7 +125,7 @@ def test_a22_common_stop_runs_after_handover_and_reports_exit_status(
     assert marker.read_text() == "x\n"
     lines = capfd.readouterr().err.splitlines()
     assert [line.split(":")[0] for line in lines] == ["hand-over", "common stop"]
-    assert lines[1] == "common stop: exit status 3"
+    assert lines[1] == english("hand_over.common_stop_result", message=english("hand_over.common_stop_exit", status=3))
 
 
 def test_slow_or_missing_common_stop_does_not_block_shutdown(
@@ -127,9 +133,15 @@ def test_slow_or_missing_common_stop_does_not_block_shutdown(
 ) -> None:
     local_cluster.connect_error = Unreached("no server reached")
     hand_over(load(append_settings(cluster_dir / "n1", "commonStop: {command: [sleep, '600'], timeout: 100ms}\n")))
-    assert "common stop: did not end within 0.1 s" in capfd.readouterr().err
+    assert has_message(
+        capfd.readouterr().err,
+        "hand_over.common_stop_result",
+        message=english("hand_over.common_stop_timeout", seconds="0.1"),
+    )
     hand_over(load(append_settings(cluster_dir / "n2", "commonStop: {command: [/no/such]}\n")))
-    assert "common stop: /no/such: No such file or directory" in capfd.readouterr().err
+    assert has_message(
+        capfd.readouterr().err, "hand_over.common_stop_result", message="/no/such: No such file or directory"
+    )
 
 
 def test_common_start_is_read_from_node_yaml_with_defaults(cluster_dir: Path) -> None:
@@ -144,16 +156,39 @@ def test_common_start_is_read_from_node_yaml_with_defaults(cluster_dir: Path) ->
 
 
 @pytest.mark.parametrize(
-    ("text", "fault"),
+    ("text", "field", "fault"),
     [
-        ("commonStart: x", "commonStart: expected a mapping with command, timeout, wait, onFailure"),
-        ("commonStart: {}", "commonStart.command: expected a list of words: the program and its arguments"),
-        ("commonStart: {command: [x], timeout: soon}", "commonStart.timeout: 'soon' is no duration: write it like"),
-        ("commonStart: {command: [x], wait: 25h}", "commonStart.wait: 25h is too long: at most 24h"),
-        ("commonStart: {command: [x], onFailure: Retry}", "commonStart.onFailure: 'Retry': use Stop or Continue"),
-        ("commonStop: {command: [x], wait: 1s}", "commonStop.wait: unknown field; known are command, timeout"),
+        (
+            "commonStart: x",
+            "commonStart",
+            english("node_config.section_not_a_mapping", names="command, timeout, wait, onFailure"),
+        ),
+        ("commonStart: {}", "commonStart.command", english("node_config.invalid_command")),
+        (
+            "commonStart: {command: [x], timeout: soon}",
+            "commonStart.timeout",
+            english("node_config.invalid_duration", value="'soon'"),
+        ),
+        (
+            "commonStart: {command: [x], wait: 25h}",
+            "commonStart.wait",
+            english("node_config.duration_too_long", value="25h"),
+        ),
+        (
+            "commonStart: {command: [x], onFailure: Retry}",
+            "commonStart.onFailure",
+            english("node_config.invalid_choice", value="'Retry'", advice=english("node_config.use_stop_or_continue")),
+        ),
+        (
+            "commonStop: {command: [x], wait: 1s}",
+            "commonStop.wait",
+            english("telemetry_config.unknown_field", names="command, timeout"),
+        ),
     ],
+    ids=["not a mapping", "no command", "invalid duration", "too long", "invalid choice", "unknown field"],
 )
-def test_invalid_common_start_or_stop_is_refused_with_field_name(cluster_dir: Path, text: str, fault: str) -> None:
-    with pytest.raises(ConfigRefused, match=re.escape(fault)):
+def test_invalid_common_start_or_stop_is_refused_with_field_name(
+    cluster_dir: Path, text: str, field: str, fault: str
+) -> None:
+    with pytest.raises(ConfigRefused, match=re.escape(f"{field}: {fault}")):
         load(append_settings(cluster_dir / "n1", f"{text}\n"))

@@ -22,6 +22,7 @@ from hasys.lab.shell import until
 from hasys.linux import syscalls
 from hasys.node.sd_notify_listener import WATCHDOG_SECONDS, NotifyListener
 from hasys.util.role_lock import AlreadyRunning, ProcessIdentity, RoleLock
+from tests.support.messages import has_message
 
 pytestmark = pytest.mark.slow
 
@@ -155,16 +156,16 @@ def test_child_that_exited_before_inspection_still_has_an_identity() -> None:
 
 def test_crash_looping_child_is_restarted_with_backoff(nodes: SupervisorFactory) -> None:
     node = nodes.start(store=["ends"])
-    assert "again" not in node.expect("with status 3")
-    assert "again in 0.2 s" in node.expect("with status 3")
-    assert "again in 0.5 s" in node.expect("with status 3")
+    assert "restarting" not in node.expect("with status 3")
+    assert "restarting in 0.2 s" in node.expect("with status 3")
+    assert "restarting in 0.5 s" in node.expect("with status 3")
 
 
 def test_backoff_is_capped_per_role(nodes: SupervisorFactory) -> None:
     node = nodes.start({"agent": {"max_restart_delay": 0.1}}, agent=["ends"])
-    assert "again" not in node.expect("agent: pid")
+    assert "restarting" not in node.expect("agent: pid")
     for _ in range(3):
-        assert "again in 0.1 s" in node.expect("with status 3")
+        assert "restarting in 0.1 s" in node.expect("with status 3")
 
 
 def test_children_outlive_killed_supervisor_and_are_adopted_by_the_next(nodes: SupervisorFactory) -> None:
@@ -221,7 +222,7 @@ def test_second_supervisor_is_refused_while_first_is_running(nodes: SupervisorFa
     nodes.start_and_wait()
     second = nodes.start()
     assert second.wait() != 0
-    assert "runs already" in second.expect("AlreadyRunning")
+    assert has_message(second.expect("AlreadyRunning: "), "role_lock.already_running")
 
 
 def test_child_that_does_not_stop_is_killed_after_grace_period(nodes: SupervisorFactory) -> None:
@@ -234,9 +235,9 @@ def test_child_that_does_not_stop_is_killed_after_grace_period(nodes: Supervisor
 def test_second_interrupt_aborts_hanging_handover(nodes: SupervisorFactory) -> None:
     node = nodes.start_and_wait(hand_over=[])
     node.send_signal(signal.SIGINT)
-    node.expect("handing the groups over")
+    node.expect("handing over the groups")
     node.send_signal(signal.SIGINT)
-    node.expect("stopping at once")
+    node.expect("stopping immediately")
     assert node.wait() == 0
     assert ProcessIdentity.of(node.process.pid) is None
     assert RoleLock(node.run_dir, "store").holder() is None

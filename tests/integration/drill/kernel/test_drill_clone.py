@@ -14,6 +14,7 @@ import pytest
 from hasys.drill import clone
 from hasys.drill.clone import CLONE_SUBDIR, DirectoryClone
 from hasys.model.errors import Refused
+from tests.support.messages import pattern
 
 pytestmark = [pytest.mark.lab, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]
 MIB = 1 << 20
@@ -94,7 +95,7 @@ def test_clone_takes_no_space_when_file_system_shares_extents(directory: Path) -
     # On ext4, a copy would leave less than a tenth of the disk free.
     if directory.parent.joinpath("lost+found").exists():
         (directory / "more").write_bytes(bytes(40 * MIB))
-        with pytest.raises(Refused, match="no room for a copy"):
+        with pytest.raises(Refused, match=pattern("drill_sandbox.no_space_for_clone")):
             DirectoryClone(str(directory)).run_pass()
         return
     DirectoryClone(str(directory)).run_pass()

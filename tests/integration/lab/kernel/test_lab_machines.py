@@ -210,5 +210,5 @@ def leftovers_of(record: registry.Record) -> list[str]:
 def test_powered_off_machine_cannot_be_powered_off_again(lab: Lab) -> None:
     n1 = lab.machine("n1", 1)
     lab.power_off("n1")
-    with pytest.raises(LabError, match="off already"):
+    with pytest.raises(LabError, match="already off"):
         n1.power_off()
