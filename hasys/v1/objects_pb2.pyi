@@ -4,7 +4,7 @@ isort:skip_file
 The objects of hasys. Users write the spec, and hasys reports the observed state in the status.
 The API, the stored format, manifests and the reference pages all derive from this schema. In a spec, the comment at
 the end of a field's line is also its text in docs/reference/manifests.md and in the web form, and the key of its
-Korean translation in web/src/texts/schema.ko.json.
+Korean translation in web/src/i18n/schema.ko.json.
 """
 
 from collections import abc as _abc
