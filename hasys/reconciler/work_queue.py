@@ -93,4 +93,5 @@ class WorkQueue:
             return self._backoff(failures), failures + 1
 
     def _backoff(self, failures: int) -> float:
-        return min(MIN_BACKOFF_SECONDS * 2.0**failures, MAX_BACKOFF_SECONDS) * (0.5 + 0.5 * self._jitter())
+        exponent = min(failures, 16)  # An unbounded power overflows after 1,024 failures.
+        return min(MIN_BACKOFF_SECONDS * 2.0**exponent, MAX_BACKOFF_SECONDS) * (0.5 + 0.5 * self._jitter())

@@ -179,7 +179,7 @@ class ResyncSender:
             return 1
         self.clean_passes = 0 if self._pass_failed else self.clean_passes + 1
         self._failed_passes, self._pass_failed = self._failed_passes + 1 if self._pass_failed else 0, False
-        self.backoff = min(0.01 * 2.0**self._failed_passes, 2.0) if self._failed_passes > 3 else self.backoff
+        self.backoff = min(0.01 * 2.0 ** min(self._failed_passes, 16), 2.0) if self._failed_passes > 3 else self.backoff
         remaining = self.plan.work.items()
         not_found = {
             id: work for id, work in remaining if self._full_scan_next or (work.hard_linked and not self._full_scan)

@@ -1,0 +1,13 @@
+"""Tests that the backoff between failed resync passes stays bounded."""
+
+from __future__ import annotations
+
+from unittest.mock import MagicMock
+
+from hasys.directories.protocol.resync_sender import ResyncSender
+
+
+def test_backoff_stays_at_its_maximum_after_many_failed_passes() -> None:
+    sender = MagicMock(_pass_failed=True, _failed_passes=5000, _deferred_links=(), _next_records={})
+    ResyncSender._advance_pass(sender)
+    assert sender.backoff == 2.0
