@@ -21,7 +21,7 @@ from hasys.model.encodings import decode
 from hasys.model.errors import Refused
 from hasys.model.log_format import one_line
 from hasys.model.text import concat, join_texts, msg
-from hasys.resources.system_commands import CommandRunner
+from hasys.resources.system_commands import MAX_OUTPUT_BYTES, CommandRunner
 from hasys.util.files import check_private, memory_file
 from hasys.v1 import objects_pb2 as pb
 
@@ -112,12 +112,16 @@ async def run_agent(program: str, options: dict[str, str], timeout: float) -> Ag
         raise FenceFailed(f"{program}: {e.strerror}") from None
     if code is None:
         return AgentResult(124, msg("fence_agent.timeout", "timed out after {seconds:g} s", seconds=timeout))
-    return AgentResult(code, _redact(one_line(output.strip()[-_MAX_OUTPUT_CHARS:]), options))
+    if len(output.encode()) >= MAX_OUTPUT_BYTES:
+        output = output.rpartition("\n")[0]  # The last line was cut off, possibly in the middle of a secret.
+    # Mask first, because a secret no longer matches once it has been cut or escaped.
+    return AgentResult(code, one_line(_redact(output, options).strip()[-_MAX_OUTPUT_CHARS:]))
 
 
 def _redact(text: str, options: dict[str, str]) -> str:
     """Return ``text`` with every secret that the agent echoed masked out."""
-    for name, value in options.items():
+    # The longest value comes first, because one secret may contain another.
+    for name, value in sorted(options.items(), key=lambda option: -len(option[1])):
         if len(value) > 2 and any(keyword in name for keyword in ("passw", "secret", "token", "community")):
             text = text.replace(value, "***")
     return text
