@@ -10,7 +10,7 @@ from __future__ import annotations
 import os
 import stat
 import time
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeAlias
@@ -72,10 +72,11 @@ def watch_directory(
     """
     check_directory(directory)
     while True:
-        for name, groups in consume_command_files(directory):
-            results = execute_command(name, groups, node, run_task)
-            write_result(directory, name, results)
-            on_result(concat(name, ": ", join_texts("; ", results)))
+        for candidate in COMMANDS:  # One file at a time, so that an unreadable one cannot lose a consumed command.
+            for name, groups in consume_command_files(directory, [candidate]):
+                results = execute_command(name, groups, node, run_task)
+                write_result(directory, name, results)
+                on_result(concat(name, ": ", join_texts("; ", results)))
         if once:
             return
         time.sleep(POLL_SECONDS)
@@ -102,22 +103,22 @@ def check_directory(directory: Path) -> None:
         )
 
 
-def consume_command_files(directory: Path) -> list[tuple[str, tuple[str, ...]]]:
+def consume_command_files(directory: Path, names: Iterable[str] = COMMANDS) -> list[tuple[str, tuple[str, ...]]]:
     """Read and remove the command files, and return the name of each with the groups that it lists."""
     commands = []
-    for name in COMMANDS:
+    for name in names:
         path = directory / name
         try:
             fd = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC)
+            with os.fdopen(fd, "rb") as file:
+                data = file.read(MAX_FILE_BYTES) if stat.S_ISREG(os.fstat(fd).st_mode) else b""
+            path.unlink()
         except FileNotFoundError:
             continue
         except OSError as e:
             raise Refused(
                 msg("command_file.unreadable", "{path}: {output}; remove it", path=path, output=e.strerror)
             ) from None
-        with os.fdopen(fd, "rb") as file:
-            data = file.read(MAX_FILE_BYTES) if stat.S_ISREG(os.fstat(fd).st_mode) else b""
-        path.unlink()
         commands.append((name, tuple(_decode_content(name, data).split())))
     return commands
 
