@@ -164,6 +164,8 @@ class MonitorManager:
 
     def _desired_key(self, group: str, monitor: pb.Monitor, serving_epoch: int) -> tuple[str, int, int] | None:
         """Return the key of the task that should run for a monitor, or None if it should not run on this node."""
+        if self._deps.cache.stale:
+            return None  # Without a store, a monitor cannot tell whether its resource is still starting.
         stored = self._deps.cache.groups.get(group)
         if stored is None or stored.metadata.HasField("deleting"):
             return None

@@ -96,6 +96,9 @@ class DiskCache(ChangeSender):
             listing.objects.append(kinds.wrap(group))
             for resource in self._cache.resources(group.metadata.name).values():
                 listing.objects.append(kinds.wrap(resource))
+            # A monitor's restart command can leave processes behind, which a fence must cover.
+            for monitor in self._cache.monitors(group.metadata.name).values():
+                listing.objects.append(kinds.wrap(monitor))
         return listing.SerializeToString()
 
 

@@ -1,0 +1,48 @@
+"""Tests that the disk cache keeps monitors for fencing, and that they do not run from it."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from unittest.mock import MagicMock
+
+import pytest
+
+from hasys.api.schema.kinds import wrap
+from hasys.reconciler.cache import ObjectCache
+from hasys.reconciler.fence_plan_builder import restart_command_entries
+from hasys.reconciler.monitor_manager import MonitorManager
+from hasys.reconciler.persistent_object_cache import DiskCache, read
+from hasys.reconciler.store_client import WatchBatch
+from hasys.v1 import objects_pb2 as pb
+
+
+@pytest.fixture
+def cache() -> ObjectCache:
+    group, monitor = pb.Group(), pb.Monitor()
+    group.metadata.name = "web"
+    group.spec.nodes.add(name="n1")
+    monitor.metadata.group, monitor.metadata.name = "web", "page"
+    monitor.spec.restart.command.append("/usr/local/bin/restart-web")
+    cache = ObjectCache()
+    cache.apply(WatchBatch([(wrap(group), False), (wrap(monitor), False)], synced=True))
+    return cache
+
+
+def test_plan_from_the_disk_cache_covers_restart_commands(tmp_path: Path, cache: ObjectCache) -> None:
+    path, cleaner, restored = tmp_path / "last-known", MagicMock(), ObjectCache()
+    path.write_bytes(DiskCache(path, cache)._serialize())
+    batch = read(path)
+    assert batch is not None
+    restored.apply(batch)
+    assert restart_command_entries(restored, cleaner, "web") == restart_command_entries(cache, cleaner, "web") != ()
+
+
+@pytest.mark.parametrize("stale", [False, True])
+def test_monitors_run_only_when_they_come_from_a_store(
+    cache: ObjectCache, stale: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cache.stale = stale
+    monkeypatch.setattr("hasys.reconciler.monitor_manager.HostMetrics", MagicMock())
+    monkeypatch.setattr(MonitorManager, "_start", start := MagicMock())
+    MonitorManager(MagicMock(node="n1", cache=cache), MagicMock(), MagicMock()).reconcile("web", 1)
+    assert start.called is not stale
