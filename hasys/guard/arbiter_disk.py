@@ -230,9 +230,9 @@ class RoundRunner:
         try:
             return self._run_round(block)
         except (OSError, Refused) as e:
-            if self._device is not None:
-                self._device.close()
-                self._device = None
+            device, self._device = self._device, None  # Never reuse the descriptor, even if closing it fails.
+            if device is not None:
+                device.close()
             return e if isinstance(e, Refused) else Refused(concat(self._slot.path, ": ", e.strerror))
 
     def _run_round(self, block: ClaimBlock | None) -> DiskRound:
@@ -252,7 +252,9 @@ A fence device could implement the same interface.
 
 
 def start_worker(slot: ArbiterSlot, loop: EventLoop, clock: Callable[[], float]) -> ArbiterWorker:
-    return WorkerThread("arbiter", loop, RoundRunner(slot, clock))
+    return WorkerThread(
+        "arbiter", loop, RoundRunner(slot, clock), lambda error: Refused(concat(slot.path, ": ", repr(error)))
+    )
 
 
 class Arbiter:

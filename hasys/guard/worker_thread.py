@@ -22,10 +22,17 @@ _STACK_BYTES = 256 * 1024
 
 
 class WorkerThread(Generic[RequestT, ResultT]):
-    """Runs ``work`` for each request. ``work`` must return its errors, because nothing catches an exception from it."""
+    """Runs ``work`` for each request. If ``work`` raises an exception, ``error_result`` turns it into the result."""
 
-    def __init__(self, name: str, loop: EventLoop, work: Callable[[RequestT], ResultT]) -> None:
+    def __init__(
+        self,
+        name: str,
+        loop: EventLoop,
+        work: Callable[[RequestT], ResultT],
+        error_result: Callable[[Exception], ResultT],
+    ) -> None:
         self._work = work
+        self._error_result = error_result
         self._requests: queue.SimpleQueue[RequestT] = queue.SimpleQueue()
         self._results: queue.SimpleQueue[ResultT] = queue.SimpleQueue()
         self._callbacks: deque[Callable[[ResultT], None]] = deque()
@@ -42,7 +49,12 @@ class WorkerThread(Generic[RequestT, ResultT]):
 
     def _run(self) -> None:
         while True:
-            self._results.put(self._work(self._requests.get()))
+            request = self._requests.get()
+            try:
+                result = self._work(request)
+            except Exception as e:  # If the thread ended, no later request would be answered.
+                result = self._error_result(e)
+            self._results.put(result)
             self._write_end.send(b"x")
 
     def _deliver_result(self) -> None:
@@ -77,4 +89,4 @@ def start_file_writer(
             return OSError(0, str(e))
         return None
 
-    return WorkerThread(path.name, loop, work)
+    return WorkerThread(path.name, loop, work, lambda error: OSError(0, repr(error)))
