@@ -191,7 +191,7 @@ class ManagedConfig:
         Raise ``OSError`` or ``PermanentError`` on failure.
         """
         cluster = self.cluster
-        previous = read_file(self.persistent_file)
+        previous = {line.partition("=")[0].strip() for line in read_file(self.persistent_file).splitlines()}
         settings = {
             "synchronous_standby_names": BLOCK_COMMITS,
             "primary_conninfo": "",
