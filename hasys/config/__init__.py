@@ -36,7 +36,7 @@ SMALL_CLUSTER_MEMBERS = 100
 MAX_MEMBERS = 1_000
 MAX_VOTERS = 9
 """More voters would slow down every write without a useful gain in fault tolerance."""
-DNS_LABEL = re.compile(r"^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$")
+DNS_LABEL = re.compile(r"^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?\Z")
 
 
 def endpoint(address: str, port: int) -> str:
