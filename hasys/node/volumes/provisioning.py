@@ -9,6 +9,7 @@ import os
 from pathlib import Path
 
 from hasys.linux.disks import device as devices
+from hasys.model import mount_table
 from hasys.model.drbd_status import UP_TO_DATE, Volume
 from hasys.model.drbd_volume_config import ReplicaPlan, VolumePlan, render_resource_file, render_unit, unit_name
 from hasys.model.errors import Refused
@@ -176,8 +177,5 @@ def _wait_for_peer(plan: VolumePlan) -> Volume:
 def find_mount_point(device: str) -> str:
     """Return the mount point of ``device``, or "" if it is not mounted."""
     number = devices.number_of(device)
-    for line in Path("/proc/self/mountinfo").read_text().splitlines():
-        fields = line.split()
-        if fields[2] == number:
-            return fields[4]
-    return ""
+    mounts = mount_table.parse_mountinfo(Path(mount_table.MOUNTINFO_PATH).read_text("utf-8", "surrogateescape"))
+    return next((mount.point for mount in mounts if mount.device == number), "")
