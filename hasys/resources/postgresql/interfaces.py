@@ -100,16 +100,10 @@ class ReplicaStatus:
     """The byte position up to which the WAL is on disk."""
     replay_backlog: int = 0
     """For a standby, the bytes of received WAL that it must replay before it could take over."""
-    rate: float = 0.0
-    """The bytes per second that are replayed or cloned."""
     lag: int = 0
     """For a standby, the bytes of WAL that the primary has written and that have not arrived yet."""
     age: float = 0.0
     """For a standby, the age of its data in seconds."""
-    cloned_bytes: int = 0
-    """The bytes that a running clone has received."""
-    clone_size: int = 0
-    """The expected total size of a running clone, in bytes."""
 
     def with_(self, **changes: object) -> ReplicaStatus:
         return replace(self, **changes)  # type: ignore[arg-type]

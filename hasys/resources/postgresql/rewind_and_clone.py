@@ -10,9 +10,6 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
-import anyio
-
-from hasys.model.errors import HasysError
 from hasys.model.text import msg
 from hasys.resources.driver import PermanentError, TemporaryError
 from hasys.resources.postgresql import (
@@ -30,8 +27,6 @@ from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.server import TOOL_TIMEOUT_SECONDS
 from hasys.resources.postgresql.upstream import Upstream
 
-PROGRESS_SECONDS = 2.0
-"""The interval between progress checks during a clone."""
 _WAL_FILES = re.compile(r"\.?[0-9A-F]{8}.*|archive_status|summaries|xlogtemp\..*|RECOVERY(XLOG|HISTORY)")
 _REWIND_STARTED = re.compile(r"need to copy|kB \(\d+%\) copied")
 """Output without which pg_rewind cannot have changed any file.
@@ -129,37 +124,11 @@ async def clone(context: ReplicaContext, peer: Peer, primary: Upstream, cause: s
     ]
     args.append("--no-clean")  # After a failure, the next attempt must find the WAL directory.
     args += [*(["--waldir", str(wal_dir)] if wal_dir else [])]
-    async with anyio.create_task_group() as tasks:
-        tasks.start_soon(_report_progress, context, peer, message)
-        error = await context.server.run_tool(
-            "pg_basebackup",
-            *args,
-            timeout=TOOL_TIMEOUT_SECONDS,
-            environment=upstream.libpq_environment(context.password),
-        )
-        tasks.cancel_scope.cancel()
+    error = await context.server.run_tool(
+        "pg_basebackup", *args, timeout=TOOL_TIMEOUT_SECONDS, environment=upstream.libpq_environment(context.password)
+    )
     await context.cluster.threads.run(restore_local_files, context.cluster)
     return error
-
-
-async def _report_progress(context: ReplicaContext, peer: Peer, message: str) -> None:
-    """Update the status with the progress of the clone until cancelled."""
-    previous_bytes = 0
-    while True:
-        await anyio.sleep(PROGRESS_SECONDS)
-        try:
-            primary = await upstream.query_state(context.cluster, peer, context.node, context.password)
-        except HasysError:
-            continue
-        rate = (primary.backup_streamed - previous_bytes) / PROGRESS_SECONDS
-        previous_bytes = primary.backup_streamed
-        context.set_state(
-            ReplicaState.COPYING,
-            message,
-            cloned_bytes=primary.backup_streamed,
-            clone_size=primary.backup_total,
-            rate=max(0.0, rate),
-        )
 
 
 def find_user_object(cluster: PostgresCluster) -> str:

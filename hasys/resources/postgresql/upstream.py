@@ -68,9 +68,7 @@ select json_build_object(
   'locales', (select json_agg(distinct name) from pg_database, lateral (values (datcollate), (datctype)) as l (name)),
   'asynchronous', exists (select from pg_db_role_setting, unnest(setconfig) as setting
     where setting ~* '^synchronous_commit=(off|local|false|no|0)$'),
-  'files', (select json_agg(name) from pg_ls_dir('.') as name),
-  'arrived', (select coalesce(max(backup_streamed), 0) from pg_stat_progress_basebackup),
-  'size', (select coalesce(max(backup_total), 0) from pg_stat_progress_basebackup))
+  'files', (select json_agg(name) from pg_ls_dir('.') as name))
 from here
 """
 
@@ -103,9 +101,6 @@ class Upstream:
     """The tablespace directories, which have the same paths on every replica."""
     locales: tuple[str, ...] = ()
     """The locales of the databases. A node that lacks one cannot open that database."""
-    backup_streamed: int = 0
-    """The bytes that the primary has sent for a running base backup."""
-    backup_total: int = 0
     has_asynchronous_commits: bool = False
     """Whether a role or a database has a ``synchronous_commit`` setting that does not wait for the standby."""
     files: frozenset[str] = frozenset()
@@ -231,8 +226,6 @@ def _parse_state(reply: Mapping[str, Any]) -> Upstream:
         retained_timelines=frozenset(reply["kept"]),
         tablespaces=tuple(reply["spaces"]),
         locales=tuple(reply["locales"]),
-        backup_streamed=int(str(reply["arrived"])),
-        backup_total=int(str(reply["size"])),
         has_asynchronous_commits=bool(reply["asynchronous"]),
         files=frozenset(reply["files"]),
     )
