@@ -420,15 +420,15 @@ def _required_level(obj: pb.Object) -> tuple[str, int]:
     kind, resource = ref_of(obj).kind, resource_in(obj)
     if resource is not None and (feature := resource_kind(resource).feature_level(resource)):
         return feature
-    match kind:
+    match kind:  # The first match decides, so the cases of one kind are in descending order of level.
         case "Monitor" if obj.monitor.spec.HasField("copy") or obj.monitor.spec.action == mpb.MonitorSpec.Prefer:
             return msg("feature.monitor", "this monitor"), cluster_level.PREFERENCES
         case "Group" if obj.group.spec.HasField("drill"):
             return msg("feature.drill_schedule", "a drill schedule"), cluster_level.DRILLS
-        case "Group" if obj.group.spec.mode == pb.GroupSpec.Farm:
-            return msg("feature.farm", "mode Farm"), cluster_level.FARMS
         case "Group" if any(node.HasField("takeover") for node in obj.group.spec.nodes):
             return msg("feature.node_takeover", "the takeover setting of a group's node"), cluster_level.SITES
+        case "Group" if obj.group.spec.mode == pb.GroupSpec.Farm:
+            return msg("feature.farm", "mode Farm"), cluster_level.FARMS
         case "Group" if obj.group.spec.needs:
             return msg("feature.group_needs", "a dependency between groups"), cluster_level.FARMS
     return msg("feature.kind", "kind {kind}", kind=kind), KINDS[kind].level
