@@ -80,6 +80,8 @@ class TimelineMark:
     """The reason of the source event, or ``Detected`` for the interval before the decision."""
     name: str = ""
     """The name of the resource, monitor or group that the step concerns. Empty for the detection and the decision."""
+    cause: str = ""
+    """The cause that ends the label, if any. Empty for the detection and the decision."""
 
     @property
     def duration(self) -> float:
@@ -219,11 +221,12 @@ def _step_duration_ns(event: pb.Event) -> int:
 def _to_mark(event: pb.Event, start_ns: int) -> TimelineMark:
     end = _time_ns(event) - start_ns
     label = _LABELS[event.reason](event.regarding.name)
-    if event.reason in _REASONS_WITH_CAUSE and event.cause:
-        label = concat(label, ": ", restore_codes(event.cause, event.codes))
+    cause = restore_codes(event.cause, event.codes) if event.reason in _REASONS_WITH_CAUSE else ""
+    if cause:
+        label = concat(label, ": ", cause)
     node = event.clock if event.actor == "controller" and event.clock else event.node
     begin = end - _step_duration_ns(event)
-    return TimelineMark(begin / 1e9, end / 1e9, node, label, event.reason, event.regarding.name)
+    return TimelineMark(begin / 1e9, end / 1e9, node, label, event.reason, event.regarding.name, cause)
 
 
 def _time_ns(event: pb.Event) -> int:

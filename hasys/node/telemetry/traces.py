@@ -29,6 +29,21 @@ STEP_NAMES = {
     "ForeignAddressRemoved": "{name} is removed",
 }
 """Span names by event reason, for the steps that a node performs for a group, whether or not the group is moving."""
+_SPAN_EVENT_NAMES = {
+    **STEP_NAMES,
+    "MonitorFailed": "monitor {name} fails",
+    "StopOverdue": "the stop time has passed",
+    "Fenced": "fenced",
+    "GroupGranted": "granted",
+    "GroupPermitted": "permitted",
+    "ResourceAdopted": "{name} is found running",
+    "FirstAnswer": "first answer, seen by monitor {name}",
+    "GroupRunning": "running",
+    "GroupDegraded": "degraded",
+    "GroupFailed": "failed",
+    "GroupBlocked": "blocked",
+}
+"""The names of a move's span events by event reason. Trace queries select them, so they must not be reworded."""
 _FAILURE_REASONS = ("ResourceFailed", "StopFailed")
 
 
@@ -73,7 +88,7 @@ def build_move_spans(timeline: Timeline, cluster: str) -> list[Span]:
         "hasys.actor": timeline.actor, "hasys.clocks": ",".join(timeline.clocks),
     }  # fmt: skip
     failed = timeline.ended is not None and not timeline.succeeded
-    instants = tuple((m.label, _timestamp(timeline, m.end)) for m in timeline.marks if not m.duration)
+    instants = tuple((_span_event_name(m), _timestamp(timeline, m.end)) for m in timeline.marks if not m.duration)
     spans = [
         Span(
             trace,
@@ -135,6 +150,14 @@ def build_reconcile_spans(steps: Sequence[pb.Event], cluster: str) -> list[Span]
     details: Attributes = {**common, "hasys.cause": "; ".join(dict.fromkeys(s.cause for s in steps if s.cause))}
     name = f"reconcile {group} on {first.node}"
     return [Span(trace, root, 0, name, begin, end, failed, details, tuple(instants)), *spans]
+
+
+def _span_event_name(mark: TimelineMark) -> str:
+    """Return the exported name of a step that took no time."""
+    if mark.reason not in _SPAN_EVENT_NAMES:  # The label of the decision names the transition and the nodes.
+        return mark.label
+    name = _SPAN_EVENT_NAMES[mark.reason].format(name=mark.name)
+    return f"{name}: {mark.cause}" if mark.cause else name
 
 
 def _steps_by_node(timeline: Timeline) -> list[tuple[str, list[TimelineMark]]]:

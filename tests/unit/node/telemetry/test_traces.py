@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from hasys.api.schema.failover_timeline import build_timelines
 from hasys.node.telemetry.traces import build_move_spans, build_reconcile_spans, span_id, trace_id
 from tests.support.api.failover_events import event, failover_timeline, lost_node_events
-from tests.support.messages import english
 
 
 def test_trace_id_depends_only_on_cluster_group_and_epoch() -> None:
@@ -37,7 +37,24 @@ def test_spans_are_failover_phases_nested_within_their_parents() -> None:
         parent = by_id.get(span.parent, span)
         assert parent.begin <= span.begin <= span.end <= parent.end
     (cause,) = [item.cause for item in lost_node_events() if item.reason == "GroupGranted"]
-    assert f"{english('failover_timeline.granted')}: {cause}" in [text for text, _ in spans[0].events]
+    assert f"granted: {cause}" in [text for text, _ in spans[0].events]
+
+
+def test_span_events_of_move_have_fixed_names() -> None:
+    events = [
+        event("GroupAssigned", 10.0),
+        event("ResourceAdopted", 10.1, resource="web-ip"),
+        event("ResourceStarted", 10.2, resource="web-data"),
+        event("ResourceFailed", 10.3, resource="web-app", cause="exit status 1"),
+        event("GroupFailed", 10.4),
+    ]
+    (timeline,) = build_timelines(events)
+    assert [name for name, _ in build_move_spans(timeline, "demo")[0].events][1:] == [
+        "web-ip is found running",
+        "web-data starts",
+        "web-app fails: exit status 1",
+        "failed",
+    ]
 
 
 def test_reconcile_without_move_is_own_trace_with_cause_and_start_spans() -> None:
