@@ -281,7 +281,7 @@ def holder_state(persistent: PersistentState) -> HolderState:
         g: PlannedGroup(persistent.overrides[g].epoch if g in persistent.overrides else p.epoch, p.version)
         for g, p in held.items()
     }
-    return HolderState(persistent.min_epochs, plans, persistent.overrides)
+    return HolderState(persistent.released_epochs, plans, persistent.overrides)
 
 
 def run(config: NodeConfig) -> None:

@@ -48,7 +48,7 @@ class OverrideManager:
         """
         persistent, holder = self._state.persistent, self._holder
         stored = persistent.plans.get(group)
-        epoch = max(epoch, persistent.min_epochs.get(group, 0) + 1, stored.plan.epoch + 1 if stored else 0)
+        epoch = max(epoch, persistent.released_epochs.get(group, 0) + 1, stored.plan.epoch + 1 if stored else 0)
         begin = holder.take_over if by_policy else holder.start_override
         override = StoredOverride(epoch, begin(group, epoch, now).not_before, by_policy=by_policy)
         try:

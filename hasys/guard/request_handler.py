@@ -155,7 +155,7 @@ class RequestHandler:
             "lease": {"valid": valid, "epoch": epoch, "remaining_ms": int(remaining * 1000)},
             "plans": [protocol.plan_to_json(s.plan) for s in plans.values()],
             "permitted": [[g, s.plan.epoch] for g, s in plans.items() if self._is_permitted(g, s.plan.epoch)],
-            "released": [[g, e] for g, e in guard.persistent.min_epochs.items()],
+            "released": [[g, e] for g, e in guard.persistent.released_epochs.items()],
             "tokens": dict(guard.persistent.tokens),
             **self._overrides_and_reports(),
         }
@@ -214,7 +214,7 @@ class RequestHandler:
             "leader": parts.holder.schedule.leader,
             "stores": list(parts.holder.schedule.stores),
             "groups": self._group_status(now),
-            "released": dict(guard.persistent.min_epochs),
+            "released": dict(guard.persistent.released_epochs),
             "gate": self._filter_status(),
             "tokens": dict(guard.persistent.tokens),
             **({"arbiter": guard.arbiter.to_json()} if guard.arbiter is not None else {}),

@@ -27,7 +27,7 @@ from hasys.guard.json_fields import BadMessage
 from hasys.guard.protocol import Plan
 from hasys.guard.undelivered_reports import FenceReport, OverrideReport, Report
 from hasys.lease.holder_actions import StaleEpoch
-from hasys.lease.holder_state import QuorumOverride, with_min_epoch
+from hasys.lease.holder_state import QuorumOverride, with_released_epoch
 from hasys.model.cluster_level import BASE_LEVEL
 from hasys.model.text import msg
 from hasys.util.files import ensure_private_directory, replace_file
@@ -100,7 +100,7 @@ class PersistentState:
     """All the state that outlives the guard process."""
 
     plans: Mapping[str, StoredPlan] = field(default_factory=dict)
-    min_epochs: Mapping[str, int] = field(default_factory=dict)
+    released_epochs: Mapping[str, int] = field(default_factory=dict)
     """The epoch of each group at and below which this node never acts again."""
     candidate_addresses: frozenset[Address] = frozenset()
     agent: AgentProcess | None = None
@@ -156,15 +156,15 @@ class PersistentState:
         Entries that the new plan drops remain as leftovers unless they are in ``removed``. Raise :class:`StaleEpoch` if
         the plan is out of date.
         """
-        min_epoch = self.min_epochs.get(plan.group, -1)
-        if plan.epoch <= min_epoch:
+        released_epoch = self.released_epochs.get(plan.group, -1)
+        if plan.epoch <= released_epoch:
             raise StaleEpoch(
                 msg(
                     "guard.plan_epoch_released",
                     "group {group}: epoch {epoch} was already released on this node (up to epoch {released})",
                     group=plan.group,
                     epoch=plan.epoch,
-                    released=min_epoch,
+                    released=released_epoch,
                 )
             )
         old = self.plans.get(plan.group)
@@ -197,7 +197,7 @@ class PersistentState:
     def with_released(self, group: str, epoch: int) -> PersistentState:
         """Return the state in which the group is released at ``epoch`` and below."""
         plans = {g: s for g, s in self.plans.items() if g != group or s.plan.epoch > epoch}
-        return replace(self, plans=plans, min_epochs=with_min_epoch(self.min_epochs, group, epoch))
+        return replace(self, plans=plans, released_epochs=with_released_epoch(self.released_epochs, group, epoch))
 
     @cached_property
     def held(self) -> frozenset[str]:
@@ -276,7 +276,7 @@ def _to_json(state: PersistentState) -> dict[str, Any]:
             }
             for s in state.plans.values()
         ],
-        "floors": dict(state.min_epochs),
+        "floors": dict(state.released_epochs),
         "gate": [[a.interface, a.address] for a in sorted(state.candidate_addresses)],
         "agent": None if state.agent is None else [state.agent.pid, state.agent.start_time, state.agent.cgroup],
         "oaths": {

@@ -87,7 +87,7 @@ class GuardRecord:
     """The index of the guard among all guards, for :mod:`hasys.lease.heartbeat_alignment`."""
     seqs: OrderedDict[str, int] = field(default_factory=OrderedDict)
     """The newest sequence number of each boot in any term, used to reject duplicated and delayed keep-alives."""
-    min_epochs: dict[str, dict[str, int]] = field(default_factory=dict)
+    released_epochs: dict[str, dict[str, int]] = field(default_factory=dict)
     """The released epochs that were reported in this term, by boot and then by group."""
     retired: set[str] = field(default_factory=set)
     """The boots that a newer boot replaced in this term."""
@@ -116,12 +116,12 @@ class GuardRecord:
     report_sent_after: float = -_NEVER
     """A time on the leader's clock after which the guard's newest report in this term is known to have been sent."""
 
-    def min_epoch(self, boot: str, group: str) -> int:
-        return self.min_epochs.get(boot, {}).get(group, -1)
+    def released_epoch(self, boot: str, group: str) -> int:
+        return self.released_epochs.get(boot, {}).get(group, -1)
 
     def reset_term(self) -> None:
         """Discard the reports of the previous term, because they may be out of date."""
-        self.min_epochs.clear()
+        self.released_epochs.clear()
         self.retired.clear()
         self.last, self.held, self.grant = None, {}, None
         self.bounded_overrides.clear()
@@ -151,9 +151,9 @@ class GuardRecord:
         if last is not None and last.boot != boot:
             self.retired.add(last.boot)
         if last is None or last.boot != boot or last.released != keepalive.released:
-            min_epochs = self.min_epochs.setdefault(boot, {})
+            released_epochs = self.released_epochs.setdefault(boot, {})
             for group, epoch in keepalive.released:
-                min_epochs[group] = max(epoch, min_epochs.get(group, -1))
+                released_epochs[group] = max(epoch, released_epochs.get(group, -1))
         if last is None or last.held != keepalive.held:
             self.held = dict(keepalive.held)
         if last is None or last.health.networks != keepalive.health.networks:
@@ -190,7 +190,7 @@ class GuardRecord:
             lease_epoch=grant.epoch if grant else 0,
             remaining=max(0.0, remaining),
             held=self.held,
-            released=dict(self.min_epochs.get(last.boot, {})) if last else {},
+            released=dict(self.released_epochs.get(last.boot, {})) if last else {},
             adopted_overrides=find_adopted_overrides(grant, self.overrides) if grant else {},
             unbounded_overrides={
                 group: epoch for group, (epoch, self_renewing) in self.overrides.items() if self_renewing
@@ -361,8 +361,10 @@ class PossibleHolders:
         """
         assignment = self._assignments.groups.get(group)
         for node, epoch in assignment.previous_holders if assignment is not None else ():
-            per_boot = self._guards[node].min_epochs.values() if node in self._guards else ()
-            is_clear = node in self._fenced or any(min_epochs.get(group, -1) >= epoch for min_epochs in per_boot)
+            per_boot = self._guards[node].released_epochs.values() if node in self._guards else ()
+            is_clear = node in self._fenced or any(
+                released_epochs.get(group, -1) >= epoch for released_epochs in per_boot
+            )
             yield node, 0.0 if is_clear else self._overrun(group, node)
 
     def _others_expiry(self, node: str, group: str, now: float, *, granted_only: bool = False) -> float:
@@ -384,7 +386,7 @@ class PossibleHolders:
         guard = self._guards[node]
         frees_on_expiry = self.freed_by is FreedBy.EXPIRY or not record.granted
         ended = now >= record.expires_at if frees_on_expiry else boot in guard.retired
-        return ended or guard.min_epoch(boot, group) >= record.epoch or self._is_fenced(node, boot)
+        return ended or guard.released_epoch(boot, group) >= record.epoch or self._is_fenced(node, boot)
 
     def _lingering_until(self, node: str, group: str) -> float:
         """Return until when this guard's last report withholds the group from other nodes (rule 5).
@@ -406,7 +408,7 @@ class PossibleHolders:
         if guard is None or guard.last is None:
             return False
         boot = guard.last.boot
-        return guard.min_epoch(boot, group) >= assignment.previous_epoch or self._is_fenced(node, boot)
+        return guard.released_epoch(boot, group) >= assignment.previous_epoch or self._is_fenced(node, boot)
 
 
 class Grantor(PossibleHolders):
@@ -718,7 +720,7 @@ class Grantor(PossibleHolders):
             if group not in named
             and (a := self._assignments.groups.get(group)) is not None
             and keepalive.node in a.candidates
-            and self._guards[keepalive.node].min_epoch(keepalive.boot, group) < epoch
+            and self._guards[keepalive.node].released_epoch(keepalive.boot, group) < epoch
             and self._others_expiry(keepalive.node, group, now, granted_only=True) <= now
             and not any(
                 group in guard.held
@@ -740,7 +742,7 @@ class Grantor(PossibleHolders):
         """Apply the rules in the module docstring to a group of which this node is the holder or previous holder."""
         node = keepalive.node
         epoch = assignment.epoch if assignment.node == node else assignment.previous_epoch
-        if max(guard.min_epoch(keepalive.boot, group), guard.overrides.get(group, (-1, False))[0]) >= epoch:
+        if max(guard.released_epoch(keepalive.boot, group), guard.overrides.get(group, (-1, False))[0]) >= epoch:
             return WAIT_FOR_EVENT
         reports_held = guard.held.get(group, -1) == epoch
         if assignment.node != node:

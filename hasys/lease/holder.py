@@ -112,7 +112,7 @@ class LeaseHolder:
         """The latest possible expiry of the right to each group that has been given up."""
         self._tokens = OwnershipTokens(tokens or {})
         restored = restored or HolderState({}, {})
-        self.epochs = EpochTracker(node, restored.min_epochs, restored.plans)
+        self.epochs = EpochTracker(node, restored.released_epochs, restored.plans)
         self._held = restore_held_groups(restored, remaining or {}, self._tokens.owned, taken_over)
         self.instances = FarmInstances()
         self.unprobed: frozenset[str] = frozenset()  # another machine may have their addresses

@@ -10,13 +10,13 @@ from hasys.lease.holder_actions import Effect, LeaseChanged, StaleEpoch, TokenAc
 from hasys.model.text import msg
 
 _DISTANT_PAST = float("-inf")
-_MAX_MIN_EPOCHS = 512
+_MAX_RELEASED_EPOCHS = 512
 """The number of groups, newest first, whose released epoch is remembered.
 
 The node forgets that it gave up older groups. It may therefore start such a group again if the group is still assigned
 to it at the same epoch.
 """
-_MIN_EPOCHS_BYTES = 24_000
+_RELEASED_EPOCHS_BYTES = 24_000
 """The space in a keep-alive that released epochs may use. The remainder is needed for the held groups."""
 
 
@@ -58,7 +58,7 @@ class HeldGroup:
 class HolderState:
     """The state that must survive a restart of the guard, but not a reboot of the machine."""
 
-    min_epochs: Mapping[str, int]
+    released_epochs: Mapping[str, int]
     plans: Mapping[str, PlannedGroup]
     overrides: Mapping[str, QuorumOverride] = field(default_factory=dict)
     """The quorum override of each group. The plan of such a group has the epoch of the override."""
@@ -83,13 +83,13 @@ def restore_held_groups(
     return held
 
 
-def with_min_epoch(min_epochs: Mapping[str, int], group: str, epoch: int) -> dict[str, int]:
+def with_released_epoch(released_epochs: Mapping[str, int], group: str, epoch: int) -> dict[str, int]:
     """Return the minimum epochs with this group's entry raised to ``epoch`` and placed last.
 
     The result is bounded, because groups are created and deleted over many years.
     """
-    others = [(g, e) for g, e in min_epochs.items() if g != group]
-    return dict([*others[-(_MAX_MIN_EPOCHS - 1) :], (group, max(epoch, min_epochs.get(group, -1)))])
+    others = [(g, e) for g, e in released_epochs.items() if g != group]
+    return dict([*others[-(_MAX_RELEASED_EPOCHS - 1) :], (group, max(epoch, released_epochs.get(group, -1)))])
 
 
 class EpochTracker:
@@ -98,19 +98,19 @@ class EpochTracker:
     The minimum epoch of a group is exclusive: the node has released that epoch and acts only at higher ones.
     """
 
-    def __init__(self, node: str, min_epochs: Mapping[str, int], plans: Mapping[str, PlannedGroup]) -> None:
+    def __init__(self, node: str, released_epochs: Mapping[str, int], plans: Mapping[str, PlannedGroup]) -> None:
         self._node = node
-        self.min_epochs, self.plans = dict(min_epochs), dict(plans)
+        self.released_epochs, self.plans = dict(released_epochs), dict(plans)
         self.fencing: dict[str, int] = {}
         """The epoch of each group that has been given up but not yet released."""
 
     def highest_closed(self, group: str) -> int:
         """Return the epoch at and below which nothing of the group may start on this node."""
-        return max(self.min_epochs.get(group, -1), self.fencing.get(group, -1))
+        return max(self.released_epochs.get(group, -1), self.fencing.get(group, -1))
 
     def check(self, group: str, epoch: int) -> None:
         """Raise :class:`StaleEpoch` if the epoch was released, is being fenced, or is older than the plan."""
-        if epoch <= self.min_epochs.get(group, -1):
+        if epoch <= self.released_epochs.get(group, -1):
             raise StaleEpoch(
                 msg(
                     "lease.epoch_released",
@@ -148,8 +148,8 @@ class EpochTracker:
 
     def on_released(self, group: str, epoch: int) -> None:
         """Record that nothing of the group is active on this node at this epoch or below."""
-        if epoch > self.min_epochs.get(group, -1):
-            self.min_epochs = with_min_epoch(self.min_epochs, group, epoch)
+        if epoch > self.released_epochs.get(group, -1):
+            self.released_epochs = with_released_epoch(self.released_epochs, group, epoch)
         if self.fencing.get(group, epoch + 1) <= epoch:
             del self.fencing[group]
         plan = self.plans.get(group)
@@ -158,8 +158,8 @@ class EpochTracker:
 
     def reportable(self) -> tuple[tuple[str, int], ...]:
         """Return the newest minimum epochs that fit into a keep-alive."""
-        space, entries = _MIN_EPOCHS_BYTES, []
-        for group, epoch in reversed(self.min_epochs.items()):
+        space, entries = _RELEASED_EPOCHS_BYTES, []
+        for group, epoch in reversed(self.released_epochs.items()):
             space -= len(group) + 24  # quotes, brackets, commas and the longest possible epoch
             if space < 0:
                 break

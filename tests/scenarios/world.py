@@ -276,7 +276,7 @@ class World:
 
     def _run_group(self, machine: Machine, holder: LeaseHolder, group: Group) -> None:
         assignment = group.assignment
-        if holder.epochs.min_epochs.get(group.name, -1) >= assignment.epoch:
+        if holder.epochs.released_epochs.get(group.name, -1) >= assignment.epoch:
             return
         _, effects = holder.register_plan(group.name, assignment.epoch, 1, self.now)
         self._apply_effects(machine, holder, effects)
@@ -336,7 +336,7 @@ class World:
             del states[resource]
             self._report(machine, group, resource, ResourceState.STOPPED, "", epoch)
             return
-        if holder.epochs.min_epochs.get(group.name, -1) < epoch:
+        if holder.epochs.released_epochs.get(group.name, -1) < epoch:
             machine.running.pop(group.name, None)
             self.log(f"{machine.name} releases {group.name}@{epoch}")
             holder.on_released(group.name, epoch, self.now)

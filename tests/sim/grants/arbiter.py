@@ -176,7 +176,7 @@ class ArbiterThread:
         yield from self.guard.apply_effects([share for group in owned_instances for share in instances.take_all(group)])
         for group in self.locks.won_groups(self.guard.time()):
             state = self.simulation.last_read.get(self.guard.node)
-            epochs = [self.guard.run_dir.min_epochs.get(group, 0), state.groups[group].epoch if state else 0]
+            epochs = [self.guard.run_dir.released_epochs.get(group, 0), state.groups[group].epoch if state else 0]
             plan = self.guard.run_dir.plans.get(group)
             epochs.append(plan.epoch if plan else 0)
             try:

@@ -39,7 +39,7 @@ Work = Callable[[], Iterator[None]]
 class RunDir:
     """The guard's files under ``/run``. They survive a restart of the guard but not a reboot."""
 
-    min_epochs: dict[str, int] = field(default_factory=dict)
+    released_epochs: dict[str, int] = field(default_factory=dict)
     plans: dict[str, PlannedGroup] = field(default_factory=dict)
     overrides: dict[str, QuorumOverride] = field(default_factory=dict)
     tokens: dict[str, int] = field(default_factory=dict)
@@ -106,7 +106,7 @@ class Guard:
             g: replace(p, epoch=run_dir.overrides[g].epoch) if g in run_dir.overrides else p
             for g, p in run_dir.plans.items()
         }
-        restored = HolderState(dict(run_dir.min_epochs), plans, dict(run_dir.overrides))
+        restored = HolderState(dict(run_dir.released_epochs), plans, dict(run_dir.overrides))
         self.holder = setup.make_holder(node, boot, restored, kernel.remaining())
         self.wake_at = -1.0
         self.token_writes: deque[tuple[str, int, bool]] = deque()
@@ -303,7 +303,7 @@ class Guard:
             yield from self.set_buckets(SetBuckets(group, 0, 0))
         self.kernel.delete(group)
         yield
-        self.run_dir.min_epochs[group] = max(epoch, self.run_dir.min_epochs.get(group, -1))
+        self.run_dir.released_epochs[group] = max(epoch, self.run_dir.released_epochs.get(group, -1))
         plan = self.run_dir.plans.get(group)
         if plan is not None and plan.epoch <= epoch:
             del self.run_dir.plans[group]
@@ -330,7 +330,7 @@ class Guard:
                 yield from self.register_plan(group, assignment.epoch, assignment.version)
             elif (
                 assignment.previous_node == self.node
-                and self.run_dir.min_epochs.get(group, -1) < assignment.previous_epoch
+                and self.run_dir.released_epochs.get(group, -1) < assignment.previous_epoch
             ):
                 now = self.time()
                 epoch, done_at = self.stopping.get(group, (-1, 0.0))

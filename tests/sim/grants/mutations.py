@@ -59,16 +59,16 @@ class AcceptsOlderGrants(LeaseHolder):
         return super().on_grant(grant, now)
 
 
-class ForgetsMinEpochs(LeaseHolder):
+class ForgetsReleasedEpochs(LeaseHolder):
     """Lets a grant that was in flight reactivate a group that the guard has released and reported as released."""
 
     _promised: dict[str, int]
 
     def on_released(self, group: str, epoch: int, now: float) -> list[Effect]:
-        before = dict(self.epochs.min_epochs)
+        before = dict(self.epochs.released_epochs)
         effects = super().on_released(group, epoch, now)
-        self._promised = {**getattr(self, "_promised", {}), **self.epochs.min_epochs}
-        self.epochs.min_epochs = before
+        self._promised = {**getattr(self, "_promised", {}), **self.epochs.released_epochs}
+        self.epochs.released_epochs = before
         return effects
 
     def make_keepalive(self, now: float, health: GuardHealth = UNKNOWN_HEALTH) -> tuple[KeepAlive, tuple[str, ...]]:
@@ -213,7 +213,7 @@ MUTATIONS: Mapping[str, Callable[[], Components]] = {
     "ignores-age": lambda: Components(holder=IgnoresAge),
     "any-nonce": lambda: Components(holder=AcceptsAnyNonce),
     "older-grants": lambda: Components(holder=AcceptsOlderGrants),
-    "forgets-floors": lambda: Components(holder=ForgetsMinEpochs),
+    "forgets-released-epochs": lambda: Components(holder=ForgetsReleasedEpochs),
     "looks-afterwards": lambda: Components(address_filter=ChecksClockAfterwards),
     "creates-first": lambda: Components(address_filter=RefreshCreates),
     "mutes-never": lambda: Components(address_filter=NeverExpires),

@@ -87,7 +87,7 @@ class OverrideSimulation(LeaseSimulation):
         assignment = store.state.groups.get("web") if store else None
         guard.execute(
             lambda: guard.start_override(
-                "web", max(assignment.epoch if assignment else 0, guard.run_dir.min_epochs.get("web", 0)) + 1
+                "web", max(assignment.epoch if assignment else 0, guard.run_dir.released_epochs.get("web", 0)) + 1
             )
         )
 
@@ -187,9 +187,9 @@ class CleanReturnSimulation(OverrideSimulation):
         self.restore_others()
         world.run(world.now + 4.0 * self.ttl)
         given_up = {
-            group: run_dir.min_epochs[group]
+            group: run_dir.released_epochs[group]
             for group, epoch in override_epochs.items()
-            if run_dir.min_epochs.get(group, -1) >= epoch
+            if run_dir.released_epochs.get(group, -1) >= epoch
         }
         if self.was_active and (given_up or run_dir.overrides):
             raise Violation(

@@ -177,7 +177,7 @@ SCRIPTS: Mapping[str, type[Script]] = {
     "silent-leader": LeaderVotes,
     "forgets-old-ttl": ShorterTtlThenElection,
     "end-frees-unrevoked": DeposedDuringSwitchover,
-    "forgets-floors": GrantArrivesAfterRelease,
+    "forgets-released-epochs": GrantArrivesAfterRelease,
     "release-frees-earlier": ReleasedByOneHeldByAnother,
 }
 """For each mutation, the history in which only the rule that it breaks prevents two holders."""

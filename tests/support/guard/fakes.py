@@ -407,7 +407,7 @@ class GuardHarness:
             TIMING,
             "boot",
             lambda: next(nonces),
-            HolderState(state.min_epochs, permitted),
+            HolderState(state.released_epochs, permitted),
             expiries,
             policy="" if disk is None else policy if arbiter is None else "arbiter",
             tokens=tokens,

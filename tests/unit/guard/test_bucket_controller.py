@@ -162,7 +162,7 @@ def test_instance_is_fenced_when_buckets_cannot_be_closed(node: FarmNode) -> Non
     node.farm_filter.failing = True
     node.grant_buckets(LOW >> 1)
     assert node.address_filter.held == {}
-    assert node.state_file.saved.min_epochs == {INSTANCE: 1}
+    assert node.state_file.saved.released_epochs == {INSTANCE: 1}
     assert "no memory" in node.guard.health().message
 
 
@@ -171,7 +171,7 @@ def test_no_buckets_open_when_lease_extension_fails(node: FarmNode) -> None:
     node.address_filter.next_error = LeaseExpired(english("address_filter.lease_expired"))
     node.grant_buckets(ALL_BUCKETS)
     assert node.open_buckets == 0
-    assert node.state_file.saved.min_epochs == {INSTANCE: 1}
+    assert node.state_file.saved.released_epochs == {INSTANCE: 1}
 
 
 @pytest.mark.parametrize("noticed", ["by its event", "by the next grant"])
@@ -311,7 +311,7 @@ def test_override_opens_all_buckets_after_earlier_leases_have_expired(node: Farm
     node.grant_buckets(LOW)
     node.machine.unkillable.clear()
     advance_isolated(node, 2 * TIMING.ttl)
-    assert node.state_file.saved.min_epochs == {INSTANCE: 1}, "its lease has ended"
+    assert node.state_file.saved.released_epochs == {INSTANCE: 1}, "its lease has ended"
     for group, entry in ((INSTANCE, VIP), ("web", RelayEntry("eth0", VIP.address, "vip"))):
         epoch = node.guard.start_override(group, 2, "by root")
         node.guard.plan(Plan(group, epoch, 7, (entry,)))

@@ -118,7 +118,7 @@ def test_expired_lease_fences_within_budget_and_reports_release(harness: GuardHa
     assert harness.address_filter.held == {}
     assert harness.machine.existing == set()
     assert harness.machine.agents_killed == 1
-    assert harness.state_file.saved.min_epochs == {"web": 1}
+    assert harness.state_file.saved.released_epochs == {"web": 1}
     assert harness.sockets.sent[-1].released == (("web", 1),)
     assert harness.loop.time < partitioned_at + TIMING.ttl
 
@@ -130,7 +130,7 @@ def test_revoking_pending_group_does_not_kill_agent(harness: GuardHarness) -> No
     harness.grant()
     assert harness.machine.agents_killed == 0
     assert harness.machine.existing == set()
-    assert harness.state_file.saved.min_epochs == {"web": 1}
+    assert harness.state_file.saved.released_epochs == {"web": 1}
 
 
 @proves("S1b")
@@ -229,7 +229,7 @@ def test_address_that_cannot_be_unblocked_in_time_fences_only_its_group(harness:
     harness.address_filter.next_error = LeaseExpired("gate: too late")
     with pytest.raises(StaleEpoch):
         harness.guard.plan(PLAN)
-    assert harness.state_file.saved.min_epochs == {"web": 1}
+    assert harness.state_file.saved.released_epochs == {"web": 1}
     assert harness.guard.permit_state("db", 1) == "permitted"
 
 
@@ -239,14 +239,14 @@ def test_externally_removed_filter_is_repaired_without_fencing(harness: GuardHar
     harness.advance(0.1, web=(1, 7))
     assert harness.address_filter.stats.reinstalled == 1
     assert harness.address_filter.held == {"web": {IP.address}}
-    assert harness.state_file.saved.min_epochs == {}
+    assert harness.state_file.saved.released_epochs == {}
 
 
 def test_held_groups_are_fenced_when_filter_cannot_be_repaired(harness: GuardHarness) -> None:
     hold_group(harness)
     harness.address_filter.intact_result, harness.address_filter.broken = False, True
     harness.guard.on_nft_change()
-    assert harness.state_file.saved.min_epochs == {"web": 1}
+    assert harness.state_file.saved.released_epochs == {"web": 1}
     assert harness.machine.existing == set()
 
 
@@ -269,7 +269,7 @@ def test_groups_are_fenced_when_agent_is_absent_beyond_grace_period(harness: Gua
     while harness.loop.time < absent_since + TIMING.agent_grace + 1.1:
         harness.loop.advance(0.02)
         harness.grant(web=(1, 7))
-    assert harness.state_file.saved.min_epochs == {"web": 1}
+    assert harness.state_file.saved.released_epochs == {"web": 1}
     assert has_message(harness.events("revoked")[0]["reason"], "guard.agent_unresponsive")
 
 
@@ -298,7 +298,7 @@ def test_guard_restarted_before_lease_expiry_keeps_its_groups(harness: GuardHarn
     assert restarted.sockets.sent[-1].held == (("web", 1),)
     restarted.advance(2.0, web=(1, 7))
     assert restarted.address_filter.held == {"web": {IP.address}}
-    assert restarted.state_file.saved.min_epochs == {}
+    assert restarted.state_file.saved.released_epochs == {}
 
 
 def test_guard_restarted_after_lease_expiry_fences_before_first_keepalive() -> None:
@@ -313,7 +313,7 @@ def test_guard_restarted_after_lease_expiry_fences_before_first_keepalive() -> N
 def test_pending_plan_stays_pending_across_restart() -> None:
     restarted = GuardHarness(PersistentState(agent=AGENT).with_plan(PLAN))
     restarted.guard.start()
-    assert restarted.state_file.saved.min_epochs == {}
+    assert restarted.state_file.saved.released_epochs == {}
     restarted.grant(web=(1, 7))
     assert restarted.guard.permit_state("web", 1) == "permitted"
 

@@ -53,7 +53,7 @@ def test_revoked_group_is_fenced_and_token_is_reported_until_removed_from_disk(
     serving.advance(0.3)
     assert serving.address_filter.held == {}
     assert not serving.machine.existing
-    assert serving.state_file.saved.min_epochs == {"web": 5}
+    assert serving.state_file.saved.released_epochs == {"web": 5}
     assert serving.reported_tokens() == {"web": 5}, "the disk still knows it"
     serving.disk.complete()
     serving.loop.advance(0.0)

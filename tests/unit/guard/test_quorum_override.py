@@ -26,7 +26,7 @@ START_DELAY_SECONDS = with_drift(TIMING.ttl) + TIMING.keepalive
 
 @pytest.fixture
 def harness() -> GuardHarness:
-    harness = GuardHarness(PersistentState(agent=AgentProcess(7, 99, "/cg/agent"), min_epochs={"web": 4}))
+    harness = GuardHarness(PersistentState(agent=AgentProcess(7, 99, "/cg/agent"), released_epochs={"web": 4}))
     harness.guard.start()
     harness.guard.agent_connected = True
     return harness
@@ -95,7 +95,7 @@ def test_group_is_fenced_immediately_when_leader_does_not_adopt_override(harness
     assert harness.address_filter.held == {}
     assert harness.machine.existing == set()
     assert harness.state_file.saved.overrides == {}
-    assert harness.state_file.saved.min_epochs == {"web": 5}
+    assert harness.state_file.saved.released_epochs == {"web": 5}
     assert end_causes(harness) == [english("lease.revoked", en_phrase="revoked by", node="n2", term=1)]
 
 
@@ -160,7 +160,7 @@ def test_restarted_guard_ends_override_that_expired_in_kernel() -> None:
     harness = GuardHarness(PersistentState(overrides={"web": StoredOverride(5, 90.0)}))
     harness.guard.start()
     assert harness.state_file.saved.overrides == {}
-    assert harness.state_file.saved.min_epochs == {"web": 5}
+    assert harness.state_file.saved.released_epochs == {"web": 5}
     assert end_causes(harness) == [english("guard_override.guard_down")]
 
 

@@ -114,7 +114,7 @@ def test_plan_for_released_epoch_is_refused_permanently() -> None:
 def test_releasing_old_epoch_keeps_plan_of_newer_epoch() -> None:
     state = PersistentState().with_plan(Plan("web", 4, 7, (WEB_IP,))).with_released("web", 3)
     assert state.plans["web"].plan.epoch == 4
-    assert state.min_epochs == {"web": 3}
+    assert state.released_epochs == {"web": 3}
 
 
 def test_entry_dropped_from_plan_stays_as_leftover_until_removed() -> None:

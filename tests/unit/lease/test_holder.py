@@ -289,10 +289,10 @@ def test_restarted_holder_keeps_groups_live_in_kernel_and_revokes_the_rest() -> 
         holder.register_plan("old", 9, 1, 10.1)
 
 
-def test_persistent_state_consists_of_min_epochs_and_plans() -> None:
+def test_persistent_state_consists_of_released_epochs_and_plans() -> None:
     holder = holder_with_web()
     holder.on_released("db", 3, 10.0)
-    assert (holder.epochs.min_epochs, holder.epochs.plans) == ({"db": 3}, {"web": PlannedGroup(1, 7)})
+    assert (holder.epochs.released_epochs, holder.epochs.plans) == ({"db": 3}, {"web": PlannedGroup(1, 7)})
 
 
 def test_keepalive_size_is_bounded_however_many_groups_were_released() -> None:
@@ -304,15 +304,15 @@ def test_keepalive_size_is_bounded_however_many_groups_were_released() -> None:
     assert len(encode(send_keepalive(holder, 10.1), bytes(32))) < MAX_DATAGRAM_BYTES
     assert released[-1] == (names[-1], 3_000)
     assert len(released) > 200
-    assert list(holder.epochs.min_epochs.items())[-len(released) :] == list(released)
-    assert len(holder.epochs.min_epochs) <= 512
+    assert list(holder.epochs.released_epochs.items())[-len(released) :] == list(released)
+    assert len(holder.epochs.released_epochs) <= 512
 
 
-def test_group_released_again_becomes_newest_min_epoch_entry() -> None:
+def test_group_released_again_becomes_newest_released_epoch_entry() -> None:
     holder = make_holder()
     for epoch, name in enumerate(["old", *(f"g{n}" for n in range(500)), "old", *(f"h{n}" for n in range(300))]):
         holder.on_released(name, epoch, 10.0)
-    assert holder.epochs.min_epochs["old"] == 501
+    assert holder.epochs.released_epochs["old"] == 501
 
 
 def test_give_up_revokes_one_group_or_all() -> None:
