@@ -152,7 +152,7 @@ class StoreResponse:
     """The record after the change, or the record that caused the refusal. None if the outcome is unknown."""
     refusal: str = ""
     """The reason why nothing was changed, or an empty string."""
-    decide_locally: bool = False
+    standalone: bool = False
     """Whether there is no quorum and this node may continue without one, so that it decides the set itself."""
 
 

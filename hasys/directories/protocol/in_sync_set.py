@@ -93,14 +93,14 @@ class InSyncSet:
         # The leader may already have read the same decision from this replica's status. It then refuses the report as
         # stale.
         is_newer = response.record is not None and response.record.generation > self.record.generation
-        if response.decide_locally or (response.refusal and not is_newer):
+        if response.standalone or (response.refusal and not is_newer):
             return self._on_begin_response(begin, on_started, response)
         return self.begin(response.record or self.record, self._epoch, begin, on_started)
 
     def _on_begin_response(self, begin: Begin, on_started: Callback, response: StoreResponse) -> None:
         """Complete, retry or abandon the start, depending on the store's response."""
         record, node = self.record, self._replica.node
-        if response.decide_locally:
+        if response.standalone:
             try:
                 self.record = apply_offline(self._latest_record(record), begin, node, self._epoch)
             except Refused as e:
@@ -146,8 +146,8 @@ class InSyncSet:
 
     def _on_response(self, change: Change, response: StoreResponse) -> None:
         self.request_pending = False
-        if response.decide_locally:
-            self._decide_locally(change)
+        if response.standalone:
+            self._apply_standalone(change)
         elif response.record is not None and response.record.generation > self.record.generation:
             self._adopt(response.record)
         elif response.record is not None and isinstance(change, Report):
@@ -159,7 +159,7 @@ class InSyncSet:
             return None  # retried at the next tick
         return self._on_changed()
 
-    def _decide_locally(self, change: Change) -> None:
+    def _apply_standalone(self, change: Change) -> None:
         """Apply a change without the store. Replicas cannot be added this way."""
         if isinstance(change, Add | Report):
             return

@@ -137,7 +137,7 @@ class FakeAgent:
             )
             return self._process.later(
                 0.01 if allowed else REQUEST_TIMEOUT_SECONDS,
-                partial(on_response, StoreResponse(decide_locally=allowed)),
+                partial(on_response, StoreResponse(standalone=allowed)),
             )
 
         def respond_once(response: StoreResponse) -> None:
