@@ -38,7 +38,7 @@ def parse_object(line: bytes, limit: int = MAX_LINE_BYTES) -> dict[str, Any]:
     try:
         raw = json.loads(line)
     except (ValueError, RecursionError):
-        raise BadMessage("not a line of JSON") from None
+        raise BadMessage("line is not valid JSON") from None
     if not isinstance(raw, dict):
         raise BadMessage("expected a JSON object")
     return raw

@@ -21,8 +21,8 @@ from hasys.model.text import msg
 class AccessLevel(Enum):
     """The authentication that an RPC requires."""
 
-    ANONYMOUS = "anybody"
-    USER = "whoever has logged in"
+    ANONYMOUS = "any caller"
+    USER = "authenticated users"
     ADMINISTRATOR = "administrators of the manager"
 
 

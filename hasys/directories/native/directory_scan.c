@@ -185,7 +185,7 @@ PyObject *scan_entries(PyObject *module, PyObject *arguments)
                           &birth, &PyTuple_Type, &tree, &PyDict_Type, &known, &entry_type))
         return NULL;
     if (max_size > SMALL_FILE_BYTES)
-        return PyErr_Format(PyExc_ValueError, "%lld bytes are not small", max_size);
+        return PyErr_Format(PyExc_ValueError, "size %lld exceeds the limit for small files", max_size);
     Py_ssize_t count = PyList_Size(names);
     PyObject *entries = PyList_New(count);
     ScannedFile files[BATCH_FILES];

@@ -227,7 +227,7 @@ static int process_records(Pipe *self, PyObject *link, PyObject *on_message)
     while (result == 0 && self->cipher_end - offset >= 5) {
         size_t size = 5 + (size_t)get_be(self->cipher + offset + 3, 2);
         if (size > ENCRYPTED_RECORD) {
-            PyErr_SetString(PyExc_ConnectionError, "this is no TLS");
+            PyErr_SetString(PyExc_ConnectionError, "invalid TLS record: its length exceeds the limit");
             result = -1;
         } else if (self->cipher_end - offset < size)
             break;

@@ -54,7 +54,7 @@ static PyObject *pipe_new(PyTypeObject *type, PyObject *arguments, PyObject *key
     Py_ssize_t size;                   /* Data that arrived together with the end of the handshake. */
     if (rest != NULL && PyBytes_AsStringAndSize(rest, &bytes, &size) == 0) {
         if (size > RECV_BYTES)
-            PyErr_SetString(PyExc_OverflowError, "too much came before the connection was ready");
+            PyErr_SetString(PyExc_OverflowError, "too much data arrived before the connection was ready");
         else
             memcpy(self->cipher, bytes, self->cipher_end = (size_t)size);
     }

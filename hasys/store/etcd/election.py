@@ -58,11 +58,11 @@ class TxnKind(Enum):
 
     WRITE = "write the key"
     MARK = "write the key and the mark"
-    READ = "read, if there is no mark"
+    READ = "read the key if the mark is absent"
     UNMARK = "delete the mark"
-    CLAIM = "write key and mark, if the key has the revision that we know"
+    CLAIM = "write the key and the mark if the key's revision is unchanged"
     POLL = "read the key"
-    RESIGN = "write that nobody leads"
+    RESIGN = "record that there is no leader"
 
 
 @dataclass(frozen=True, slots=True, eq=False)

@@ -110,7 +110,7 @@ def test_malformed_line_gets_error_reply_and_connection_stays_usable(harness: Ip
     assert harness.send_line(sock, b"nonsense\n") == {
         "id": 0,
         "ok": False,
-        "error": "not a line of JSON",
+        "error": "line is not valid JSON",
         "code": "refused",
     }
     assert harness.request(sock, op="status")["ok"]

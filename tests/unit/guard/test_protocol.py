@@ -192,5 +192,5 @@ def test_oversized_line_is_refused_before_parsing() -> None:
 
 
 def test_deeply_nested_json_is_refused_without_crash() -> None:
-    with pytest.raises(BadMessage, match="not a line of JSON"):
+    with pytest.raises(BadMessage, match="line is not valid JSON"):
         parse_request(b"[" * 60_000)

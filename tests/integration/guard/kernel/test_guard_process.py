@@ -231,7 +231,7 @@ def test_garbage_on_every_socket_is_only_rejected_or_counted(rig: GuardRig) -> N
     guard = rig.start_guard()
     rig.serve(guard)
     for line, error in [
-        (b"GET / HTTP/1.0\n", "not a line of JSON"),
+        (b"GET / HTTP/1.0\n", "line is not valid JSON"),
         (b'{"id":1,"op":"explode"}\n', "is unknown"),
         (b'{"id":1,"op":"plan","group":"../x","epoch":1,"version":1,"entries":[]}\n', "is not a valid DNS label"),
         (b"x" * 70_000, "line longer than 65536 bytes"),
