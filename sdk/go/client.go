@@ -113,7 +113,7 @@ func (c *Client) Call(
 			lastErr = fromStatus(err, trailer)
 			if errors.Is(lastErr, Refused) {
 				if responseLost && !errors.Is(lastErr, NotFound) {
-					return newError("an earlier attempt may have been done: its answer was lost; sent again: "+lastErr.Text, Unknown)
+					return newError("an earlier attempt may have been applied, but its response was lost; the retry failed: "+lastErr.Text, Unknown)
 				}
 				return lastErr
 			}
@@ -128,10 +128,10 @@ func (c *Client) Call(
 		delay = sleepBackoff(ctx, delay)
 	}
 	if lastErr == nil {
-		lastErr = newError("no server answered in time", Unavailable)
+		lastErr = newError("no server responded in time", Unavailable)
 	}
 	if responseLost {
-		return newError("the request may have been done: "+lastErr.Text, Unknown)
+		return newError("the request may have been applied: "+lastErr.Text, Unknown)
 	}
 	return lastErr
 }
@@ -195,7 +195,7 @@ func (c *Client) pickServer(ctx context.Context) (*server, error) {
 			return srv, nil
 		}
 	}
-	return nil, newError("no server reached: tried "+strings.Join(c.targets(), ", "), Unavailable)
+	return nil, newError("no server is reachable: tried "+strings.Join(c.targets(), ", "), Unavailable)
 }
 
 func waitConnected(ctx context.Context, conn *grpc.ClientConn) bool {

@@ -24,14 +24,14 @@ func LoadContext(path string) (*Context, error) {
 		path = os.Getenv("HASYS_CONTEXT")
 	}
 	if path == "" {
-		return nil, newError("say which cluster: set HASYS_CONTEXT to its client.yaml", Refused)
+		return nil, newError("no cluster specified: set HASYS_CONTEXT to its client.yaml", Refused)
 	}
 	if info, err := os.Stat(path); err == nil && info.IsDir() {
 		path = filepath.Join(path, "client.yaml")
 	}
 	text, err := os.ReadFile(path)
 	if err != nil {
-		return nil, newError(fmt.Sprintf("%v: give the client.yaml that 'hasys init' wrote", err), Refused)
+		return nil, newError(fmt.Sprintf("%v: specify the client.yaml that 'hasys init' created", err), Refused)
 	}
 	var config struct {
 		Cluster string
@@ -40,7 +40,7 @@ func LoadContext(path string) (*Context, error) {
 	}
 	config.TLS.CA, config.TLS.Certificate, config.TLS.Key = "ca.crt", "client.crt", "client.key"
 	if err := yaml.Unmarshal(text, &config); err != nil {
-		return nil, newError(fmt.Sprintf("%s: %v: give the client.yaml that 'hasys init' wrote", path, err), Refused)
+		return nil, newError(fmt.Sprintf("%s: %v: specify the client.yaml that 'hasys init' created", path, err), Refused)
 	}
 	if len(config.Servers) == 0 {
 		return nil, newError(path+": servers: expected a list of IP:PORT", Refused)
@@ -61,7 +61,7 @@ func LoadContext(path string) (*Context, error) {
 	}
 	roots := x509.NewCertPool()
 	if !roots.AppendCertsFromPEM(ca) {
-		return nil, newError(fmt.Sprintf("%s: tls.ca: %s is no PEM file", path, resolve(config.TLS.CA)), Refused)
+		return nil, newError(fmt.Sprintf("%s: tls.ca: %s is not a PEM file", path, resolve(config.TLS.CA)), Refused)
 	}
 	tlsConfig := &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{keyPair}, MinVersion: tls.VersionTLS12}
 	return &Context{config.Cluster, config.Servers, tlsConfig}, nil

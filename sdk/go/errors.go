@@ -85,7 +85,7 @@ func fromStatus(err error, trailer metadata.MD) *Error {
 	case codes.OutOfRange:
 		return newError(grpcStatus.Message(), Refused, Relist)
 	case codes.Unimplemented:
-		return newError("this server runs a version that does not know it: finish the upgrade first", Refused)
+		return newError("this server's version does not support the request: finish the upgrade first", Refused)
 	case codes.Unavailable:
 		if hasTrailer("hasys-no-majority") {
 			return newError(grpcStatus.Message(), Unavailable, NoMajority)
@@ -94,5 +94,5 @@ func fromStatus(err error, trailer metadata.MD) *Error {
 			return newError(grpcStatus.Message(), Unavailable)
 		}
 	}
-	return newError(fmt.Sprintf("the answer was lost: %s", grpcStatus.Message()), Unknown)
+	return newError(fmt.Sprintf("the response was lost: %s", grpcStatus.Message()), Unknown)
 }

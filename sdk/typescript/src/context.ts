@@ -17,14 +17,14 @@ export interface Context {
 
 /** Read a client.yaml. The path names the file or its directory, and defaults to $HASYS_CONTEXT. */
 export async function loadContext(path = process.env.HASYS_CONTEXT ?? ''): Promise<Context> {
-  if (!path) throw new Refused('say which cluster: set HASYS_CONTEXT to its client.yaml')
+  if (!path) throw new Refused('no cluster specified: set HASYS_CONTEXT to its client.yaml')
   const file = (await isDirectory(path)) ? join(path, 'client.yaml') : path
-  const text = await read(file, "give the client.yaml that 'hasys init' wrote")
+  const text = await read(file, "specify the client.yaml that 'hasys init' created")
   let config: unknown
   try {
     config = parse(text)
   } catch {
-    throw new Refused(`${file}: not YAML: give the client.yaml that 'hasys init' wrote`)
+    throw new Refused(`${file}: invalid YAML: specify the client.yaml that 'hasys init' created`)
   }
   const { cluster, servers, tls } = Object(config) as Record<string, unknown>
   if (!Array.isArray(servers) || !servers.length || !servers.every((server) => typeof server === 'string'))
@@ -33,8 +33,8 @@ export async function loadContext(path = process.env.HASYS_CONTEXT ?? ''): Promi
   const pem = (field: string, defaultName: string) => {
     const name = names[field] ?? defaultName
     if (typeof name !== 'string' || !name)
-      throw new Refused(`${file}: tls.${field}: expected the name of a file`)
-    return read(resolve(dirname(resolve(file)), name), `it is tls.${field} of ${file}`)
+      throw new Refused(`${file}: tls.${field}: expected a file name`)
+    return read(resolve(dirname(resolve(file)), name), `check tls.${field} in ${file}`)
   }
   return {
     cluster: typeof cluster === 'string' ? cluster : '',

@@ -59,7 +59,7 @@ export class Servers {
   constructor(context: Context) {
     this.#servers = context.servers.map((target) => createServer(target, context))
     const [first] = this.#servers
-    if (!first) throw new Refused('the context names no server')
+    if (!first) throw new Refused('the context lists no servers')
     this.#preferred = first
   }
 
@@ -101,11 +101,11 @@ export class Servers {
         const error = fromStatus(e)
         if (server) server.avoidUntil = performance.now() + AVOID_MS
         if (error instanceof TimedOut)
-          throw new TimedOut(`no answer within ${timeout / 1000} s; the request may still be done`)
+          throw new TimedOut(`no response within ${timeout / 1000} s; the request may still be applied`)
         if (error instanceof Refused) {
           if (responseLost && changes && !(error instanceof NotFound))
             throw new TimedOut(
-              `an earlier attempt may have been done: its answer was lost; sent again: ${error.message}`,
+              `an earlier attempt may have been applied, but its response was lost; the retry failed: ${error.message}`,
             )
           throw error
         }
@@ -118,9 +118,9 @@ export class Servers {
     }
     if (responseLost)
       throw new TimedOut(
-        `no answer within ${timeout / 1000} s; the request may have been done: ${lastError?.message}`,
+        `no response within ${timeout / 1000} s; the request may have been applied: ${lastError?.message}`,
       )
-    throw lastError ?? new TimedOut(`no server answered within ${timeout / 1000} s`)
+    throw lastError ?? new TimedOut(`no server responded within ${timeout / 1000} s`)
   }
 
   /**
@@ -203,7 +203,7 @@ export class Servers {
       return winner
     } catch {
       throw new Unavailable(
-        `no server reached: tried ${this.#servers.map((server) => server.target).join(', ')}`,
+        `no server is reachable: tried ${this.#servers.map((server) => server.target).join(', ')}`,
       )
     } finally {
       stop.abort()
