@@ -16,7 +16,7 @@ tests:
         alertname: HasysGroupDown
         exp_alerts:
           - exp_labels: {severity: critical, job: hasys, group: web, phase: Failed}
-            exp_annotations: {summary: "web is Failed: hasys status web"}
+            exp_annotations: {summary: "web is Failed; run 'hasys status web'"}
       - {eval_time: 2m, alertname: HasysNotRedundant, exp_alerts: []}
       - eval_time: 8m
         alertname: HasysNotRedundant
@@ -34,7 +34,7 @@ tests:
         alertname: HasysDown
         exp_alerts:
           - exp_labels: {severity: critical, job: hasys}
-            exp_annotations: {summary: No server of the cluster answers}
+            exp_annotations: {summary: No server of the cluster is reachable}
   - interval: 1m
     input_series:
       - {series: 'hasys_copy_in_step{job="hasys", group="web", directory="data", node="n2"}', values: '0x40'}
@@ -47,6 +47,6 @@ tests:
         alertname: HasysCopyBehind
         exp_alerts:
           - exp_labels: {severity: warning, job: hasys, group: web, directory: data, node: n2}
-            exp_annotations: {summary: "The copy of data on n2 lacks changes: hasys directory status"}
+            exp_annotations: {summary: "The replica of data on n2 is out of sync; run 'hasys directory status'"}
           - exp_labels: {severity: warning, job: hasys, group: web, directory: data, node: dr2}
-            exp_annotations: {summary: "The copy of data on dr2 lacks changes: hasys directory status"}
+            exp_annotations: {summary: "The replica of data on dr2 is out of sync; run 'hasys directory status'"}
