@@ -553,7 +553,7 @@ def _pause_or_resume(builder: DecisionBuilder, op: Operation) -> str:
         )
         builder.add_group_event(op.group, "GroupPaused" if paused else "GroupResumed", actor=op.actor, cause=cause)
     message = (
-        msg("placement.paused", "{group} is paused: automatic failover is disabled", group=op.group)
+        msg("placement.paused", "automatic failover of {group} is paused", group=op.group)
         if paused
         else msg("placement.resumed", "{group} is resumed", group=op.group)
     )

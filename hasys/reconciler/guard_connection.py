@@ -272,7 +272,9 @@ class GuardConnection:
         self._set_has_leader(snapshot.lease_valid)
         self._reports_raised += bool(snapshot.override_reports or snapshot.fence_reports)
         log.info(
-            "guard: connected, %d groups planned, lease %s", len(snapshot.plans), _describe_lease(snapshot.lease_valid)
+            "guard: connected, %d group(s) planned, lease %s",
+            len(snapshot.plans),
+            _describe_lease(snapshot.lease_valid),
         )
         self._wake(None)
 

@@ -343,7 +343,7 @@ class Agent:
         self.standby_sender.notify()
         for name in self.cache.apply(cached):
             self.queue.wake(name)
-        log.warning("no store is reachable; loaded %d groups from the disk cache", len(self.cache.groups))
+        log.warning("no store is reachable; loaded %d group(s) from the disk cache", len(self.cache.groups))
 
     async def _watch_store(self) -> None:
         """Keep the cache in sync with the store, and wake the components that each change affects."""
@@ -374,7 +374,7 @@ class Agent:
                         self.guard.planned_groups() | self._groups_with_cgroups() | self._databases.restore(previous)
                     )
                     previous.clear()  # Free the memory, which this task would otherwise keep.
-                    log.info("store: received %d groups", len(self.cache.groups))
+                    log.info("store: received %d group(s)", len(self.cache.groups))
             self.readiness.notify()
             for name in affected:
                 self.queue.wake(name)

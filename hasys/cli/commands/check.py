@@ -62,7 +62,7 @@ def find_problems(status: api.StatusResponse, now: datetime) -> Iterator[tuple[P
                 f"{group.name} would not survive the loss of its node: {group.alone or 'no other node'}",
             )
         if group.paused:
-            yield PluginStatus.WARNING, f"{group.name}: automatic failover is disabled"
+            yield PluginStatus.WARNING, f"{group.name}: automatic failover is paused"
         if group.drill.trouble:
             yield PluginStatus.WARNING, f"{group.name} failed its drill on {group.drill.node}: {group.drill.trouble}"
         if group.drill_overdue:
@@ -109,7 +109,8 @@ def format_result(status: api.StatusResponse, now: datetime) -> tuple[PluginStat
     groups, nodes = status.groups, status.nodes
     running = sum(group.phase == Phase.RUNNING for group in groups)
     ready = sum(node.state == "Ready" for node in nodes)
-    summary = "; ".join(text for _, text in problems) or f"{running} groups running on {ready} nodes"
+    healthy = f"{running} group{'' if running == 1 else 's'} running on {ready} node{'' if ready == 1 else 's'}"
+    summary = "; ".join(text for _, text in problems) or healthy
     performance_data = f"groups={running};;;0;{len(groups)} nodes={ready};;;0;{len(nodes)}"
     return level, f"HASYS {level.name} - {' '.join(summary.replace('|', '/').split())} | {performance_data}"
 

@@ -302,7 +302,7 @@ def _redundancy_notes(group: api.GroupView) -> str:
         if note not in "; ".join([group.reason, *notes]):
             notes.append(note)
     if group.paused:
-        notes.append(msg("status_view.failover_paused", "automatic failover is off"))
+        notes.append(msg("status_view.failover_paused", "automatic failover is paused"))
     elif group.failover_mode == "Manual":
         notes.append(msg("status_view.manual_failover", "manual failover only"))
     return join_texts("; ", notes)

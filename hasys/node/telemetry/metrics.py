@@ -259,7 +259,7 @@ ALL_METRICS = (
         "1 if the group would survive the loss of its node.",
         _per_group(lambda g: g.redundant),
     ),
-    Metric("hasys_group_paused", G, ("group",), "1 if automatic failover is off.", _per_group(lambda g: g.paused)),
+    Metric("hasys_group_paused", G, ("group",), "1 if automatic failover is paused.", _per_group(lambda g: g.paused)),
     Metric(
         "hasys_group_failover_bound_seconds",
         G,

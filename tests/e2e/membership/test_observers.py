@@ -122,7 +122,7 @@ def test_a24_node_among_100_members_receives_only_its_groups_and_takes_over(lab:
     for name in ("o1", "n2"):
         cluster.machine(name).kill("agent")
         until(
-            lambda name=name: "store: received 1 groups" in cluster.machine(name).log.read_text(),
+            lambda name=name: "store: received 1 group(s)" in cluster.machine(name).log.read_text(),
             TIMEOUT_SECONDS,
             f"{name}'s new agent",
         )

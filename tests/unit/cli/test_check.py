@@ -32,7 +32,7 @@ def test_healthy_cluster_is_ok(hasys: Run, view: api.StatusResponse) -> None:
     result = hasys("check")
     assert (result.exit_code, result.stdout) == (
         0,
-        "HASYS OK - 1 groups running on 2 nodes | groups=1;;;0;1 nodes=2;;;0;2\n",
+        "HASYS OK - 1 group running on 2 nodes | groups=1;;;0;1 nodes=2;;;0;2\n",
     )
 
 
@@ -42,7 +42,7 @@ def test_healthy_cluster_is_ok(hasys: Run, view: api.StatusResponse) -> None:
         (lambda v: setattr(v.groups[0], "phase", "Failed"), 2, "web is Failed"),
         (lambda v: setattr(v.groups[0], "phase", "Degraded"), 1, "web is Degraded"),
         (lambda v: setattr(v.groups[0], "redundant", False), 1, "web would not survive"),
-        (lambda v: setattr(v.groups[0], "paused", True), 1, "automatic failover is disabled"),
+        (lambda v: setattr(v.groups[0], "paused", True), 1, "automatic failover is paused"),
         (lambda v: setattr(v.cluster, "quorum", False), 2, "no majority"),
         (lambda v: setattr(v.nodes[1], "state", "Lost"), 1, "n2 is Lost"),
         (lambda v: setattr(v.nodes[1], "message", "unreachable at 10.0.1.2"), 1, "n2: unreachable at 10.0.1.2"),
