@@ -1,4 +1,4 @@
-"""The guard's persistent state: plans, minimum epochs, filtered addresses and the identity of the agent.
+"""The guard's persistent state: plans, released epochs, filtered addresses and the identity of the agent.
 
 Everything that the guard must be able to undo is saved before it happens. The state is one small file in the run
 directory, which is replaced atomically (write, sync, rename). It is valid only while the machine runs: nothing in it

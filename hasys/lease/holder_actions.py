@@ -34,7 +34,7 @@ class Extend:
 
 @dataclass(frozen=True, slots=True)
 class Revoke:
-    """Give the group up now: fence it, persist its minimum epoch, and then call ``LeaseHolder.on_released``."""
+    """Give the group up now: fence it, persist its released epoch, and then call ``LeaseHolder.on_released``."""
 
     group: str
     epoch: int

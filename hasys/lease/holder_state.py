@@ -84,7 +84,7 @@ def restore_held_groups(
 
 
 def with_released_epoch(released_epochs: Mapping[str, int], group: str, epoch: int) -> dict[str, int]:
-    """Return the minimum epochs with this group's entry raised to ``epoch`` and placed last.
+    """Return the released epochs with this group's entry raised to ``epoch`` and placed last.
 
     The result is bounded, because groups are created and deleted over many years.
     """
@@ -95,7 +95,7 @@ def with_released_epoch(released_epochs: Mapping[str, int], group: str, epoch: i
 class EpochTracker:
     """Tracks the epochs at which one node may still act for each group.
 
-    The minimum epoch of a group is exclusive: the node has released that epoch and acts only at higher ones.
+    The node acts for a group only at epochs above the group's released epoch.
     """
 
     def __init__(self, node: str, released_epochs: Mapping[str, int], plans: Mapping[str, PlannedGroup]) -> None:
@@ -157,7 +157,7 @@ class EpochTracker:
             del self.plans[group]
 
     def reportable(self) -> tuple[tuple[str, int], ...]:
-        """Return the newest minimum epochs that fit into a keep-alive."""
+        """Return the newest released epochs that fit into a keep-alive."""
         space, entries = _RELEASED_EPOCHS_BYTES, []
         for group, epoch in reversed(self.released_epochs.items()):
             space -= len(group) + 24  # quotes, brackets, commas and the longest possible epoch

@@ -116,7 +116,7 @@ class KeepAlive:
     held: tuple[GroupEpoch, ...] = ()
     """The groups named by a grant that was still valid when this keep-alive was sent."""
     released: tuple[GroupEpoch, ...] = ()
-    """The minimum epochs. This guard never again acts for a group at the given epoch or a lower one.
+    """The released epochs. This guard never again acts for a group at the given epoch or a lower one.
 
     Each entry is persisted before it is reported.
     """
