@@ -27,10 +27,10 @@ HAND_OVER_TIMEOUT_SECONDS = 3700.0
 _COMMAND_FILES_ROLE = "command-files"
 _ROLE_DESCRIPTIONS = {
     "store": "store: consensus, API, controllers",
-    "guard": "guard: keeps the lease, fences when it is lost",
+    "guard": "guard: holds the lease and fences when it expires",
     "agent": "agent: runs the resources",
-    "telemetry": "telemetry: metrics and traces for others",
-    "health": "health: tells load balancers whether a group serves here",
+    "telemetry": "telemetry: exports metrics and traces",
+    "health": "health: responds to the health checks of load balancers",
 }
 
 
@@ -319,7 +319,7 @@ def _render_node_unit(config: NodeConfig, roles: Sequence[str]) -> str:
         f"ExecStop={_quote_for_unit(stop_command)}\n"
         f"TimeoutStopSec={HAND_OVER_TIMEOUT_SECONDS + common_stop_timeout:g}s\n"
     )
-    description = "node: stopping it hands its groups over first" if config.me.runs_groups else "witness"
+    description = "node: switches its groups over when stopped" if config.me.runs_groups else "witness"
     return f"""\
 [Unit]
 Description=hasys {description} ({config.name} of {config.cluster})

@@ -17,7 +17,9 @@ _HEADER = re.compile(r"# Written by hasys \((\w+)\).*\n")
 def with_header(name: str, text: str) -> str:
     """Return a unit's text with a header line that explains how to customize it and has a checksum to detect edits."""
     text = _HEADER.sub("", text, count=1)
-    return f"# Written by hasys ({_checksum(text)}), anew at each upgrade: change it by 'systemctl edit {name}'\n{text}"
+    return (
+        f"# Written by hasys ({_checksum(text)}) at each upgrade. To customize it, run 'systemctl edit {name}'\n{text}"
+    )
 
 
 def write_units(units: Mapping[str, str], unit_dir: Path, backup_dir: Path, on_warning: ProgressCallback) -> None:

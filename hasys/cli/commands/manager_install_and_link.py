@@ -12,7 +12,7 @@ from hasys.cli.optional_dependencies import requires_extra
 from hasys.model.text import msg
 from hasys.node.manager_systemd_units import SandboxedService
 
-MANAGER_SERVICE = SandboxedService("hasys-manager", "manager: the web page for people")
+MANAGER_SERVICE = SandboxedService("hasys-manager", "manager: web interface")
 
 
 @click.command()
