@@ -32,7 +32,7 @@ test('each pair of nodes reports every network, with the start time of a fault',
     ...paths.map((path) => `${path.state} ${path.since?.seconds ?? ''}`.trim()),
   ])
   expect(summary).toEqual([
-    ['n1 n2', 'well', 'silent 50'],
+    ['n1 n2', 'healthy', 'unreachable 50'],
     ['n1 w', 'small 70'],
     ['n2 w', 'unknown'],
   ])

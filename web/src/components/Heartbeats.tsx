@@ -7,9 +7,9 @@ import classes from './Heartbeats.module.css'
 import { Panel } from './Panel'
 
 const CONDITIONS: Record<HeartbeatState, Condition> = {
-  well: 'well',
+  healthy: 'well',
   small: 'degraded',
-  silent: 'failed',
+  unreachable: 'failed',
   unknown: 'silent',
 }
 /** With more pairs than this, only the pairs with a fault are shown. */
@@ -19,7 +19,7 @@ const MAX_PAIRS = 15
 export function Heartbeats({ cluster }: { cluster: Cluster }) {
   const { t } = useI18n()
   const pairs = getHeartbeatPairs(cluster.nodes.values())
-  const faulty = pairs.filter((pair) => pair.paths.some((path) => path.state !== 'well'))
+  const faulty = pairs.filter((pair) => pair.paths.some((path) => path.state !== 'healthy'))
   const visible = pairs.length > MAX_PAIRS ? faulty : pairs
   if (!pairs.some((pair) => pair.paths.length)) return null // Servers of older versions do not report this.
   return (

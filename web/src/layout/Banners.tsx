@@ -71,7 +71,7 @@ export function Banners({ managerUpgraded }: { managerUpgraded: boolean }) {
       {administrator && path !== '/notifications' && <DeliveryWarning />}
       {!stale &&
         unreachable.slice(0, MAX_NAMED_CLUSTERS).map((cluster) => (
-          <p key={cluster.id} className={classes.silent} data-health="alone">
+          <p key={cluster.id} className={classes.warning} data-health="alone">
             <IconPlugConnectedX size={18} aria-hidden />
             <span>
               <Link href={clusterPath(cluster.id)} className={classes.name}>

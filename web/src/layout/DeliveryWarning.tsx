@@ -22,7 +22,7 @@ export function DeliveryWarning() {
     data?.contacts.filter((contact) => contact.trouble && !contact.off).map((contact) => contact.name) ?? []
   if (!names.length) return null
   return (
-    <p className={classes.silent} data-health="failed">
+    <p className={classes.warning} data-health="failed">
       <IconBellOff size={18} aria-hidden />
       <span>
         {t('notifications.undelivered', { names: names.join(', ') })}{' '}

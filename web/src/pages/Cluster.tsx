@@ -134,7 +134,7 @@ function AccessDenied({ cluster }: { cluster: Cluster }) {
       <ShellCommand
         text={buildGrantCommand(
           { person: name },
-          name.toLowerCase().replace(/[^a-z0-9]+/g, '-') || 'somebody',
+          name.toLowerCase().replace(/[^a-z0-9]+/g, '-') || 'user',
           'Operator',
         )}
       />

@@ -3,7 +3,7 @@
 import type { Timestamp } from '@bufbuild/protobuf/wkt'
 import type { NodeView } from '../generated/hasys/v1/api_pb'
 
-export type HeartbeatState = 'well' | 'small' | 'silent' | 'unknown'
+export type HeartbeatState = 'healthy' | 'small' | 'unreachable' | 'unknown'
 
 export interface NetworkPath {
   readonly addresses: readonly [string, string]
@@ -41,9 +41,9 @@ function getPathsBetween(node: NodeView, peer: NodeView): NetworkPath[] {
       ...node.lost.filter((path) => path.node === peer.name),
       ...peer.lost.filter((path) => path.node === node.name),
     ].filter((path) => path.network === network)
-    const faultState = lost.every((path) => path.large) ? 'small' : 'silent'
+    const faultState = lost.every((path) => path.large) ? 'small' : 'unreachable'
     const since = lost.flatMap((path) => path.since ?? []).sort((a, b) => Number(a.seconds - b.seconds))[0]
-    const state = lost.length ? faultState : isObserved ? 'well' : 'unknown'
+    const state = lost.length ? faultState : isObserved ? 'healthy' : 'unknown'
     return { addresses: [address, peer.addresses[network] ?? ''], state, since }
   })
 }
