@@ -91,7 +91,7 @@ def _with_network_fault(fault: FaultLevel, text: str) -> Change:
 
 
 def _make_findings(action: MonitorAction) -> tuple[Finding, ...]:
-    return (Finding("m", "n1", action, "it is not well", epoch=3, since=LONG_AGO),)
+    return (Finding("m", "n1", action, "check failed", epoch=3, since=LONG_AGO),)
 
 
 NEVER_RAN = {
@@ -123,9 +123,9 @@ SITUATIONS: dict[Situation, Change] = {
 CONDITIONS: dict[str, Change] = {
     "Auto": _with_group_fields(),
     "Auto, n2 is lost too": lambda group, nodes: _lose_n2(group, nodes),
-    "Auto, n2 behind a closed gate": _with_group_fields(unmet_preconditions={"n2": "gate g: it is not well"}),
-    "Auto, it failed on n2 before": _with_record_fields(failures={"n2": Failure(2, "exit code 1")}),
-    "Auto, limit of failovers reached": lambda group, nodes: replace(
+    "Auto, a precondition fails on n2": _with_group_fields(unmet_preconditions={"n2": "gate g: check failed"}),
+    "Auto, the group previously failed on n2": _with_record_fields(failures={"n2": Failure(2, "exit code 1")}),
+    "Auto, failover limit reached": lambda group, nodes: replace(
         group,
         limit=FAILOVER_LIMIT,
         record=replace(group.record, failovers=(3,)),
@@ -164,41 +164,41 @@ def describe_decision(view: ClusterView) -> str:
     for step in decide(view).steps:
         match step:
             case RecordWrite(_, _, None):
-                parts.append("it is removed")
+                parts.append("the group is removed")
             case RecordWrite(_, _, GroupRecord() as record):
                 parts += _describe_changes(group, record)
                 group = record
             case RecordWrite(_, node, NodeRecord() as record):
                 if record.drained is not view.nodes[node].record.drained:
-                    parts.append(f"{node} is drained" if record.drained else f"{node} may take groups")
+                    parts.append(f"{node} is drained" if record.drained else f"{node} is undrained")
                 if record.fence_confirmed:
-                    parts.append(f"{node} counts as off")
+                    parts.append(f"{node} is confirmed off")
             case RecordWrite(_, _, OperationRecord(OperationState.SUCCEEDED, _, message)):
                 parts.append(f"done: {message}")
             case RecordWrite(_, _, OperationRecord(OperationState.FAILED, _, message)):
                 parts.append(f"**refused**: {message}")
             case _:
                 pass
-    return "<br>".join(dict.fromkeys(parts)).replace("|", "\\|") or "nothing"
+    return "<br>".join(dict.fromkeys(parts)).replace("|", "\\|") or "no change"
 
 
 def _describe_changes(old: GroupRecord, new: GroupRecord) -> Iterator[str]:
     if new.assignment != old.assignment:
         yield _describe_assignment(new.assignment)
     if new.paused is not old.paused:
-        yield "paused" if new.paused else "no longer paused"
+        yield "paused" if new.paused else "resumed"
     if (new.phase, new.reason) != (old.phase, old.reason):
         yield f"*{new.phase}*" + (f": {new.reason}" if new.reason else "")
 
 
 def _describe_assignment(assignment: Assignment) -> str:
-    node = f"**{assignment.node or 'nobody'}**, epoch {assignment.epoch}"
+    node = f"**{assignment.node or 'no node'}**, epoch {assignment.epoch}"
     if assignment.attempt:
         return f"{node}, attempt {assignment.attempt}"
     if not assignment.previous_node:
         return node
     return f"{node}; {assignment.previous_node} " + (
-        "gets no more grants" if assignment.revoked else "stops it in order first"
+        "receives no more grants" if assignment.revoked else "stops it gracefully first"
     )
 
 
@@ -217,29 +217,30 @@ OPERATIONS = {
     "fence-confirm n1": Operation("op", OperationType.FENCE_CONFIRM, node="n1"),
 }
 INITIAL_STATES: dict[str, Change] = {
-    "it serves on n1": SITUATIONS[Situation.SERVING],
+    "running on n1": SITUATIONS[Situation.SERVING],
     "n1 is lost, failover is Manual": lambda group, nodes: SITUATIONS[Situation.LOST](
         replace(group, manual=True), nodes
     ),
-    "it failed on n1, failover is Manual": lambda group, nodes: SITUATIONS[Situation.FAILED](
+    "failed on n1, failover is Manual": lambda group, nodes: SITUATIONS[Situation.FAILED](
         replace(group, manual=True, record=replace(group.record, phase=Phase.FAILED)), nodes
     ),
     "n2 is lost": _lose_n2,
-    "n2 behind a closed gate": CONDITIONS["Auto, n2 behind a closed gate"],
+    "a precondition fails on n2": CONDITIONS["Auto, a precondition fails on n2"],
 }
 
 
 def render_page(notice: str) -> str:
     """Return the Markdown page. ``notice`` is the comment that marks the page as generated."""
     lines = [
-        "# What is decided, state by state",
+        "# Placement decisions",
         "",
         notice,
-        "Group `web` (n1 preferred, n2 its other node, an application) has run on n1 for hours in epoch 3. Then one thing happens on n1;",
-        "the columns say what else counts. Each cell is what one look of `decide` writes: the node that gets the group and what becomes of",
-        "the old one, then phase and reason. *Nothing*: it stays as it is, `Running`. The words of the role table: [placement](placement.md).",
+        "Group `web` has one application and two nodes, of which n1 is preferred. It has run on n1 for hours in epoch 3.",
+        "Each row is a situation on n1, and each column is an additional condition. A cell shows the result of one run of `decide`:",
+        "the assigned node, the effect on the previous node, and then the phase and reason. *No change* means that the group stays",
+        "`Running` on n1. [Automatic placement](placement.md) lists the situations and their outcomes.",
         "",
-        "| what happens on n1 | " + " | ".join(CONDITIONS) + " |",
+        "| situation on n1 | " + " | ".join(CONDITIONS) + " |",
         "|---|" + "---|" * len(CONDITIONS),
     ]
     for situation, change in SITUATIONS.items():
@@ -247,7 +248,7 @@ def render_page(notice: str) -> str:
         lines.append(f"| {situation} | " + " | ".join(cells) + " |")
     lines += [
         "",
-        "## Operators' commands",
+        "## Operator commands",
         "",
         "| command | " + " | ".join(INITIAL_STATES) + " |",
         "|---|" + "---|" * len(INITIAL_STATES),

@@ -29,88 +29,100 @@ def format_bytes(count: int) -> str:
 SECTIONS: dict[str, list[tuple[str, str]]] = {
     "Groups": [
         (
-            "a node where the group failed is tried again after",
+            "Delay before a group is retried on a node where it failed",
             format_seconds(role_table_outcomes.FORGET_FAILURES_SECONDS),
         ),
-        ("a group that failed on every node is tried again after", format_seconds(backoff.MIN_RETRY_SECONDS)),
-        ("doubled each time, up to", format_seconds(backoff.MAX_RETRY_SECONDS)),
+        ("Initial backoff for a group that failed on every node", format_seconds(backoff.MIN_RETRY_SECONDS)),
+        ("Maximum of that backoff, which doubles with each failure", format_seconds(backoff.MAX_RETRY_SECONDS)),
         (
-            "a node that is cut off from clients gets this long for an orderly stop",
+            "Graceful stop timeout on a node that is cut off from clients",
             format_seconds(switchover_progress.CUT_OFF_STOP_SECONDS),
         ),
-        ("`RedundancyLost` and `RedundancyBack` come when it has lasted", format_seconds(redundancy.STABLE_SECONDS)),
         (
-            "each shared disk is asked what would keep it here each",
+            "Time that a change must last before `RedundancyLost` or `RedundancyBack` is recorded",
+            format_seconds(redundancy.STABLE_SECONDS),
+        ),
+        (
+            "Interval of the check for anything that would prevent the release of a shared disk",
             format_seconds(shared_disk.POLLS_PER_RISK_CHECK * shared_disk.POLL_SECONDS),
         ),
     ],
     "Networks": [
         (
-            "a neighbour (a gateway, another member) is asked each",
+            "Probe interval for a gateway or another member",
             format_seconds(network_monitor.PROBE_INTERVAL_SECONDS),
         ),
-        ("while its answer is missing: each", format_seconds(network_monitor.FAST_PROBE_INTERVAL_SECONDS)),
-        ("missing answers in a row that are forgiven", str(interface_health.MAX_MISSED_PROBES)),
-        ("an interface that came back counts again after", format_seconds(interface_health.MIN_HOLD_DOWN_SECONDS)),
-        ("doubled each time it is lost again, up to", format_seconds(interface_health.MAX_HOLD_DOWN_SECONDS)),
-        ("earlier losses are forgotten after", format_seconds(interface_health.FLAP_RESET_SECONDS)),
+        ("Probe interval while a response is missing", format_seconds(network_monitor.FAST_PROBE_INTERVAL_SECONDS)),
+        ("Consecutive missed probes that are tolerated", str(interface_health.MAX_MISSED_PROBES)),
+        ("Initial hold-down time for a recovered interface", format_seconds(interface_health.MIN_HOLD_DOWN_SECONDS)),
+        (
+            "Maximum hold-down time, which doubles with each loss",
+            format_seconds(interface_health.MAX_HOLD_DOWN_SECONDS),
+        ),
+        ("Time after which the hold-down time is reset", format_seconds(interface_health.FLAP_RESET_SECONDS)),
     ],
     "Virtual IPs": [
-        ("the new node announces the address after", format_seconds(*announce.BURST_OFFSETS_SECONDS)),
-        ("then each", "`announceInterval`"),
-        ("an interface that is missing counts as lost after", format_seconds(virtual_ip.LINK_GRACE_SECONDS)),
         (
-            "against another machine with the address it is announced at most each",
+            "Times of the announcements after a node acquires an address",
+            format_seconds(*announce.BURST_OFFSETS_SECONDS),
+        ),
+        ("Interval of later announcements", "`announceInterval`"),
+        ("Time after which a missing interface is considered lost", format_seconds(virtual_ip.LINK_GRACE_SECONDS)),
+        (
+            "Minimum interval of announcements that defend the address against another machine",
             format_seconds(virtual_ip.DEFEND_INTERVAL_SECONDS),
         ),
-        ("the event `AddressTaken` comes at most each", format_seconds(virtual_ip.CLAIM_EVENT_INTERVAL_SECONDS)),
+        ("Minimum interval of `AddressTaken` events", format_seconds(virtual_ip.CLAIM_EVENT_INTERVAL_SECONDS)),
     ],
     "Programs": [
         (
-            "earlier restarts are forgotten after a run of (or of 10 x `startTime`, if longer)",
+            "Run time after which the restart count is reset (or 10 x `startTime`, if longer)",
             format_seconds(supervision.STABLE_RUN_SECONDS),
         ),
-        ("the file of a program's output is cut at", format_bytes(output_files.TRUNCATE_AT_BYTES)),
-        ("to its last", format_bytes(output_files.RETAINED_BYTES)),
-        ("`hasys describe` shows the last", format_bytes(output_files.TAIL_BYTES)),
+        ("Size at which a program's output file is truncated", format_bytes(output_files.TRUNCATE_AT_BYTES)),
+        ("Output retained after truncation", format_bytes(output_files.RETAINED_BYTES)),
+        ("Output shown by `hasys describe`", format_bytes(output_files.TAIL_BYTES)),
         (
-            "a program that prints more than this while the agent is away waits for the agent",
+            "Output buffered while the agent is down, after which the program blocks",
             format_bytes(output_files.PIPE_BYTES),
         ),
-        ("a common start that failed is tried again each", format_seconds(node_boot_hook.RETRY_SECONDS)),
-        ("a fence agent is tried so many times", str(fence_agent.MAX_ATTEMPTS)),
+        ("Retry interval for a failed common start", format_seconds(node_boot_hook.RETRY_SECONDS)),
+        ("Maximum attempts to run a fence agent", str(fence_agent.MAX_ATTEMPTS)),
     ],
     "Monitors": [
         (
-            "earlier restarts are forgotten after being well for (or for 10 x `startTime`, if longer)",
+            "Healthy time after which the restart count is reset (or 10 x `startTime`, if longer)",
             format_seconds(monitor_state_machine.MIN_STABLE_SECONDS),
         ),
         (
-            "restarts that were used up are tried again after",
+            "Delay before restarts resume after the restart limit is reached",
             format_seconds(monitor_state_machine.RETRY_RESTARTS_SECONDS),
         ),
-        ("checks that block, at once on a node", str(threads.MAX_THREADS)),
-        ("live figures of a node are told each", format_seconds(monitor_manager.METRICS_INTERVAL_SECONDS)),
+        ("Maximum concurrent blocking checks per node", str(threads.MAX_THREADS)),
+        ("Reporting interval of a node's live metrics", format_seconds(monitor_manager.METRICS_INTERVAL_SECONDS)),
     ],
     "Commands": [
         (
-            "`hasys run`: the command is killed after, unless `--timeout` says otherwise",
+            "Default `--timeout` of `hasys run`, after which the command is killed",
             format_seconds(delegated_operations.DEFAULT_TIMEOUT_SECONDS),
         ),
-        ("commands at once on a node", str(delegated_operations.MAX_CONCURRENT)),
-        ("`hasys history` keeps of its output the last", format_bytes(agent_reports.MAX_OUTPUT_CHARS)),
-        ("`hasys command-files` looks each", format_seconds(trigger_file_watcher.POLL_SECONDS)),
+        ("Maximum concurrent commands per node", str(delegated_operations.MAX_CONCURRENT)),
+        ("End of a command's output that `hasys history` retains", format_bytes(agent_reports.MAX_OUTPUT_CHARS)),
+        ("Poll interval of `hasys command-files`", format_seconds(trigger_file_watcher.POLL_SECONDS)),
         (
-            "`hasys node restart-process`: a process that does not end is killed after",
+            "`hasys node restart-process`: time for the process to exit before it is killed",
             format_seconds(process_restart.KILL_GRACE_SECONDS),
         ),
-        ("a new one must run within", format_seconds(process_restart.RESTART_TIMEOUT_SECONDS)),
         (
-            "`hasys node run`: pauses before the first, second ... restart in a row",
+            "`hasys node restart-process`: time for the new process to start",
+            format_seconds(process_restart.RESTART_TIMEOUT_SECONDS),
+        ),
+        (
+            "`hasys node run`: delays before consecutive restarts",
             format_seconds(*supervisor.BACKOFF_SECONDS),
         ),
         (
-            "a process that lived longer than this is restarted at once",
+            "`hasys node run`: uptime after which a process is restarted without delay",
             format_seconds(supervisor.HEALTHY_UPTIME_SECONDS),
         ),
     ],
@@ -119,15 +131,15 @@ SECTIONS: dict[str, list[tuple[str, str]]] = {
 
 def render_page(notice: str) -> str:
     """Return the Markdown page. ``notice`` is the comment that marks the page as generated."""
-    lines = ["# Times and limits that are no settings", "", notice]
-    lines += ["What can be set is in [manifests](manifests.md) and [settings](settings.md); the limits of the store are in",
+    lines = ["# Fixed timeouts and limits", "", notice]
+    lines += ["For configurable values, see [manifests](manifests.md) and [settings](settings.md). For the limits of the store, see",
               "[architecture](../architecture/README.md#limits-of-the-store)."]  # fmt: skip
     for title, rows in SECTIONS.items():
         lines += [
             "",
             f"## {title}",
             "",
-            "| | |",
+            "| Limit | Value |",
             "|---|--:|",
             *(f"| {description} | {value} |" for description, value in rows),
         ]

@@ -31,12 +31,12 @@ GENERATED_NOTICE = "<!-- made by tools/reference.py: change the table in the cod
 def render_placement() -> str:
     """Return the page with the role table."""
     lines = [
-        "# What moves a group by itself",
+        "# Automatic placement",
         "",
         GENERATED_NOTICE,
-        "What happens to a group, given how its node stands and what the operator allows",
-        "(`hasys/placement/role_table.py`). The first situation that applies counts, from the top.",
-        "Operators' commands act beside this table: neither Manual nor a pause holds them up.",
+        "This table shows what happens to a group, given the state of its node and its failover policy",
+        "(`hasys/placement/role_table.py`). The first matching row applies.",
+        "Operator commands are independent of this table. Neither Manual mode nor a pause blocks them.",
         "",
         "| situation | " + " | ".join(f"{policy}" for policy in Policy) + " |",
         "|---|" + "---|" * len(Policy),
@@ -53,12 +53,13 @@ def render_events() -> str:
         "# Events",
         "",
         GENERATED_NOTICE,
-        "Every event names its cause, who caused it (`actor`), the epoch of the group and the node. Its time is that of the",
-        "leader's clock (`clock` names the leader), also for what other nodes report: they say how long ago it was.",
-        "A duration that began before the present leader led counts from the beginning of its leadership.",
-        "Normal needs nobody; Warning was dealt with, or costs redundancy; Critical needs an operator.",
+        "Every event records its cause, its initiator (`actor`), the group's epoch and the node. Timestamps come from the",
+        "leader's clock (`clock` names the leader). Other nodes report the age of an event instead of its time.",
+        "A duration that began before the current leader was elected is measured from that election.",
+        "A Normal event requires no action. A Warning reports a fault that hasys handled or that reduces redundancy.",
+        "A Critical event requires an operator.",
         "",
-        "| reason | grade | text | meaning | what to do | its duration |",
+        "| reason | severity | text | meaning | what to do | duration |",
         "|---|---|---|---|---|---|",
     ]
     lines += [
@@ -71,13 +72,14 @@ def render_events() -> str:
 def render_rights() -> str:
     """Return the page with the table of lease rights."""
     lines = [
-        "# By what right a node acts for a group",
+        "# Rights to run a group",
         "",
         GENERATED_NOTICE,
-        "What the guard of a node and the leader's store go by (`hasys/lease/group_hold_rules.py`). Policies are for two nodes without a witness",
-        "([two nodes](../two-nodes.md)); three voters or more need none. A *probe* is the answer of a leader that has not heard from everybody yet.",
+        "The guards and the leader apply these rules (`hasys/lease/group_hold_rules.py`). The policies are for [two nodes](../two-nodes.md)",
+        "without a witness. A cluster of three or more voters needs no policy.",
+        "A *probe* is the response of a leader that has not yet received a keep-alive from every node.",
         "",
-        "| policy | right | who gives it | what extends it | when its time is over | a probe | another node may have the group when |",
+        "| policy | right | granted by | extended by | on expiry | on a probe | another node may run the group when |",
         "|---|---|---|---|---|---|---|",
     ]
     for policy, rules in RIGHTS.items():
@@ -96,17 +98,18 @@ def render_access() -> str:
     roles = [role for role in Role if role > Role.NOBODY]
     lines = [
         (PAGES_DIR / "access.md").read_text().partition(GENERATED_NOTICE)[0] + GENERATED_NOTICE,
-        "| call | of | " + " | ".join(map(str, roles)) + " | certificate of a node |",
+        "| call | applies to | " + " | ".join(map(str, roles)) + " | node certificate |",
         "|---|---|" + "---|" * (len(roles) + 1),
     ]
     for (call, subject), rule in API_PERMISSIONS.items():
         cells = [rule.scope.value if role >= rule.role else "-" for role in roles]
-        lines.append(f"| `{call}` | {subject or 'every other'} | {' | '.join(cells)} | {rule.node.value} |")
+        lines.append(f"| `{call}` | {subject or 'all others'} | {' | '.join(cells)} | {rule.node.value} |")
     lines += [
         "",
-        "## What an editor may write",
+        "## Fields that an editor may change",
         "",
-        "These fields of `spec`, with all that is in them; the others are for administrators. Deleting is an editor's too.",
+        "An editor may change these fields of `spec`, including their nested fields, and may delete these objects.",
+        "All other fields require an administrator.",
         "",
         "| kind | fields |",
         "|---|---|",
@@ -124,8 +127,8 @@ def render_metrics() -> str:
         "# Metrics",
         "",
         GENERATED_NOTICE,
-        "What `hasys telemetry` exports ([telemetry](../telemetry.md)), to Prometheus and by OTLP, under the same names.",
-        "Every exporter tells the whole cluster: with several of them take the maximum over `instance`.",
+        "`hasys telemetry` exports these metrics to Prometheus and over OTLP under the same names. See [telemetry](../telemetry.md).",
+        "Every exporter reports the whole cluster. If you scrape several exporters, take the maximum over `instance`.",
         "Histograms have `_bucket`, `_sum` and `_count` in Prometheus.",
         "",
         "| metric | kind | labels | meaning |",
@@ -138,16 +141,16 @@ def render_metrics() -> str:
 def render_manifests() -> str:
     """Return the page that lists the fields of every user-writable kind, from the schema."""
     lines = [
-        "# Manifests: every field",
+        "# Manifest fields",
         "",
         GENERATED_NOTICE,
-        "From the schema (`proto/hasys/v1/objects.proto`) and its rules. Every object also has `apiVersion: hasys/v1`,",
+        "This page is generated from the schema in `proto/hasys/v1/objects.proto`. Every object also has `apiVersion: hasys/v1`,",
         "`kind`, `metadata.name`, for resources `metadata.group`, and optional `metadata.labels`. Durations are written",
         "`500ms`, `1.5s`, `2m`, `1h`. With `metadata.resourceVersion` an object is written only if it still has that",
-        "version. Unknown fields, wrong types, aliases and repeated keys are refused, each with file, line and field.",
+        "version. Unknown fields, wrong types, aliases and repeated keys are refused with the file, line and field.",
         "",
-        "Every resource may have `after`, the names of the steps that must have come up before it starts, and",
-        "`onStartFailure: Continue`: when it fails, the steps after it start all the same and the group is `Degraded`.",
+        "Every resource accepts `after`, which names the steps that must be running before it starts. With",
+        "`onStartFailure: Continue`, the later steps start even if the resource fails, and the group is `Degraded`.",
         "",
     ]
     for kind in KINDS.values():
@@ -183,7 +186,7 @@ def _field_rows(message: Descriptor, path: str) -> list[str]:
 
 def _describe_type(field: FieldInfo) -> str:
     if field.message is not None and shorthand_of(field.message)[0]:
-        return "text, or a mapping node: text"
+        return "text, or a mapping from node to text"
     if field.duration:
         return "duration"
     if field.message is not None:
@@ -191,7 +194,7 @@ def _describe_type(field: FieldInfo) -> str:
     if field.descriptor.enum_type is not None:
         return " or ".join(value.name for value in field.descriptor.enum_type.values)
     type_names = {FieldDescriptor.TYPE_STRING: "text", FieldDescriptor.TYPE_BOOL: "true or false"}
-    return "mapping of text" if field.map else type_names.get(field.descriptor.type, "whole number")
+    return "mapping of text" if field.map else type_names.get(field.descriptor.type, "integer")
 
 
 def _describe_rule(field: FieldInfo) -> str:
@@ -201,7 +204,7 @@ def _describe_rule(field: FieldInfo) -> str:
     if rule.immutable:
         parts.append("never changes")
     if rule.restarts:
-        parts.append("a change restarts it")
+        parts.append("a change restarts the resource")
     if field.check_format is not None:
         parts.append((field.check_format.__doc__ or "").rstrip("."))
     if field.check_key_format is not None:
