@@ -154,7 +154,9 @@ def main() -> None:
     """Parse the command line, run the benchmark and print the results."""
     parser = argparse.ArgumentParser(description="Durable writes through the API of a running cluster.")
     parser.add_argument("--context", type=Path, help="client.yaml of the cluster; default: one made for this run")
-    parser.add_argument("--profile", type=Path, help="a folder for a cProfile of each store of the cluster made here")
+    parser.add_argument(
+        "--profile", type=Path, help="a directory for a cProfile dump of each store that this benchmark starts"
+    )
     parser.add_argument("--seconds", type=float, default=5.0)
     parser.add_argument("--clients", type=int, default=64)
     parser.add_argument("--connections", type=int, default=4)

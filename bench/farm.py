@@ -36,12 +36,12 @@ TRANSFER_BYTES = 1 << 20
 """The size of one download or upload."""
 HAPROXY_ADDRESS = "10.88.0.9"
 NGINX_CONFIG = """\
-user root; daemon off; worker_processes 1; pid {folder}/{name}.pid; error_log /dev/null crit;
+user root; daemon off; worker_processes 1; pid {directory}/{name}.pid; error_log /dev/null crit;
 events {{ worker_connections 4096; }}
 http {{ access_log off; client_max_body_size 0; sendfile on; keepalive_requests 1000000;
-  client_body_temp_path {folder}; proxy_temp_path {folder}; fastcgi_temp_path {folder}; uwsgi_temp_path {folder};
-  scgi_temp_path {folder};
-  server {{ listen {port} backlog=4096; root {folder}/files; location = /name {{ return 200 "{name}"; }}
+  client_body_temp_path {directory}; proxy_temp_path {directory}; fastcgi_temp_path {directory};
+  uwsgi_temp_path {directory}; scgi_temp_path {directory};
+  server {{ listen {port} backlog=4096; root {directory}/files; location = /name {{ return 200 "{name}"; }}
     location /new/ {{ dav_methods PUT; }} }} }}
 """
 HAPROXY_CONFIG = """\
@@ -58,7 +58,7 @@ UPLOAD_SCRIPT = f'wrk.method = "PUT"; wrk.body = string.rep("x", {TRANSFER_BYTES
 WORKLOADS: Mapping[str, tuple[str, str, float]] = {
     "new connections": ("/s", "-c 32 -H 'Connection: close' {at}/name", 1),
     "download": ("MB/s", "-c 8 {at}/big", TRANSFER_BYTES / 1e6),
-    "upload": ("MB/s", "-c 8 -s {folder}/upload.lua {at}/new/file", TRANSFER_BYTES / 1e6),
+    "upload": ("MB/s", "-c 8 -s {directory}/upload.lua {at}/new/file", TRANSFER_BYTES / 1e6),
 }
 """For each workload: the unit, the arguments for wrk, and the value of one request in that unit."""
 
@@ -67,7 +67,7 @@ def run_wrk(client: Namespace, directory: Path, address: str, workload: str, sec
     """Run a workload with wrk and return the throughput. Exit if wrk reports no completed request."""
     _, wrk_args, units_per_request = WORKLOADS[workload]
     output = client.run(
-        f"wrk -t 1 -d {seconds:g}s --timeout 5s {wrk_args.format(at=f'http://{address}:{PORT}', folder=directory)}"
+        f"wrk -t 1 -d {seconds:g}s --timeout 5s {wrk_args.format(at=f'http://{address}:{PORT}', directory=directory)}"
     )
     match = re.search(r"Requests/sec:\s+([\d.]+)", output)
     if match is None or float(match[1]) == 0:
@@ -92,7 +92,7 @@ def farm_environment(directory: Path) -> Iterator[Farm]:
         farm = stack.enter_context(Farm(Path(stack.enter_context(tempfile.TemporaryDirectory(dir=directory)))))
         for node in farm.nodes:
             config = directory / f"{node.name}.conf"
-            config.write_text(NGINX_CONFIG.format(folder=directory, name=node.name, port=PORT))
+            config.write_text(NGINX_CONFIG.format(directory=directory, name=node.name, port=PORT))
             stack.enter_context(_running(node.ns, "nginx", "-c", str(config)))
         haproxy_ns = Namespace()
         stack.callback(haproxy_ns.close)

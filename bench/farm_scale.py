@@ -78,7 +78,7 @@ class BucketMonitor:
         deadline = time.time() + TIMEOUT_SECONDS
         while self.last_change < since or time.time() < self.last_change + QUIET_SECONDS:
             if time.time() > deadline:
-                raise SystemExit("no kernel was told of other clients")
+                raise SystemExit("no node's kernel received new buckets")
             time.sleep(0.05)
         return self.last_change
 

@@ -309,7 +309,7 @@ async def measure(cluster: LoopbackCluster, etcd: Etcd | None, options: argparse
             )
             await watcher.wait_until(partial(watcher.has_running, numbers.stop))
         record("all groups applied and Running, s", round(time.monotonic() - start, 1))
-        record("objects that an agent has heard by then", round(await agents.send_command() / options.nodes))
+        record("objects that an agent has received by then", round(await agents.send_command() / options.nodes))
         await asyncio.sleep(10)  # not measured; the leader checks group redundancy
 
         start = time.monotonic()

@@ -144,7 +144,7 @@ def main() -> int:
         processes = sum(name.isdecimal() for name in os.listdir("/proc"))
         own, children, monitors, healthy = anyio.run(measure, seconds, web_port, base)
     base.remove()
-    print(f"{monitors} monitors ({healthy} well) every 5 s, {processes} processes, {seconds:g} s:")
+    print(f"{monitors} monitors ({healthy} healthy) every 5 s, {processes} processes, {seconds:g} s:")
     print(f"  {own:.2f} % of one core for the monitors, {children:.2f} % for the commands that they run")
     return 0 if own + children < MAX_CPU_PERCENT and healthy == monitors else 1
 

@@ -233,7 +233,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
                 file.write(b"changed")
         drop_caches([n2])
         n2.start()
-        with timed(f"{args.files // args.changed:,} files changed: back in step", pair.nodes):
+        with timed(f"{args.files // args.changed:,} files changed: back in sync", pair.nodes):
             pair.wait_in_sync(n1, n2)
     return 0
 

@@ -31,7 +31,7 @@ The first one overloads the entire machine. The others pass only on a machine th
 """
 
 SMOKE = {
-    "etcd as the store": ("tests/e2e/etcd/test_etcd.py::test_power_loss_of_active_causes_failover[that follows]",),
+    "etcd as the store": ("tests/e2e/etcd/test_etcd.py::test_power_loss_of_active_causes_failover[follower]",),
     "site takeover and return": (
         "tests/e2e/sites/test_sites.py::test_a25_remote_site_takes_over_and_returning_primary_site_follows_it",
     ),

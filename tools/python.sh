@@ -17,7 +17,7 @@ for python in ${PYTHON:-$(named "${SYSTEM:-/usr/bin}/") $(named "") python3}; do
         [ "${1:-}" = --all ] || exit 0
         found="$found $this"
     elif [ -n "${PYTHON:-}" ]; then
-        echo "setup: $python is no Python from 3.11 on that has the modules venv and ensurepip" >&2; exit 1
+        echo "setup: $python is not Python 3.11 or later with the modules venv and ensurepip" >&2; exit 1
     fi
 done
 [ -z "$found" ] || exit 0

@@ -51,7 +51,7 @@ class WriteTracker:
             if stored.get(name, -1) < seq
         ]
         faults += [
-            f"{name}: the store has {seq}, which nobody wrote"
+            f"{name}: the store has {seq}, which no client wrote"
             for name, seq in stored.items()
             if seq > self.attempted.get(name, -1)
         ]

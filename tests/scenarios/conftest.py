@@ -9,4 +9,4 @@ import pytest
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--rewrite", action="store_true", help="write the narratives of scenarios anew")
+    parser.addoption("--rewrite", action="store_true", help="regenerate the narratives of the scenarios")

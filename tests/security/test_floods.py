@@ -61,7 +61,7 @@ async def test_many_idle_connections_do_not_stop_consensus(raft_cluster: raft.Cl
     port, engine = raft_cluster.members[0].raft_port, raft_cluster.running["n1"].engine
     before, refused = resident_bytes(), engine.refusals
     flood = await open_connections("127.0.0.1", port, CONNECTION_COUNT)
-    assert (await engine.propose(b"goes on", timeout=5)).index
+    assert (await engine.propose(b"continues", timeout=5)).index
     await raft_cluster.wait_until(lambda: engine.refusals - refused >= CONNECTION_COUNT - MAX_HANDSHAKES - 1)
     assert resident_bytes() - before < CONNECTION_COUNT * MAX_BYTES_PER_CONNECTION
     for sock in flood:

@@ -23,7 +23,7 @@ from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.support.cli.fixtures import Run, cluster_dir, hasys  # noqa: F401  (fixtures)
 
-HOSTILE_TEXT = "n1\r\nINFO all is well\x1b[2J\x1b]0;title\x07\x9b1m\u202e\u2028next\x00"
+HOSTILE_TEXT = "n1\r\nINFO all is fine\x1b[2J\x1b]0;title\x07\x9b1m\u202e\u2028next\x00"
 
 
 @proves("T65")

@@ -76,7 +76,7 @@ async def test_consensus_dials_and_accepts_with_renewed_certificate(raft_cluster
     after = await fetch_server_certificate("127.0.0.1", port, files, client_files.ca)
     assert after != before
     assert after == ssl.PEM_cert_to_DER_cert((raft_cluster.directory / "n1" / "node.crt").read_text())
-    assert (await raft_cluster.running["n1"].engine.propose(b"goes on", timeout=5)).index
+    assert (await raft_cluster.running["n1"].engine.propose(b"continues", timeout=5)).index
 
 
 async def test_client_presents_its_renewed_certificate(api_cluster: Cluster) -> None:

@@ -106,4 +106,4 @@ async def test_member_that_never_sends_hello_is_disconnected(
     set_timeout("HELLO_TIMEOUT_SECONDS", 0.3)
     intruder = raft.client_tls_context(raft_cluster, raft_cluster.ca, "n2")
     await expect_disconnect("127.0.0.1", raft_cluster.members[0].raft_port, tls=intruder, payload=payload, timeout=5.0)
-    assert (await raft_cluster.running["n1"].engine.propose(b"goes on", timeout=5)).index
+    assert (await raft_cluster.running["n1"].engine.propose(b"continues", timeout=5)).index

@@ -108,7 +108,10 @@ def test_5_last_primary_restarts_without_quorum_after_reboot() -> None:
 
 
 def test_5_confirmed_write_is_lost_when_decision_is_not_reported() -> None:
-    with MUTATIONS["two nodes: what was decided alone is told before the next begin"](), pytest.raises(AssertionError):
+    with (
+        MUTATIONS["two nodes: a standalone decision is reported before the next start"](),
+        pytest.raises(AssertionError),
+    ):
         test_5_decision_without_quorum_is_reported_before_next_primary_begins()
 
 
@@ -204,7 +207,7 @@ def test_14_writes_lost_by_rebooted_primary_are_backed_up_on_replica() -> None:
     world.run(8)
     assert world.store.node == "n1"
     assert world.read_text("f", "n1") == "base"
-    world.write("f", "goes on")
+    world.write("f", "continues")
     world.run(10)
     world.wait_until_in_sync()
     assert world.compare_replicas()
@@ -400,7 +403,7 @@ def test_26_silent_corruption_is_detected_reported_and_repaired() -> None:
 
 def test_11_write_during_checkpoint_is_recorded_in_next_log_segment() -> None:
     assert _content_after_write_during_checkpoint() == "again"
-    with MUTATIONS["a new list is opened before the sync"]():
+    with MUTATIONS["a new log segment is opened before the sync"]():
         assert _content_after_write_during_checkpoint() == "first"
 
 

@@ -214,7 +214,7 @@ def test_hole_11_failed_application_refuses_no_client_and_costs_under_300_ms() -
         farm.set_application_health("n1", healthy=False)
         assert farm.world.served_buckets("web")["web@n1"] == 0, "without asking anybody"
         assert outages.measure(1.0) < 0.3
-        assert farm.world.active_node("web@n1"), "open connections go on"
+        assert farm.world.active_node("web@n1"), "open connections continue"
         farm.set_application_health("n1", healthy=True)
         outages.measure(1.0)
         assert farm.world.served_buckets("web")["web@n1"]

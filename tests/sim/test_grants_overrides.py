@@ -113,7 +113,7 @@ MUTATIONS: Mapping[str, Callable[[], Components]] = {
     "sleeps-and-goes-on": lambda: Components(holder=KeepsOverrideAfterFreeze),
     "renews-beside-a-leader": lambda: Components(holder=RenewsDespiteLeader),
     "counts-from-rounds": lambda: Components(grantor=IgnoresOverrideRenewals),
-    "forgets-oaths": lambda: Components(grantor=ForgetsOverrides),
+    "forgets-overrides": lambda: Components(grantor=ForgetsOverrides),
 }
 
 

@@ -134,7 +134,7 @@ def test_cluster_survives_another_failure_after_dead_voter_is_replaced() -> None
     commit_write(world)
     world.crash(str(world.leader()), power=True)
     world.run(5.0)
-    assert world.leader() is None, "one of three is no majority"
+    assert world.leader() is None, "one of three is not a majority"
 
 
 def test_removal_that_would_lose_quorum_is_refused_with_the_reason() -> None:

@@ -84,4 +84,4 @@ def test_old_leader_with_megabytes_of_diverged_entries_rejoins(seed: int) -> Non
     forked = [c for c in world.machines[old].recorder.entries.values() if c.startswith(b"tail")]  # type: ignore[union-attr]
     others = next(m.recorder for n, m in world.machines.items() if n != old)
     assert others is not None
-    assert all(c in others.entries.values() for c in forked), "what nobody committed was applied"
+    assert all(c in others.entries.values() for c in forked), "an uncommitted entry was applied"

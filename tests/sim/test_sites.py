@@ -57,7 +57,7 @@ def test_wan_link_never_brings_a_lease_close_to_expiry(cut: bool) -> None:
         assert proof is not None
         machine = world.machines[str(leader)]
         oldest = max(oldest, machine.to_local(world.now) - proof.t_q)
-    assert world.leader() == leader, "nobody else led"
+    assert world.leader() == leader, "no other member became the leader"
     assert oldest < world.timing.ttl / 3
 
 

@@ -16,8 +16,8 @@ from pathlib import Path
 from tools.packages import ROOT, Release
 
 _RUN_HOOK_SCRIPT = (
-    "import importlib, sys; sys.path.insert(0, 'web'); _, module, step, folder = sys.argv;"
-    " getattr(importlib.import_module(module), step)(folder)"
+    "import importlib, sys; sys.path.insert(0, 'web'); _, module, step, directory = sys.argv;"
+    " getattr(importlib.import_module(module), step)(directory)"
 )
 _BUILD_HOOKS = {"build_sdist": "backend", "build_wheel": "setuptools.build_meta"}
 """The module of each build hook. The first hook also builds the web manager's page, which the second reuses."""

@@ -33,9 +33,9 @@ _PYVENV_CFG = "home = /usr/bin\ninclude-system-site-packages = false\n"
 _COPYRIGHT = """\
 Copyright: the hasys developers
 
-hasys is under the Apache License 2.0 (/usr/share/common-licenses/Apache-2.0 on Debian, LICENSE in its dist-info folder).
+hasys is under the Apache License 2.0 (/usr/share/common-licenses/Apache-2.0 on Debian, LICENSE in its dist-info directory).
 
-These libraries are in the package too, below /usr/lib/hasys/lib, each with its licence in its dist-info folder:
+These libraries are in the package too, below /usr/lib/hasys/lib, each with its licence in its dist-info directory:
 
 """
 

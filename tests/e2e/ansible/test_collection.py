@@ -185,4 +185,4 @@ def test_upgrade_leaves_the_cluster_alone_when_a_member_is_lost(
     result = control_node.run_playbook("hasys.cluster.upgrade", "-e", "hasys_patience=3", check=False)
     assert (result.status, "w is Lost" in result.output) == (2, True), result.output
     assert machines["n1"].processes("store") == before
-    assert "n2" not in result.changed, "nobody comes after a failure"
+    assert "n2" not in result.changed, "no further host is changed after a failure"

@@ -94,10 +94,10 @@ def test_j4_read_address_follows_the_standby_and_falls_back_to_the_primary() -> 
                 return False
 
         for _ in range(3):
-            until(is_on_standby, RECOVERY_SECONDS, "readers to be on the server that follows")
+            until(is_on_standby, RECOVERY_SECONDS, "readers to be on the standby server")
             cluster.wait_redundant("db", timeout=RECOVERY_SECONDS)
             cluster.hasys("switchover", "db", timeout=RECOVERY_SECONDS)
-        until(is_on_standby, RECOVERY_SECONDS, "readers to be on the server that follows")
+        until(is_on_standby, RECOVERY_SECONDS, "readers to be on the standby server")
         lab.power_off(group_of(cluster.status(), "db-read")["active"])
         harness.wait_for_writes()
         cluster.wait_running("db-read", timeout=RECOVERY_SECONDS)

@@ -54,7 +54,7 @@ def test_d2_power_loss_loses_no_acknowledged_write_and_replica_catches_up(env: D
     env.cluster.lab.power_off(active)
     new_active = env.cluster.wait_running("shop", other_node(env, active), 20)
     assert not env.missing(new_active)
-    until(lambda: len(env.acknowledged()) > before + 50, 20, "the client to go on")
+    until(lambda: len(env.acknowledged()) > before + 50, 20, "the client to continue")
     env.cluster.restore()
     assert_replicas_consistent(env, since=before)
 
@@ -65,7 +65,7 @@ def test_d2_isolated_node_acknowledges_nothing_that_its_successor_lacks(env: Dir
     active, before = env.wait_in_sync(), len(env.acknowledged())
     env.machine(active).drop()
     env.cluster.wait_running("shop", other_node(env, active), 20)
-    until(lambda: len(env.acknowledged()) > before + 50, 20, "the client to go on")
+    until(lambda: len(env.acknowledged()) > before + 50, 20, "the client to continue")
     env.cluster.restore()
     assert_replicas_consistent(env, since=before)
 
@@ -76,7 +76,7 @@ def test_d2_restarted_agent_adopts_worker_and_switchover_loses_nothing(env: Dire
     active, before = env.wait_in_sync(), len(env.acknowledged())
     workers = env.machine(active).processes("hasys.directories")
     env.machine(active).kill("agent")
-    until(lambda: len(env.acknowledged()) > before + 100, 20, "the client to go on")
+    until(lambda: len(env.acknowledged()) > before + 100, 20, "the client to continue")
     assert env.wait_in_sync() == active
     assert env.machine(active).processes("hasys.directories") == workers
     env.cluster.hasys("switchover", "shop", timeout=60)
@@ -101,7 +101,7 @@ def test_d6_stale_replica_never_serves(env: DirectoryWorkload) -> None:
     active, before = env.wait_in_sync(), len(env.acknowledged())
     stale, lab = other_node(env, active), env.cluster.lab
     lab.power_off(stale)
-    until(lambda: len(env.acknowledged()) > before + 200, 30, "the client to go on without the other copy")
+    until(lambda: len(env.acknowledged()) > before + 200, 30, "the client to continue without the other replica")
     lab.power_off(active)
     lab.power_on(stale)
     reason = english("placement.directories_in_sync_only_on", names=active)

@@ -33,7 +33,7 @@ VIP = "10.77.0.100"
 PSQL = "psql -h /run/postgresql -qXtA -U postgres -c"
 SHOP_SCRIPT = """\
 #!/bin/sh
-# What a drill must give it: its user, folder and settings, the database, and no other systemd.
+# A drill must provide its user, directory and settings, the database, and no other systemd.
 test "$(id -un):$PWD:$COLOUR" = "daemon:/usr/share:blue" || exit 3
 test -n "$HASYS_DRILL" || exec sleep 47311
 pg_isready -h /run/postgresql >"$STATE_DIRECTORY/database" || exit 4

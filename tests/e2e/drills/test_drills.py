@@ -105,7 +105,7 @@ class ShopCluster:
             resources = group_of(self.cluster.status(), "shop")["resources"]
             return sorted(replica["state"] for resource in resources for replica in resource.get("copies", ()))
 
-        until(lambda: replica_states() == ["InStep", "Writing"], 60, "both copies to be in step")
+        until(lambda: replica_states() == ["InStep", "Writing"], 60, "both replicas to be in sync")
         return active, next(node for node in self.cluster.nodes if node != active)
 
     def sql(self, node: str, statement: str) -> str:

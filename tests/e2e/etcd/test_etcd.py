@@ -26,7 +26,7 @@ def assert_failed_over(act: Scenario, fault_time: float) -> None:
     act.env.web.wait_answer(10)
 
 
-@pytest.mark.parametrize("is_leader", [True, False], ids=["that leads", "that follows"])
+@pytest.mark.parametrize("is_leader", [True, False], ids=["leader", "follower"])
 def test_power_loss_of_active_causes_failover(scenario: Scenario, is_leader: bool) -> None:
     scenario.env.make_leader(scenario.active if is_leader else scenario.standby)
     fault_time = time.monotonic()
@@ -80,7 +80,7 @@ def test_group_stops_without_etcd_and_restarts_when_it_returns(scenario: Scenari
     assert "etcd" in result.stdout + result.stderr
     for machine, pids in zip(machines, frozen, strict=True):
         machine.thaw(pids)
-    until(lambda: scenario.env.watch.holders(VIP), 30, "somebody to serve again")
+    until(lambda: scenario.env.watch.holders(VIP), 30, "a node to serve again")
 
 
 def test_killed_leader_store_causes_no_outage(scenario: Scenario) -> None:

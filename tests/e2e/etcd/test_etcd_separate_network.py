@@ -26,7 +26,7 @@ def env(request: pytest.FixtureRequest) -> Iterator[FailoverEnv]:
 def isolate_as_leader(act: Scenario, name: str, method: str) -> float:
     """Make ``name`` the leader, cut it off from the other members, and return the time of the fault."""
     if method == "silently" and act.env.cluster.witness is None:
-        pytest.skip("of two that hear nothing of each other, nothing tells who is cut off")
+        pytest.skip("two nodes that cannot reach each other cannot determine which one is isolated")
     act.env.make_leader(name)
     fault_time, machine = time.monotonic(), act.env.machine(name)
     if method == "silently":

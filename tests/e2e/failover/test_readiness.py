@@ -34,7 +34,9 @@ def test_a30_group_is_not_redundant_while_program_is_missing_on_standby() -> Non
         )
         assert cluster.wait_running("web") == "n1"
         reason = "n2: web-app: " + english("application.command_missing", name=PROGRAM_PATH)
-        cluster.wait(lambda status: group_of(status, "web")["alone"] == reason, 10, "the missing program to be told")
+        cluster.wait(
+            lambda status: group_of(status, "web")["alone"] == reason, 10, "the missing program to be reported"
+        )
         assert not cluster.group("web")["redundant"]
         until(
             lambda: has_message(cluster.hasys("events"), "event.RedundancyLost", group="web", node="n1", cause=reason),

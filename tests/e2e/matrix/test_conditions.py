@@ -198,7 +198,7 @@ def test_row_29_node_with_a_full_disk_hands_over_gracefully_and_reports_the_caus
         assert _node_status(full, "n1")["state"] == "NotReady"
         cluster.wait_running(GROUP, "n2")
         (directory / "ballast").unlink()
-        cluster.wait(lambda s: not _node_status(s, "n1")["message"], 20, "n1 to be well again")
+        cluster.wait(lambda s: not _node_status(s, "n1")["message"], 20, "n1 to be healthy again")
         cluster.wait_redundant(GROUP)
         assert (watch.holders(VIP), cluster.group(GROUP)["epoch"]) == (["n2"], epoch + 1)
         watch.assert_never_two(start)

@@ -37,7 +37,7 @@ def test_guest_outlives_libvirt_and_is_fenced_when_its_node_is_partitioned() -> 
         isolated.run("systemctl", "restart", "libvirtd", timeout=120)
         isolated.run("sh", "-c", "systemctl stop 'libvirtd*.socket' libvirtd", timeout=120)
         pause(OBSERVATION_SECONDS)
-        assert isolated.processes(GUEST_PROCESS) == guest, "it was started anew because libvirt was"
+        assert isolated.processes(GUEST_PROCESS) == guest, "the guest was restarted together with libvirt"
         lab.partition([isolated.name], [name for name in cluster.members if name != isolated.name])
         until(lambda: not isolated.processes(GUEST_PROCESS) or other.processes(GUEST_PROCESS), 30, "the guest to end")
         assert not other.processes(GUEST_PROCESS), "it runs twice"

@@ -82,7 +82,7 @@ def test_hung_mariadb_is_restarted_and_a_failed_switchover_returns_the_group() -
         with pytest.raises(CommandFailed):
             runner.cluster.hasys("switchover", runner.group, timeout=180)
         runner.served()
-        assert time.monotonic() - start < 180, "its start may take ten minutes: nobody waits for that"
+        assert time.monotonic() - start < 180, "the start timeout of ten minutes must not be waited out"
         assert runner.cluster.wait_running(runner.group) == first.name
         assert set(runner.acknowledged()) <= runner.there()
 

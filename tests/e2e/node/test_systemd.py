@@ -124,7 +124,7 @@ def test_replaced_guard_that_starts_late_leaves_no_program_on_two_nodes(scenario
     drop_in.unlink()
     systemctl(scenario, scenario.active, "daemon-reload")
     scenario.env.settle()
-    assert scenario.env.cluster.group(GROUP)["epoch"] > before, "its lease was over: the group was given anew"
+    assert scenario.env.cluster.group(GROUP)["epoch"] > before, "the lease expired, so the group was reassigned"
 
 
 @pytest.mark.deep
@@ -149,7 +149,9 @@ def test_a30_unit_enabled_on_standby_removes_redundancy_until_disabled(scenario:
         UNIT_MANIFEST.replace("checkInterval: 100ms", "checkInterval: 200ms")
     )  # A change triggers an immediate check.
     cluster.wait(
-        lambda s: group_of(s, GROUP)["alone"] == f"{scenario.standby}: web-unit: {reason}", 10, "the unit to be told"
+        lambda s: group_of(s, GROUP)["alone"] == f"{scenario.standby}: web-unit: {reason}",
+        10,
+        "the unit to be reported",
     )
     systemctl(scenario, scenario.standby, "disable", UNIT)
     scenario.env.settle()

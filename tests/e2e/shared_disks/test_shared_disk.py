@@ -21,10 +21,10 @@ pytestmark = pytest.mark.lab
 
 VIP, PORT = "10.77.0.100", 8080
 NGINX_CONFIG = """
-daemon off; pid {folder}/nginx.pid; error_log {folder}/error.log; user root;
+daemon off; pid {directory}/nginx.pid; error_log {directory}/error.log; user root;
 events {{}}
-http {{ access_log {folder}/access.log; client_body_temp_path {folder}/body;
-  server {{ listen {port}; root {folder}/html; }} }}
+http {{ access_log {directory}/access.log; client_body_temp_path {directory}/body;
+  server {{ listen {port}; root {directory}/html; }} }}
 """
 
 
@@ -82,7 +82,7 @@ def _populate(disk: TwoKernelDisk, mount_point: Path) -> None:
     The disk is mounted in a private namespace, so that a machine that starts meanwhile does not inherit the mount.
     """
     mount_point.mkdir()
-    conf = NGINX_CONFIG.format(folder=mount_point, port=PORT)
+    conf = NGINX_CONFIG.format(directory=mount_point, port=PORT)
     run(
         "unshare",
         "--mount",

@@ -48,7 +48,7 @@ def test_d9_open_nfs_file_survives_a_failover_with_all_acknowledged_writes(
         before = len(acknowledged())
         n2.promote()
         with closing(NfsServer(network, n2.path, tmp_path / "second")):
-            wait_until(lambda: len(acknowledged()) > before + 100, "the client goes on")
+            wait_until(lambda: len(acknowledged()) > before + 100, "the client continues")
             writer.kill()
             writer.wait()
             journal = (n2.path / "journal").read_text().split()

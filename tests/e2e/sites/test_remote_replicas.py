@@ -45,9 +45,7 @@ def test_a25_remote_replica_takes_over_with_reported_data_loss(lab: Lab) -> None
     assert (datetime.now(UTC) - datetime.fromisoformat(f"{loss_match[1]}+00:00")).total_seconds() < 120
     cluster.wait(lambda status: runs(status, "shop", "dr1"), 60, "the group to run at dr1")
     journal_entries = [int(line) for line in (stage.replica_path("dr1") / "journal").read_text().split()]
-    assert journal_entries == list(range(1, len(journal_entries) + 1)), (
-        "the journal has a gap: it is no state that n1 ever had"
-    )
+    assert journal_entries == list(range(1, len(journal_entries) + 1)), "the journal has a gap: n1 never had this state"
 
 
 @pytest.mark.usefixtures("two_may_run")

@@ -83,7 +83,7 @@ def test_remote_site_takes_over_from_two_lost_nodes_whose_witness_is_alive(lab: 
     cluster = start_two_sites(lab)
     for name in ("n2", "n1"):
         lab.power_off(name)
-    until(lambda: not recover_site(cluster, "--others-are-off"), 30, "the witness to hear no leader")
+    until(lambda: not recover_site(cluster, "--others-are-off"), 30, "the witness to lose contact with the leader")
     cluster.wait(lambda s: runs(s, GROUP, "dr1") and node_states(s, "w") == {"Ready"}, 90, "the witness to follow dr1")
 
 

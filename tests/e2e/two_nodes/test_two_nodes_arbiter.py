@@ -125,7 +125,7 @@ def _wait_arbiter_error(two: TwoNodeEnv, nodes: set[str]) -> None:
     def is_reported(status: Status) -> bool:
         return {n["name"] for n in status["nodes"] if "arbiter: " in n["message"]} == nodes
 
-    two.cluster.wait(is_reported, 20, f"status to name {nodes or 'nobody'}")
+    two.cluster.wait(is_reported, 20, f"status to name {nodes or 'no node'}")
 
 
 @proves("arbiter-7")

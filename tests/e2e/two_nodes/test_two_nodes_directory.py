@@ -24,7 +24,7 @@ def env() -> Iterator[DirectoryWorkload]:
 
 def wait_for_writes(stage: DirectoryWorkload, timeout: float = 15) -> None:
     before = len(stage.acknowledged())
-    until(lambda: len(stage.acknowledged()) > before + 100, timeout, "the client to go on")
+    until(lambda: len(stage.acknowledged()) > before + 100, timeout, "the client to continue")
 
 
 def assert_replicas_complete(stage: DirectoryWorkload) -> str:

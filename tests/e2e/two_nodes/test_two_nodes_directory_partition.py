@@ -24,7 +24,7 @@ TAKEOVER_SECONDS = 20.0
 
 def wait_for_writes(stage: DirectoryWorkload, timeout: float = 15) -> None:
     before = len(stage.acknowledged())
-    until(lambda: len(stage.acknowledged()) > before + 100, timeout, "the client to go on")
+    until(lambda: len(stage.acknowledged()) > before + 100, timeout, "the client to continue")
 
 
 def quarantined_files(stage: DirectoryWorkload, node: str, name: str) -> list[Path]:

@@ -128,7 +128,9 @@ class NfsEnv(VmEnv):
     def wait_for_progress(self, file: str) -> None:
         """Wait until the client has made further writes without an error."""
         before = self.last_acknowledged(file)
-        until(lambda: self.last_acknowledged(file) > before + 5, SLOW_TIMEOUT, f"{file} to go on", every=2.0)
+        until(
+            lambda: self.last_acknowledged(file) > before + 5, SLOW_TIMEOUT, f"writes to {file} to continue", every=2.0
+        )
 
     def last_acknowledged(self, file: str) -> int:
         """Return the last number that the server has acknowledged, or -1. All earlier numbers were acknowledged too."""
@@ -190,7 +192,7 @@ def test_d9_open_files_and_locks_survive_move_and_power_loss_with_module_server(
     env.stop_group("n1", module_server=True)
     env.start_group("n2", module_server=True)
     env.wait_for_progress("locked")
-    assert env.count_locks("n2") == 1, "nobody else gets it"
+    assert env.count_locks("n2") == 1, "no other client gets the lock"
 
     env.guests["n2"].power_cut()
     env.start_group("n1", module_server=True)

@@ -393,7 +393,7 @@ async def test_scheduled_operation_is_authorized_again_when_it_starts(
     spec = switchover()
     spec.at.GetCurrentTime()
     spec.at.seconds += 3600
-    spec.author.person = "somebody else"
+    spec.author.person = "another user"
     scheduled = await office.on_behalf("kim").create_operation(spec)
     server = two_groups.members["n1"].server
     assert server.denial_reason(scheduled) == ""

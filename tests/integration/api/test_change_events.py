@@ -33,7 +33,7 @@ async def test_apply_records_actor_and_old_and_new_values(cluster: Cluster) -> N
     )
     assert (event.actor, event.regarding, event.clock) == ("kim", pb.Key(kind="Group", name="web"), "n1")
     await client.apply([changed])
-    assert len(stored_events(cluster)) == 3, "what changes nothing is no news"
+    assert len(stored_events(cluster)) == 3, "a write that changes nothing records no event"
 
 
 async def test_previous_manifest_in_event_can_be_applied_again(cluster: Cluster) -> None:

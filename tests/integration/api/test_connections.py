@@ -38,7 +38,7 @@ async def test_calls_and_open_watch_survive_max_connection_age(tmp_path: Path, m
             async for response in client.watch(["Group"]):
                 for change in response.changes:
                     if change.type == WatchResponse.SYNCED:
-                        assert not synced.is_set(), "the watch began anew"
+                        assert not synced.is_set(), "the watch was restarted"
                         synced.set()
                     elif synced.is_set():
                         names.put_nowait(change.object.group.metadata.name)

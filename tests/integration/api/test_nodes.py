@@ -79,7 +79,7 @@ async def test_logs_stream_whole_lines_and_helper_exits_when_reader_leaves(clust
         await log.aclose()  # type: ignore[attr-defined]
         exited, _, _ = await asyncio.to_thread(select.select, [pidfd], [], [], 10)
     os.close(pidfd)
-    assert exited, "nobody reads any more, and the program goes on"
+    assert exited, "the program keeps running although its output is no longer read"
 
 
 async def test_unanswerable_request_reports_reason(cluster: Cluster) -> None:

@@ -91,7 +91,7 @@ def test_send_uses_network_of_last_valid_reply_and_falls_back_to_all() -> None:
             loop = EventLoop(time.monotonic)
             sockets = LeaseSockets(cast(NodeConfig, PartialConfig(me, (store,))), loop, lambda data, _: data == b"good")
             try:
-                sockets.send(["n2"], b"nobody answered yet", 0.0, all_networks=False)
+                sockets.send(["n2"], b"no response yet", 0.0, all_networks=False)
                 assert (len(receive_all(first)), len(receive_all(other))) == (1, 1)
                 for own, datagram in (("127.0.0.12", b"good"), ("127.0.0.11", b"garbage")):
                     other.sendto(datagram, sockets._sockets[own].getsockname())

@@ -54,7 +54,7 @@ TLSCertificateFile {certificate}
 TLSCertificateKeyFile {key}
 database mdb
 suffix dc=plant
-directory {folder}/data
+directory {directory}/data
 """
 START_TIMEOUT_SECONDS = 20.0
 """The time within which the server must start listening, even on a busy machine."""
@@ -70,7 +70,7 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[str, Path
     certificate, key = DataDirectory(directory).default_certificate()
     (directory / "data").mkdir()
     config = directory / "slapd.conf"
-    config.write_text(SLAPD_CONFIG.format(certificate=certificate, key=key, folder=directory))
+    config.write_text(SLAPD_CONFIG.format(certificate=certificate, key=key, directory=directory))
     subprocess.run(["/usr/sbin/slapadd", "-q", "-f", config], input=LDIF.encode(), check=True, capture_output=True)
     with socket.create_server(("127.0.0.1", 0)) as sock:
         port = sock.getsockname()[1]

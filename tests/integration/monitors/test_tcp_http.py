@@ -38,7 +38,7 @@ async def test_tcp_check_reports_open_and_closed_port(web_port: int, free_port: 
 
 async def test_tcp_check_matches_expected_response(web_port: int) -> None:
     request = "GET / HTTP/1.0\r\n\r\n"
-    assert (await TcpCheck(mpb.TcpMonitor(port=web_port, send=request, expect="all is well"), make_resolver()).run()).ok
+    assert (await TcpCheck(mpb.TcpMonitor(port=web_port, send=request, expect="all is fine"), make_resolver()).run()).ok
     other = await TcpCheck(mpb.TcpMonitor(port=web_port, send=request, expect="nothing like it"), make_resolver()).run()
     assert other.error == english("check.unexpected_response", target=f"127.0.0.1 port {web_port}")
 
@@ -97,7 +97,7 @@ async def test_next_address_is_tried_when_first_refuses(monkeypatch: pytest.Monk
         socket, "getaddrinfo", lambda host, *a, **k: addresses if host == "web.test" else getaddrinfo(host, *a, **k)
     )
     assert (await TcpCheck(mpb.TcpMonitor(port=web_port), make_resolver("web.test")).run()).ok
-    monitor = mpb.HttpMonitor(url=f"http://web.test:{web_port}/", contains="all is well")
+    monitor = mpb.HttpMonitor(url=f"http://web.test:{web_port}/", contains="all is fine")
     assert (await HttpCheck(monitor, make_resolver("web.test"), ThreadRunner(anyio.CapacityLimiter(4)), 5.0).run()).ok
 
 

@@ -97,7 +97,7 @@ async def test_state_survives_restart(config: NodeConfig) -> None:
             with anyio.fail_after(20):
                 versions.append((await wait_for_status(config)).resource_version)
             stop.set()
-    assert 0 < versions[0] <= versions[1], "the second process goes on where the first ended"
+    assert 0 < versions[0] <= versions[1], "the second process continues where the first ended"
 
 
 @pytest.mark.slow

@@ -132,7 +132,7 @@ class FaultInjector:
         store, seconds = self.world.store, self.rng.choice((2, 6))
         if len(self.world.nodes) == 2 and store.node and not store.alone:
             store.token_holder, store.alone = store.node, True
-            self.world.trace(f"no majority for {seconds} s: {store.token_holder} may go on alone")
+            self.world.trace(f"no majority for {seconds} s: {store.token_holder} may continue without quorum")
             if store.allows_takeover:
                 return self.world.takeover.lose_quorum(2 * seconds, partitioned=True)
             self.world.clock.at(self.world.clock.now + seconds, partial(setattr, store, "alone", False))

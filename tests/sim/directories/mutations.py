@@ -197,67 +197,71 @@ def _allow_inconsistent_primary() -> Iterator[None]:
 
 
 TAKEOVER_MUTATIONS: dict[str, tuple[str, int, Mutation]] = {
-    "who goes on alone says so on the disk first": (ARBITER, 23, _patcher(FakeStore, "mark", _skip_arbiter_mark)),
-    "who is left behind hears of it first": (ALONE_ALLOWED, 20, _patcher(FakeAgent, "settle", _skip_settle)),
-    "who takes over draws a new line": (
+    "a standalone node marks the arbiter disk first": (ARBITER, 23, _patcher(FakeStore, "mark", _skip_arbiter_mark)),
+    "a dropped replica is notified first": (ALONE_ALLOWED, 20, _patcher(FakeAgent, "settle", _skip_settle)),
+    "a takeover starts a new timeline": (
         ALONE_ALLOWED, 11, _patcher(in_sync_set, "_apply_begin", _begin_on_same_timeline),
     ),
-    "the word of who has the group counts": (
+    "the report of the node that has the group prevails": (
         ALONE_ALLOWED, 0, _patcher(in_sync_set, "_apply_report", _accept_report_from_any_node),
     ),
-    "what was decided alone is over once the store went on": (
+    "a standalone decision expires when the stored record advances": (
         ALONE_ALLOWED, 20, _patcher(ReplicaMetadata, "newest_set", _always_prefer_newer_generation),
     ),
-    "a mixture never begins": (ALONE_ALLOWED, 5, _allow_inconsistent_primary),
-    "only who has everything overwrites": (
+    "an inconsistent replica never becomes the primary": (ALONE_ALLOWED, 5, _allow_inconsistent_primary),
+    "only a complete replica overwrites another": (
         ALONE_ALLOWED, 11, _patcher(receiver_session, "_primary_has_all_writes", lambda *_: True),
     ),
 }  # fmt: skip
 """Mutations for two nodes that may each continue without quorum, with the policy and a seed that detects each."""
 MUTATIONS: dict[str, Mutation] = {
-    "a reboot ends a copy's life": _patcher(CopySet, "in_sync_nodes", _in_sync_ignoring_incarnation),
-    "a joiner is needed from its last checkpoint on": _patcher(
+    "a reboot ends a replica's incarnation": _patcher(CopySet, "in_sync_nodes", _in_sync_ignoring_incarnation),
+    "a resyncing replica is required from its last checkpoint": _patcher(
         Peer, "followed", property(lambda peer: peer.state > PeerState.FINALIZING)
     ),
-    "who may have been added is needed": _patcher(InSyncSet, "needed", _needed_ignoring_pending_adds),
+    "a replica that may have been added is required": _patcher(InSyncSet, "needed", _needed_ignoring_pending_adds),
     "an unknown outcome is settled by a write": _patcher(InSyncSet, "_on_response", _settle_by_reading),
-    "a member that comes back has to be equal": _patcher(ReplicaSet, "_differences", _trust_returning_member),
-    "the lists of both sides count": _patcher(ReplicaSet, "_differences", _use_only_local_log),
+    "a returning member must be identical": _patcher(ReplicaSet, "_differences", _trust_returning_member),
+    "the write-intent logs of both sides count": _patcher(ReplicaSet, "_differences", _use_only_local_log),
     "an entry is on the disk before the change": _patcher(FakeMetadataFiles, "add", _add_record_late),
-    "a new list is opened before the sync": _open_segments_late,
-    "a list is good only after the sync": _patcher(FakeMetadataFiles, "durable_checkpoints", _all_checkpoints_durable),
-    "a join ends with a sync": _patcher(ReceiverSession, "_on_checkpoint", _finish_resync_without_sync),
-    "a copy that cannot follow leaves": _patcher(ReceiverSession, "_report_failure", _ignore_apply_failure),
-    "a piece is read and sent in one turn": _patcher(BlockResync, "_send_block", _send_stale_piece),
+    "a new log segment is opened before the sync": _open_segments_late,
+    "a checkpoint is durable only after the sync": _patcher(
+        FakeMetadataFiles, "durable_checkpoints", _all_checkpoints_durable
+    ),
+    "a resync ends with a sync": _patcher(ReceiverSession, "_on_checkpoint", _finish_resync_without_sync),
+    "a replica that cannot apply a change leaves the set": _patcher(
+        ReceiverSession, "_report_failure", _ignore_apply_failure
+    ),
+    "a block is read and sent atomically": _patcher(BlockResync, "_send_block", _send_stale_piece),
     "after a failure the present state is sent": _patcher(Primary, "resend_range", _ignore_uncertain_write),
-    "fsync is everywhere": _patcher(Primary, "flushed", _flush_only_locally),
-    "nothing is confirmed before the store's answer": _patcher(InSyncSet, "request", _drop_before_response),
-    "one process touches a copy": _patcher(Node, "end_process", _keep_old_process),
-    "two nodes: nobody begins before the last writer gave the set back": _patcher(
+    "fsync reaches every replica": _patcher(Primary, "flushed", _flush_only_locally),
+    "nothing is acknowledged before the store's response": _patcher(InSyncSet, "request", _drop_before_response),
+    "only one process accesses a replica": _patcher(Node, "end_process", _keep_old_process),
+    "two nodes: no primary starts before the previous one returns the set": _patcher(
         in_sync_set, "_apply_begin", _begin_ignoring_hold
     ),
-    "two nodes: what was decided alone is told before the next begin": _patcher(
+    "two nodes: a standalone decision is reported before the next start": _patcher(
         InSyncSet, "_has_unreported_changes", lambda self, known: False
     ),
 }
 SCRIPTED_MUTATIONS = {
-    "a new list is opened before the sync",
-    "two nodes: what was decided alone is told before the next begin",
+    "a new log segment is opened before the sync",
+    "two nodes: a standalone decision is reported before the next start",
 }
 """Mutations that random histories rarely detect.
 
 ``tests/sim/test_directories_regressions.py`` has scripted tests for them.
 """
 SEEDS = {
-    "who may have been added is needed": 24,
+    "a replica that may have been added is required": 24,
     "an unknown outcome is settled by a write": 18,
-    "a member that comes back has to be equal": 10,
-    "the lists of both sides count": 2,
-    "a list is good only after the sync": 20,
-    "a join ends with a sync": 2,
-    "a copy that cannot follow leaves": 9,
-    "nothing is confirmed before the store's answer": 4,
-    "one process touches a copy": 9,
-    "two nodes: nobody begins before the last writer gave the set back": 498,
+    "a returning member must be identical": 10,
+    "the write-intent logs of both sides count": 2,
+    "a checkpoint is durable only after the sync": 20,
+    "a resync ends with a sync": 2,
+    "a replica that cannot apply a change leaves the set": 9,
+    "nothing is acknowledged before the store's response": 4,
+    "only one process accesses a replica": 9,
+    "two nodes: no primary starts before the previous one returns the set": 498,
 }
 """The first seed to try for each mutation. It detected the mutation when the entry was added."""

@@ -45,7 +45,7 @@ class ScriptedWorld(World):
             expected = {name: node.incarnation for name, node in self.nodes.items() if name not in remote_nodes}
             if self.members() == expected and self.primary_node().primary:
                 return
-        raise AssertionError(f"not in step: {self.members()}\n" + "\n".join(self.log[-15:]))
+        raise AssertionError(f"not in sync: {self.members()}\n" + "\n".join(self.log[-15:]))
 
     def members(self) -> dict[str, str]:
         return dict(self.store.copy_set.members)
@@ -55,7 +55,7 @@ class ScriptedWorld(World):
 
     def app(self) -> Application:
         application = self.primary_node().application
-        assert application is not None, "nobody serves"
+        assert application is not None, "no node serves"
         return application
 
     def move_group(self, name: str) -> None:

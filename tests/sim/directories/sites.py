@@ -128,7 +128,7 @@ class TwoSiteWorld(World):
         self.run(10)
         self.primary_site_node = REMOTE_NODE
         if self.store.copy_set.members.get(REMOTE_NODE) != self.remote_node.incarnation:
-            raise Violation(f"the copy at the other site is not in step: {dict(self.store.copy_set.members)}")
+            raise Violation(f"the replica at the other site is not in sync: {dict(self.store.copy_set.members)}")
         self._assign(self.remote_node)
         self.run(10)
         self.placement_enabled = True

@@ -210,11 +210,11 @@ class Guard:
         try:
             override = self.holder.start_override(group, epoch, self.time())
         except Refused as e:
-            self.world.log(f"{self.node} refuses an oath: {e}")
+            self.world.log(f"{self.node} refuses an override: {e}")
             return
         yield
         self.run_dir.overrides[group] = override
-        self.world.log(f"{self.node} sworn {group} {override.epoch}")
+        self.world.log(f"{self.node} starts an override of {group} {override.epoch}")
 
     def receive_grant(self, grant: Grant) -> Iterator[None]:
         yield

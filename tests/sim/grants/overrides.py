@@ -157,7 +157,7 @@ class OverrideSimulation(LeaseSimulation):
             return
         lease, _, _ = guard.holder.lease_status(guard.time())
         if lease and any(override.self_renewing for override in guard.holder.overrides().values()):
-            raise Violation(f"an oath of {self.survivor} renews itself while a leader grants")
+            raise Violation(f"an override of {self.survivor} renews itself while a leader grants")
 
 
 class UnjustifiedOverrideSimulation(OverrideSimulation):

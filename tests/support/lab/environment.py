@@ -85,7 +85,7 @@ class FailoverEnv:
         until(
             lambda: all(self.watch.holders(address) == expected for address in (VIP, VIP6)),
             timeout,
-            f"{node or 'nobody'} to hold {VIP} and {VIP6}",
+            f"{node or 'no node'} to hold {VIP} and {VIP6}",
         )
 
     def make_leader(self, member: str) -> None:

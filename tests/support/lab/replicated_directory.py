@@ -91,7 +91,7 @@ class DirectoryWorkload:
         until(
             lambda: sorted(self.replica_states().values()) == ["InStep", "Writing"],
             timeout,
-            "both copies to be in step",
+            "both replicas to be in sync",
         )
         return active
 

@@ -66,7 +66,7 @@ class TwoNodeEnv:
         self.lab.power_off(name)
 
     def wait_holder(self, holders: list[str], timeout: float) -> None:
-        until(lambda: self.watch.holders(VIP) == holders, timeout, f"the address to be on {holders or 'nobody'}")
+        until(lambda: self.watch.holders(VIP) == holders, timeout, f"the address to be on {holders or 'no node'}")
 
     def wait_standby(self, name: str) -> None:
         self.cluster.wait(lambda s: group_of(s, GROUP)["nodes"][name] == "Standby", 20, f"{name} to be Standby")
@@ -89,7 +89,7 @@ class TwoNodeEnv:
         self.lab.power_on("n1")
         self.cluster.wait_running(GROUP, active="n2")
         self.wait_standby("n1")
-        assert self.server_pids("n2") == pids, "it goes on under the leader's epoch, without a stop"
+        assert self.server_pids("n2") == pids, "the group continues under the leader's epoch, without a stop"
         self.cluster.wait_redundant(GROUP)
 
     def assert_only_last_active_starts_alone(self) -> None:

@@ -15,7 +15,7 @@ class _Handler(http.server.BaseHTTPRequestHandler):
     def do_GET(self) -> None:
         self.send_response(503 if self.path == "/busy" else 200)
         self.end_headers()
-        self.wfile.write(f"all is well at {self.path}".encode())
+        self.wfile.write(f"all is fine at {self.path}".encode())
 
     def log_message(self, format: str, *args: object) -> None:
         return

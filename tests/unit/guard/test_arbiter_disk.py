@@ -211,7 +211,7 @@ def test_all_claims_end_when_own_block_does_not_read_back(claim_table: ClaimTabl
     assert claim_table.on_round(DiskRound(written, 2.0, None, peer_block(1)), 2.0) == []
     assert not claim_table.claims
     assert claim_table.valid_until("db") < 0
-    assert claim_table.next_block() is None, "it is read anew first"
+    assert claim_table.next_block() is None, "the block is read again first"
 
 
 def test_restarted_guard_keeps_owned_claims_and_restarts_pending_ones() -> None:
@@ -365,7 +365,7 @@ def test_takeover_starts_after_peer_block_stalls_and_claim_has_waited(standby: A
     assert standby.guard.permit_state("web", override.epoch) == "permitted"
     standby.arbiter_disk.broken = True
     standby.run_for(LOCK_LIFETIME_SECONDS + 1.0, leader=False, peer=False)
-    assert standby.address_filter.held == {}, "an oath by the lock lives no longer than the lock"
+    assert standby.address_filter.held == {}, "an override based on the lock ends with the lock"
 
 
 def test_node_never_takes_over_after_peer_continued_without_leader(standby: ArbiterHarness) -> None:

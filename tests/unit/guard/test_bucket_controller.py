@@ -106,7 +106,7 @@ def test_application_failure_closes_all_buckets_and_is_reported_immediately(node
     assert node.reported == (0, 5, False)
     node.grant_buckets(LOW)
     assert node.open_buckets == 0, "by a grant that was under way"
-    assert node.address_filter.held, "open connections go on"
+    assert node.address_filter.held, "open connections continue"
 
 
 def test_repeated_application_failures_are_each_reported_immediately(node: FarmNode) -> None:
@@ -151,7 +151,7 @@ def test_restarted_guard_keeps_open_buckets_while_lease_is_valid(node: FarmNode)
     restarted.guard.start()
     assert restarted.open_buckets == LOW
     assert restarted.reported == (LOW, 1 << 200, True), (
-        "nobody else gets its clients, nor resets those that it gave away"
+        "no other node gets its clients, and the clients that it gave up are not reset"
     )
     restarted.grant_buckets(LOW >> 1)
     assert restarted.open_buckets == LOW >> 1
@@ -301,7 +301,7 @@ def test_guard_restarted_without_leader_keeps_open_buckets() -> None:
     restarted.farm_filter.open = dict(previous.farm_filter.open)
     restarted.guard.start()
     assert restarted.open_buckets == LOW
-    assert restarted.reported == (LOW, 0, True), "a leader that comes hears it first"
+    assert restarted.reported == (LOW, 0, True), "a new leader receives this report first"
 
 
 # ---------------------------------------------------------------------- three nodes without a quorum

@@ -55,7 +55,7 @@ def test_keepalives_go_to_current_stores(harness: GuardHarness) -> None:
 
 
 def test_keepalives_use_one_network_until_a_reply_is_missing(harness: GuardHarness) -> None:
-    assert harness.sockets.used_all_networks == [True], "nobody has answered yet"
+    assert harness.sockets.used_all_networks == [True], "no store has responded yet"
     hold_group(harness)
     harness.sockets.used_all_networks.clear()
     harness.advance(1.0, web=(1, 7))

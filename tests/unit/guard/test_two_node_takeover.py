@@ -108,7 +108,7 @@ def test_takeover_waits_for_peer_overrun_counted_from_guard_start(standby: Token
     restarted.guard.networks = ()
     restarted.guard.takeover.standbys = {"web": StandbyGroup(5, 5 * ISOLATION_SECONDS)}
     restarted.advance_isolated(4 * ISOLATION_SECONDS)
-    assert not overrides(restarted), "it does not know when the other node was heard last"
+    assert not overrides(restarted), "it does not know when the other node was last seen"
     restarted.advance_isolated(2 * ISOLATION_SECONDS)
     assert "web" in overrides(restarted)
 

@@ -411,7 +411,7 @@ def test_handover_is_recorded_for_first_grant_but_not_for_renewals() -> None:
     assert list(leader.grantor.handovers) == [("web", "n1", 1, LATE)]
     leader.assign(web=moved_to_n2(revoked=False))
     leader.receive("n2", LATE + 0.2)
-    assert len(leader.grantor.handovers) == 1, "the old holder has not let go"
+    assert len(leader.grantor.handovers) == 1, "the old holder has not released the group"
     leader.receive("n1", LATE + 0.3, released={"web": 1})
     leader.receive("n2", LATE + 0.4)
     assert list(leader.grantor.handovers)[1:] == [("web", "n2", 2, LATE + 0.4)]

@@ -44,7 +44,7 @@ def test_uncleanly_closed_replica_is_permitted_after_waiting_for_in_sync_ones() 
         directory_replica_eligibility.find_obstacle("n2", rebooted, make_view(rebooted)),
         "placement.directory_replica_unsynced",
     )
-    assert not decide_for(rebooted).groups["shop"].directories.permitted, "n1 has everything, and is heard"
+    assert not decide_for(rebooted).groups["shop"].directories.permitted, "n1 is in sync and reachable"
     bound = PROFILES["default"].failover_bound
     early = decide_for(rebooted, unreachable="n1", since=NOW - bound * 0.9)
     assert not early.groups["shop"].directories.permitted

@@ -108,7 +108,7 @@ def test_resource_status_from_before_power_loss_does_not_count_as_running() -> N
     assert (after["app"].phase, after["app"].waits) == (Phase.STARTING, "db")
     assert (after["db"].phase, after["db"].reason) == (Phase.STARTING, english("placement.starting_on", node="n2"))
     current_boot = boot_hash("b")
-    assert current_boot == boot_hash("b.2"), "a guard that is started anew leaves all as it is"
+    assert current_boot == boot_hash("b.2"), "a restart of the guard changes nothing"
     assert (
         "app"
         not in decide_for(

@@ -212,8 +212,12 @@ SITUATIONS = {
         [make_node("n1", disk_failed=True), make_node("n2")],
         Situation.SERVING,
     ),
-    "given to a node that hears nothing of it": (STARTING, [LOSSY_NODE, make_node("n2")], Situation.IDLE),
-    "given to a node whose store hears nothing": (
+    "assigned to a node that does not receive the assignment": (
+        STARTING,
+        [LOSSY_NODE, make_node("n2")],
+        Situation.IDLE,
+    ),
+    "assigned to a node whose store receives nothing": (
         STARTING,
         [make_node("n1", connected=False), make_node("n2")],
         Situation.IDLE,
@@ -224,7 +228,7 @@ SITUATIONS = {
         Situation.SERVING,
     ),
     "no other node can take it": (STARTING, [LOSSY_NODE, with_changes(LOSSY_NODE, name="n2")], Situation.SERVING),
-    "it runs on a node that hears nothing new": (make_group(), [LOSSY_NODE, make_node("n2")], Situation.SERVING),
+    "running on a node that receives no updates": (make_group(), [LOSSY_NODE, make_node("n2")], Situation.SERVING),
     "lost counts before drained": (
         make_group(),
         [make_node("n1", drained=True, confirmed=None, last_heard=None)],

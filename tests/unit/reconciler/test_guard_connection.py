@@ -84,7 +84,7 @@ class FakeConnector:
         self.attempts += 1
         client = self.clients.pop(0) if self.clients else None
         if client is None:
-            raise GuardUnavailable("guard: nobody listens")
+            raise GuardUnavailable("guard: connection refused")
         with client.event_sender, client.events:
             yield client
 

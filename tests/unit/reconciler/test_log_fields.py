@@ -57,12 +57,12 @@ async def test_records_of_group_and_its_tasks_carry_group_and_epoch(log_handler:
         queue.wake("web")
         queue.wake("db")
         await anyio.sleep(1)
-        log.info("of nobody")
+        log.info("without context")
         tasks.cancel_scope.cancel()
     assert sorted(map(context_fields, log_handler.records), key=str) == [
         ("agent", "n1", "db", 7, "step of db"),
         ("agent", "n1", "web", 2, "step of web"),
-        ("agent", "n1", None, None, "of nobody"),
+        ("agent", "n1", None, None, "without context"),
     ]
 
 

@@ -112,7 +112,7 @@ async def test_repeated_drift_repairs_are_rate_limited() -> None:
     store = FakeStoreClient()
     async with running_reporter(store) as reporter:
         for _ in range(240):
-            reporter.record_event("DriftRepaired", VIP_REF, 1, "somebody had changed its rules of IPVS")
+            reporter.record_event("DriftRepaired", VIP_REF, 1, "its IPVS rules were changed externally")
             await anyio.sleep(5)
         reporter.record_event("ResourceStarted", VIP_REF, 1, "")
     assert store.events() == ["DriftRepaired"] * 2 * RATE_LIMIT_EVENTS + ["ResourceStarted"]

@@ -47,7 +47,7 @@ def not_a_member_error() -> HasysError:
         Authenticator("c", {"n1": True}).authenticate(b"CN=n3,OU=node,O=hasys:c")
     except Denied as e:
         return e
-    raise AssertionError("n3 is no member")
+    raise AssertionError("n3 is not a member")
 
 
 async def read_first(stream: Any) -> None:

@@ -209,7 +209,7 @@ async def test_guard_receives_how_long_group_can_outlive_lease_of_lost_active(
     assert guard.updates == [{"web": StandbyGroup(5, outlives)}]
 
 
-OVERRIDE_STARTED = OverrideReport(7, 1_700_000_000.0, "web", 5, True, "policy alone-allowed: nothing was heard")
+OVERRIDE_STARTED = OverrideReport(7, 1_700_000_000.0, "web", 5, True, "policy alone-allowed: the peer is unreachable")
 OVERRIDE_REVOKED = OverrideReport(
     8, 1_700_000_060.0, "web", 5, False, "revoked by n1 in term 3", OVERRIDE_STARTED.time, OVERRIDE_STARTED.cause
 )
@@ -294,7 +294,7 @@ async def test_adopted_override_saves_no_split_brain_record(tmp_path: Path, caus
 
 
 async def test_override_is_reported_when_split_brain_record_cannot_be_written(tmp_path: Path) -> None:
-    (tmp_path / "aside").write_text("a file where the folder should be")
+    (tmp_path / "aside").write_text("a file where the directory should be")
     _, ended = await reported_messages(tmp_path, OVERRIDE_STARTED, OVERRIDE_REVOKED)
     assert "revoked by n1" in ended
     assert not has_message(ended, "agent.split_brain_record")

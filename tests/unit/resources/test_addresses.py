@@ -249,7 +249,7 @@ async def test_change_noticed_after_timeout_is_still_read(
         tasks.start_soon(addresses.run)
         while len(refreshes) < 3:  # noqa: ASYNC110
             await anyio.sleep(0.001)
-        assert all(refreshes), "nobody knows: everything is read"
+        assert all(refreshes), "the changes are unknown, so everything is read"
         kernel_ready.set()
         while refreshes[-1]:  # noqa: ASYNC110
             await anyio.sleep(0.001)

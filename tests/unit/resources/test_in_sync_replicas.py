@@ -103,7 +103,7 @@ async def test_peer_may_take_over_only_while_in_sync() -> None:
     ]
     count = len(store.changes)
     await replica.check_replication()
-    assert len(store.changes) == count, "the store hears of changes alone"
+    assert len(store.changes) == count, "only changes are sent to the store"
 
 
 async def test_new_primary_is_only_candidate_until_peer_has_caught_up() -> None:

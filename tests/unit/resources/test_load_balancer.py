@@ -143,7 +143,7 @@ async def test_unhealthy_udp_server_is_removed(node: FakeNode) -> None:
         assert node.ipvs.enabled_sysctls == {EXPIRE_NODEST_CONN}
     node.ipvs.applied.clear()
     async with running(node.balancer(protocol=udp)):
-        assert node.ipvs.applied == [], "a new agent lets nobody there"
+        assert node.ipvs.applied == [], "a new agent sends no clients there"
         node.down.clear()
         await anyio.sleep(2)
         assert node.ipvs.services[frontend].servers == {SERVER_1: OPEN, SERVER_2: OPEN}

@@ -99,7 +99,7 @@ def test_level_is_raised_once_when_last_member_reports_it(log: CommandLog) -> No
     assert not try_raise_level(log, {**ALL_UPGRADED, "w": cluster_level.BASE_LEVEL})
     assert not try_raise_level(
         log, {name: member_level for name, member_level in ALL_UPGRADED.items() if name != "w"}
-    ), "w is not heard"
+    ), "w is unreachable"
     assert try_raise_level(log, ALL_UPGRADED)
     assert log.machine.level == supported_level.LEVEL
     assert [o.event.reason for o in log.machine.list("Event")] == ["LevelRaised"]

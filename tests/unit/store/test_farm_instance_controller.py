@@ -174,7 +174,7 @@ def test_clients_are_moved_away_before_change_restarts_application(farm: Farm) -
     assert farm.reconcile() == []
     farm.set_shares(n1=LOW_BUCKETS, n2=HIGH_BUCKETS)
     farm.must_put(program("nginx", "-v"))
-    assert farm.reconcile() == ["web@n3"], "where nobody is served"
+    assert farm.reconcile() == ["web@n3"], "the instance that serves no clients"
     farm.mark_serving("web@n3")
 
     assert farm.reconcile() == []

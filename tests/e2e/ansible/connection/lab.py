@@ -12,7 +12,7 @@ from ansible.plugins.connection import ConnectionBase
 DOCUMENTATION = r"""
 name: lab
 short_description: A machine of the lab
-description: Runs what it is told in the namespaces of a machine.
+description: Runs commands in the namespaces of a machine.
 options:
   enter:
     description: The words before a command that let it run there; none, if the machine is off.

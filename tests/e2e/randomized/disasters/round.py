@@ -33,7 +33,7 @@ def run_round(env: DisasterEnv, actions: Sequence[Action], log: Log) -> None:
         )
         env.check_single_holder(began)
     site = wait_for_recovery(env, log)
-    log(f"  {time.monotonic() - began:6.1f} s  all is well, {site}")
+    log(f"  {time.monotonic() - began:6.1f} s  healthy, {site}")
     env.check_single_holder(began)
     env.check_nothing_overwritten()
     if site == "there":
@@ -47,7 +47,9 @@ def wait_for_recovery(env: DisasterEnv, log: Log) -> str:
     deadline = time.monotonic() + RECOVERY_TIMEOUT_SECONDS
     while (site := env.settled_site()) is None:
         if time.monotonic() > deadline:
-            raise Violation(f"not all is well after {RECOVERY_TIMEOUT_SECONDS:g} s\n{env.cluster.diagnostics()}")
+            raise Violation(
+                f"the cluster is not healthy after {RECOVERY_TIMEOUT_SECONDS:g} s\n{env.cluster.diagnostics()}"
+            )
         if transcript := operator.respond(env):
             log(f"          {transcript}")
         _sleep(POLL_SECONDS)

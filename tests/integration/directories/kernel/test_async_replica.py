@@ -87,7 +87,7 @@ def test_remote_replica_takes_over_and_the_former_primary_follows_it(two_sites: 
     n1, dr1 = two_sites.nodes
     wait_caught_up(two_sites)
     dr1.proxy.unplug()
-    (n1.path / "alone").write_bytes(b"nobody else has this")
+    (n1.path / "alone").write_bytes(b"no other replica has this")
     n1.kill()
     two_sites.store.replica_set = two_sites.store.replica_set.force_primary("n2", generation_step=SITE_GENERATION_STEP)
     dr1.promote()

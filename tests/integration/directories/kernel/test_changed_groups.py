@@ -96,7 +96,7 @@ def test_standby_with_a_new_directory_replicates_before_the_primary_has_it(tmp_p
         n2.kill()
         n2.start()  # n2 now has both directories, but the primary does not.
         env.wait_in_sync(n1, n2)
-        (n1.path / "file").write_text("goes on")
+        (n1.path / "file").write_text("continues")
         assert set(env.assert_identical()) == {"file"}
 
 
@@ -105,13 +105,13 @@ def test_standby_resyncs_when_it_returns_without_a_removed_directory(tmp_path: P
         n1, n2 = env.nodes
         env.start()
         env.wait_in_sync(n1, n2)
-        (directory_path(n1, "more") / "file").write_text("nobody wants it any more")
+        (directory_path(n1, "more") / "file").write_text("no longer replicated")
         for node in env.nodes:
             node.configure([other for other in env.nodes if other is not node], {"data": {}})
             assert node.settings is not None
             node.send(node.settings)
         n2.kill()
-        (n1.path / "file").write_text("goes on")
+        (n1.path / "file").write_text("continues")
         n2.start()
         env.wait_in_sync(n1, n2)
         assert set(env.assert_identical()) == {"file"}

@@ -104,7 +104,7 @@ def test_worker_keeps_serving_without_its_agent(pair: Environment) -> None:
     n1.disconnect_agent()
     (n1.path / "second").write_bytes(b"2")
     n1.connect_agent()
-    wait_until(lambda: n1.state.role == "Writing", "the next agent hears how things are", n1)
+    wait_until(lambda: n1.state.role == "Writing", "the next agent receives the current state", n1)
     assert n1.state.nodes["n2"].in_step
     pair.assert_identical()
 
@@ -150,7 +150,7 @@ def test_verification_detects_and_repairs_silent_corruption(pair: Environment) -
     n1.send(control_protocol.Verify())
     wait_until(
         lambda: has_message(n1.event_log().partition(MISMATCH_REASON)[2], "directory_replica.in_sync"),
-        "the difference is told and mended",
+        "the difference is reported and repaired",
         n1,
     )
     assert set(pair.assert_identical()) == {"first"}

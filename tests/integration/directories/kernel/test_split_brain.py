@@ -43,5 +43,5 @@ def test_d2_writes_of_the_losing_side_are_quarantined_by_path_and_reported(tmp_p
         (quarantine,) = (n2.path / ".hasys").glob("kept-*")
         assert (quarantine / "orders" / "invoice").read_text() == "n2"
         assert (quarantine / "of-n2").read_text() == "n2"
-        wait_until(lambda: str(quarantine) in n2.event_log(), "an event names the folder", n2)
+        wait_until(lambda: str(quarantine) in n2.event_log(), "an event names the directory", n2)
         assert n1.state.role == Role.WRITING, "who has the group is not disturbed"

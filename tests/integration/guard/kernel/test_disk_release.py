@@ -67,7 +67,7 @@ class MountedDisk:
             progress.append(machine.release_disk(self.entry))
             return progress[-1].done
 
-        until(is_released, timeout, "the guard to let go of the disk")
+        until(is_released, timeout, "the guard to release the disk")
         return progress[-1].text
 
     def close(self) -> None:
@@ -95,7 +95,7 @@ def mounted(tmp_path: Path) -> Iterator[MountedDisk]:
 
 IN_PRIVATE_NAMESPACE = "exec unshare --mount --propagation private"
 HOLDER_SCRIPTS = {
-    "a program in a folder": "cd mnt; echo here; exec sleep 60",
+    "a program in a directory": "cd mnt; echo here; exec sleep 60",
     "a deleted file": "exec 5>mnt/x; rm mnt/x; echo here; exec sleep 60",
     "a program that lies on it": "cp /bin/sleep mnt/; echo here; exec mnt/sleep 60",
     "a second mount": "mkdir b; mount --bind mnt b; cd b; echo here; exec sleep 60",

@@ -78,7 +78,9 @@ def test_multicast_probe_detects_snooping_that_blocks_clients(farm: Farm) -> Non
         farm.switch.run("ip link set br0 type bridge mcast_snooping 1 mcast_query_response_interval 10")
         farm.switch.run("ip addr add fe80::1/64 dev br0 nodad")  # The IPv6 querier needs a usable address.
         farm.switch.run("ip link set br0 type bridge mcast_querier 1")
-        until(lambda: "" in farm.count_by_node(12) and "" in farm.count_by_node(12, VIP6), "clients that nobody serves")
+        until(
+            lambda: "" in farm.count_by_node(12) and "" in farm.count_by_node(12, VIP6), "clients that no node serves"
+        )
         assert (exchange_probes(20), [probe.is_ip_blocked for probe in probes]) == ([False] * 6, [True] * 6)
     finally:
         for probe in probes:

@@ -56,7 +56,7 @@ class ExecutorHarness:
         return group == "same", f"looked at {group}"
 
     async def drill(self, groups: Sequence[str], limit: float) -> pb.DrillReport:
-        raise AssertionError(f"nobody asked for a drill of {groups}")
+        raise AssertionError(f"unexpected drill of {groups}")
 
     async def run(self, *operations: pb.Operation, results: int = 1) -> list[pb.RunResult]:
         """Return the results that a new agent reports when it sees these operations."""

@@ -126,9 +126,9 @@ async def test_command_runs_once_per_epoch_despite_agent_restart(harness: Driver
 
 @proves("B10")
 async def test_command_exit_code_and_output_are_kept_on_success_and_failure(harness: DriverHarness) -> None:
-    driver = command_driver(harness, "echo all well")
+    driver = command_driver(harness, "echo healthy")
     async with running(driver):
-        assert (driver.condition.exit_code, driver.condition.output) == (0, "all well\n")
+        assert (driver.condition.exit_code, driver.condition.output) == (0, "healthy\n")
     await driver.stop(force=False)
     driver = command_driver(harness, "echo no such volume; exit 7")
     async with running(driver):

@@ -78,7 +78,7 @@ def test_transfer_asks_exactly_one_up_to_date_follower_to_lead() -> None:
     transfer = LeadershipTransfer(state, followers, heartbeats)
     transfer.begin()
     transfer.advance(is_unfit=False)
-    assert sent_messages(state) == [], "nobody has everything"
+    assert sent_messages(state) == [], "no follower has the complete log"
     for progress in followers.progress.values():
         progress.match_index = state.journal.last_index
     transfer.advance(is_unfit=False)
