@@ -332,9 +332,7 @@ def split_and_yield(world: World, rng: Random, yielding: str) -> None:
 
 
 def _recover_at_dr_site(world: World) -> None:
-    eventually(
-        lambda: "a leader" if (s := world.status(DR_NODE)) and s["cluster"]["quorum"] else "", "quorum not lost"
-    )
+    eventually(lambda: "a leader" if (s := world.status(DR_NODE)) and s["cluster"]["quorum"] else "", "quorum not lost")
     options = ("--config", world.config(DR_NODE), "--yes", "--others-are-off")
     result = world.command(DR_NODE, "site", "recover", *options)
     if result.status:
