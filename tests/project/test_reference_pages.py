@@ -27,5 +27,5 @@ def test_every_move_on_decisions_page_ends_grants_of_old_holder() -> None:
     """Each move states what happens to the old node."""
     page = decisions.render_page("")
     assert len(re.findall(r"\*\*n2\*\*, epoch 4", page)) == len(
-        re.findall(r"\*\*n2\*\*, epoch 4; n1 (?:stops it in order first|gets no more grants)", page)
+        re.findall(r"\*\*n2\*\*, epoch 4; n1 (?:stops it gracefully first|receives no more grants)", page)
     )
