@@ -120,5 +120,5 @@ def test_refused_leave_changes_nothing(cluster: RealCluster) -> None:
         node="n2",
     )
     assert specs(cluster) == before
-    assert cluster.run("leave", "--config", cluster.directory / "n2").exit_code == 1, "nobody said yes"
+    assert cluster.run("leave", "--config", cluster.directory / "n2").exit_code == 1, "the command was not confirmed"
     assert cluster.states().keys() == {"n1", "n2", "w"}

@@ -102,7 +102,9 @@ def test_add_interrupted_by_ctrl_c_keeps_directory_and_reports_it(
     assert starts_with_message(result.stderr, "member_workflow.directory_kept", directory=tmp_path / "n4")
 
 
-@pytest.mark.parametrize("error", [Refused("no"), Unavailable("no leader"), NoMajority("none"), Unreached("nobody")])
+@pytest.mark.parametrize(
+    "error", [Refused("no"), Unavailable("no leader"), NoMajority("none"), Unreached("unreachable")]
+)
 def test_add_that_definitely_failed_leaves_no_directory(
     hasys: Run, membership: FakeMembership, tmp_path: Path, error: HasysError
 ) -> None:

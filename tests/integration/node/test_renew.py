@@ -77,7 +77,7 @@ def test_members_take_turns_at_different_times() -> None:
         assert seconds_until_turn(names, name, 1000.0 + wait) == 0
 
 
-@pytest.mark.parametrize("response", [_status(n2="Lost"), _status(w="NotReady"), Unreached("nobody")])
+@pytest.mark.parametrize("response", [_status(n2="Lost"), _status(w="NotReady"), Unreached("unreachable")])
 def test_restart_waits_until_every_member_is_ready(cluster_dir: Path, response: api.StatusResponse | Exception) -> None:
     simulation = Simulation(*[response] * 30, _status())
     simulation.preconditions(cluster_dir).wait("store")

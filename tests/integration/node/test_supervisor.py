@@ -77,7 +77,7 @@ class SupervisorProcess:
 
     def pid(self, role: str) -> int:
         holder = RoleLock(self.run_dir, role).holder()
-        assert holder is not None, f"nobody has the role {role}"
+        assert holder is not None, f"no process has the role {role}"
         return holder.pid
 
     def send_signal(self, number: signal.Signals) -> None:
