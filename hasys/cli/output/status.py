@@ -178,7 +178,7 @@ def _node_row(node: api.NodeView, *, has_leader: bool) -> list[str | Text]:
 
 def _guard_cell(guard: api.GuardView) -> Text:
     if not guard.armed:
-        return _translated_text(msg("status_view.guard_not_running", "guard not running"), style="bold red")
+        return _translated_text(msg("status_view.guard_not_armed", "guard not armed"), style="bold red")
     watchdog = guard.watchdog or "none"
     return styled_state("armed") + Text("" if watchdog == "none" else f", {watchdog}")
 

@@ -147,9 +147,7 @@ def _node_cells(node: api.NodeView, *, has_leader: bool) -> tuple[str, ...]:
         else "none"
     )
     cpu, memory = (f"{node.figures.cpu:.0f}%", f"{node.figures.memory:.0f}%") if node.HasField("figures") else "--"
-    guard = (
-        msg("status_view.guard_not_running", "guard not running") if not guard_unknown and not node.guard.armed else ""
-    )
+    guard = msg("status_view.guard_not_armed", "guard not armed") if not guard_unknown and not node.guard.armed else ""
     notes = [
         guard,
         get_prose(node, "message") or get_prose(node.guard, "message"),

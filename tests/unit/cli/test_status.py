@@ -81,7 +81,7 @@ def test_lost_safety_and_redundancy_are_spelled_out(hasys: Run, cluster: FakeClu
     output = hasys("status").stdout
     for text in (
         english("status_view.no_quorum_leases_expire"),
-        english("status_view.guard_not_running"),
+        english("status_view.guard_not_armed"),
         english("status_view.not_redundant"),
         "n2 is lost",
     ):
@@ -187,7 +187,7 @@ def test_status_without_leader_omits_facts_that_member_cannot_know(hasys: Run, c
     cluster.view.nodes[0].guard.armed = False
     output = hasys("status").stdout
     assert has_message(output, "status_view.no_quorum_leases_expire")
-    assert not has_message(output, "status_view.guard_not_running")
+    assert not has_message(output, "status_view.guard_not_armed")
     assert "0s" not in output
     parsed = json.loads(hasys("status", "-o", "json").stdout)
     assert (parsed["cluster"]["failoverBound"], parsed["groups"][0]["failoverBound"]) == ("", "")

@@ -59,7 +59,7 @@ def test_group_row_shows_failing_monitor_and_lost_redundancy() -> None:
 def test_missing_guard_is_reported_only_when_there_is_a_leader() -> None:
     status = example_view()
     status.nodes[1].guard.armed = False
-    assert build_rows(ClusterSnapshot(status), "nodes")[1].cells[-1] == english("status_view.guard_not_running")
+    assert build_rows(ClusterSnapshot(status), "nodes")[1].cells[-1] == english("status_view.guard_not_armed")
     status.cluster.leader = ""
     assert build_rows(ClusterSnapshot(status), "nodes")[1].cells[-1] == ""
 
