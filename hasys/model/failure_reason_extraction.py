@@ -9,6 +9,8 @@ import errno
 import os
 import re
 
+from hasys.model.text import program_output
+
 TAIL_LINES = 6
 """The number of trailing lines to consider."""
 MAX_LINE_CHARS = 200
@@ -24,7 +26,7 @@ def best_error_line(output: str) -> str:
     """Return the most informative of the last few lines, or "" if there is no output. Later lines win ties."""
     lines = [line for line in (item.strip() for item in output.splitlines()) if line][-TAIL_LINES:]
     best = max(enumerate(lines), key=lambda item: (_score(item[1]), item[0]), default=(0, ""))
-    return best[1][:MAX_LINE_CHARS]
+    return program_output(best[1][:MAX_LINE_CHARS])
 
 
 def _score(line: str) -> int:

@@ -20,6 +20,9 @@ from typing import Any, SupportsIndex
 MAX_CODES_CHARS = 2048
 """The maximum length of the result of :func:`encode_codes`. Texts whose codes do not fit are sent without them."""
 
+PROGRAM_OUTPUT = "text.program_output"
+"""The code of the result of :func:`program_output`. It has no entry in the catalog."""
+
 Piece = tuple[str, str]
 """A part of a message, as an argument's name and its text. The name is empty for a part that is not an argument."""
 
@@ -110,6 +113,11 @@ def msg(code: str, template: str, /, **arguments: object) -> str:
 @cache
 def _parse(template: str) -> tuple[tuple[str, str | None, str | None, str | None], ...]:
     return tuple(Formatter().parse(template))
+
+
+def program_output(text: str) -> str:
+    """Mark a text as the output of a program, so that it is not mistaken for a label or a message without a code."""
+    return CodedText(PROGRAM_OUTPUT, [("output", text)]) if text else ""
 
 
 def concat(*parts: object) -> str:

@@ -13,7 +13,7 @@ from functools import cache, cached_property
 from gettext import GNUTranslations
 from pathlib import Path
 
-from hasys.model.text import CodedText
+from hasys.model.text import PROGRAM_OUTPUT, CodedText
 from hasys.util.i18n_fallback import TemplateMatcher
 
 CATALOG_PATH = Path(__file__).parents[1] / "locale" / "ko.mo"
@@ -29,6 +29,8 @@ _CONTEXT_SEPARATOR = "\x04"
 """Separates the code from the English template in the keys of a compiled catalog."""
 _MIN_TEMPLATE_CHARS = 12
 """The number of fixed characters that a template needs to be recognized without its code."""
+_AMBIGUOUS_CODES = frozenset({"event.StartFailed", "object_wait.failed"})
+"""The codes that are never matched by text, because their templates also match another message of older versions."""
 
 
 class Catalog:
@@ -53,6 +55,8 @@ class Catalog:
             return self._labels.get(text) or self._translate_uncoded(text)
         if not text.code:
             return "".join(piece if _is_name(piece) else self.translate(piece) for _, piece in text.pieces)
+        if text.code == PROGRAM_OUTPUT:
+            return self._fallback.translate_output(str.__str__(text))
         arguments = {
             name: self.translate(value) if isinstance(value, CodedText) or name in TRANSLATED_ARGUMENTS else value
             for name, value in text.arguments.items()
@@ -71,7 +75,8 @@ class Catalog:
         current = {
             PLACEHOLDER.sub(r"{\1}", template): self._translations[code]
             for code, template in self.templates.items()
-            if not PLACEHOLDER.search(template) or len(PLACEHOLDER.sub("", template)) >= _MIN_TEMPLATE_CHARS
+            if code not in _AMBIGUOUS_CODES
+            and (not PLACEHOLDER.search(template) or len(PLACEHOLDER.sub("", template)) >= _MIN_TEMPLATE_CHARS)
         }
         legacy = _read_entries(self._legacy_path) if self._legacy_path else {}
         return TemplateMatcher(legacy | current | self._labels)

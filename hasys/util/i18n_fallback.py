@@ -91,6 +91,10 @@ class TemplateMatcher:
             self._templates.setdefault(template.keyword, []).append(template)
         self.translate = lru_cache(_CACHE_SIZE)(self._translate)
 
+    def translate_output(self, text: str) -> str:
+        """Translate only the whole hasys sentences in the output of a program, which may itself be part of hasys."""
+        return self.translate(text, _MIN_SENTENCE_CHARS)
+
     def _translate(self, text: str, min_weight: int = 0) -> str:
         """Translate the known parts of the text. Names and the output of programs stay unchanged.
 
@@ -101,7 +105,7 @@ class TemplateMatcher:
             return text[: len(text) - len(stripped)] + (self.translate(stripped, min_weight) if stripped else "")
         if not min_weight and (output_prefix := _OUTPUT_PREFIX.search(text)):
             before, after = text[: output_prefix.end()], text[output_prefix.end() :]
-            return f"{self.translate(before.removesuffix(': '))}: {self.translate(after, _MIN_SENTENCE_CHARS)}"
+            return f"{self.translate(before.removesuffix(': '))}: {self.translate_output(after)}"
         return self._translate_whole(text, min_weight) or next(self._translate_parts(text, min_weight), text)
 
     def _translate_whole(self, text: str, min_weight: int) -> str | None:

@@ -62,7 +62,7 @@ class ForegroundService(Service):
                 "the process daemonized; use its foreground mode in `run`, or define start, stop and status",
             )
         detail = best_error_line(output_files.tail(self.log_file, self._log_offset)) if code and code > 0 else ""
-        return process.describe_exit(code) + (f": {detail}" if detail else "")
+        return process.describe_exit(code) + (": " + detail if detail else "")
 
     async def stop_gracefully(self) -> str:
         if not self._attach():

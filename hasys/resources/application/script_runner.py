@@ -34,7 +34,7 @@ class ScriptResult:
 
     def describe(self, detail: str) -> str:
         """Return :attr:`cause`, followed by ``detail`` from the script's output if that is not empty."""
-        return self.cause + (f": {detail}" if detail else "")
+        return self.cause + (": " + detail if detail else "")
 
 
 async def run(

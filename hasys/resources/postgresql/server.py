@@ -19,7 +19,7 @@ import anyio
 from hasys.linux.disks.process_holders import is_hung
 from hasys.linux.procfs import read_value, started_at
 from hasys.model.failure_reason_extraction import best_error_line
-from hasys.model.text import concat, msg
+from hasys.model.text import concat, msg, program_output
 from hasys.resources.application import output_files, process, script_runner
 from hasys.resources.application.cgroup import HUNG_AFTER_SECONDS
 from hasys.resources.application.process import CommandSpec, Process
@@ -115,7 +115,7 @@ class PostgresServer:
         assert self._process is not None, "the server was not started"
         code = await self._process.wait()
         cause = await self._cause_of_exit() if code else ""
-        return ServiceExit(process.describe_exit(code) + (f": {cause}" if cause else ""), code)
+        return ServiceExit(process.describe_exit(code) + (": " + cause if cause else ""), code)
 
     async def _cause_of_exit(self) -> str:
         with anyio.move_on_after(LOG_TIMEOUT_SECONDS):  # The collector outlives the server to write its last lines.
@@ -422,7 +422,7 @@ def extract_error(log_text: str) -> str:
     if not fatal:
         return best_error_line(log_text)
     details = [line for line in lines[fatal[-1] + 1 :] if line.startswith(_DETAIL_LABELS)]
-    return " ".join([lines[fatal[-1]], *details[:2]])
+    return program_output(" ".join([lines[fatal[-1]], *details[:2]]))
 
 
 def _process_title(pid: int) -> str:

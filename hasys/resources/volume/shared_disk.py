@@ -20,7 +20,7 @@ from hasys.linux.disks.related_mounts import is_mount_of
 from hasys.model import compat
 from hasys.model import mount_table as tables
 from hasys.model.mount_table import Mount
-from hasys.model.text import concat, join_texts, msg
+from hasys.model.text import concat, join_texts, msg, program_output
 from hasys.resources import spec_defaults
 from hasys.resources.application import output_files, script_runner
 from hasys.resources.application.process import CommandSpec
@@ -388,7 +388,7 @@ class SharedDiskDriver(Driver):
             output_tail, detail = output_files.tail(file), output_files.last_line(file)
             if "MMP: device currently active" in output_tail:
                 raise PermanentError(self._mmp_message)
-            message = concat(argv[0], ": ", result.describe(detail))
+            message = concat(argv[0], ": ", result.describe(program_output(detail)))
             raise (DeviceBusy if "already mounted or mount point busy" in output_tail else PermanentError)(message)
 
     @property

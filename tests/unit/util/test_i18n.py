@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from hasys.model.text import join_texts, msg
+from hasys.model.text import encode_codes, join_texts, msg, program_output, restore_codes
 from hasys.util.i18n import Catalog, korean_catalog
 
 CATALOG = Catalog(
@@ -25,6 +25,12 @@ def test_nested_and_joined_messages_are_translated():
     lost = [msg("test.lost", "node {node} is lost", node=node) for node in ("n1", "n2")]
     text = msg("test.failed", "{count} group{en_s} failed: {cause}", count=2, en_s="s", cause=join_texts("; ", lost))
     assert CATALOG.translate(text) == "그룹 2개 실패: n1 노드 응답 없음; n2 노드 응답 없음"
+
+
+def test_appended_program_output_is_not_mistaken_for_a_label():
+    text = msg("test.lost", "node {node} is lost", node="n1") + ": " + program_output("Running")
+    assert CATALOG.translate(text) == "n1 노드 응답 없음: Running"
+    assert CATALOG.translate(restore_codes("".join(text), encode_codes(text))) == "n1 노드 응답 없음: Running"
 
 
 def test_names_and_program_output_are_not_translated():
