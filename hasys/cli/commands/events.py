@@ -281,7 +281,7 @@ async def _show_history(
     if output == "json":
         print_json([row for _, row in rows])
         return
-    columns = ("TIME", "GROUP", "WHAT", "STATE", "NODE", "EPOCH", "TOOK", "ACTOR", "MESSAGE")
+    columns = ("TIME", "GROUP", "EVENT", "STATE", "NODE", "EPOCH", "TOOK", "ACTOR", "MESSAGE")
     optional_columns = ("NODE", "EPOCH", *(["GROUP"] if group else []))
     print_table(columns, [_history_row(time_formatter(time), row) for time, row in rows], optional_columns)
     for timeline in recent if group else ():

@@ -111,7 +111,7 @@ def here(output: str) -> None:
     if output == "json":
         print_json({"members": [dict(zip(("name", "cluster", "config", "runs"), row, strict=True)) for row in rows]})
         return
-    print_table(("NAME", "CLUSTER", "CONFIG", "RUNS"), [(*row[:3], "yes" if row[3] else "no") for row in rows])
+    print_table(("NAME", "CLUSTER", "CONFIG", "RUNNING"), [(*row[:3], "yes" if row[3] else "no") for row in rows])
 
 
 @member.command()

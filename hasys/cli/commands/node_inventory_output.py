@@ -23,7 +23,7 @@ def print_inventory(node: str, paths: Sequence[str], output: str) -> None:
         print_json(inventory_json(inventory))
         return
     if paths:
-        print_table(("PATH", "WHAT"), [[entry.path, _describe_path(entry)] for entry in inventory.paths])
+        print_table(("PATH", "KIND"), [[entry.path, _describe_path(entry)] for entry in inventory.paths])
         return
     for heading, rows in _build_tables(inventory):
         print_table(heading, rows)
