@@ -42,7 +42,7 @@ def read_manifest_files(names: Sequence[str]) -> list[tuple[str, str]]:
 def _read_inputs(names: Sequence[str]) -> Iterable[tuple[str, bytes]]:
     for name in names:
         if name == "-":
-            yield "standard input", sys.stdin.buffer.read(MAX_INPUT_BYTES + 1)
+            yield msg("cli_apply.standard_input", "standard input"), sys.stdin.buffer.read(MAX_INPUT_BYTES + 1)
             continue
         path = Path(name)
         if not path.is_dir():

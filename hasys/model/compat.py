@@ -12,6 +12,7 @@ from __future__ import annotations
 import re
 
 from hasys.model.message_codes import DIFFERENT, SAME, Code
+from hasys.model.text import msg
 
 MOVE_BLOCKED = "a move would fail: "
 NO_MULTICAST = "deaf: "
@@ -58,7 +59,7 @@ def parse_verdict(text: str) -> tuple[str, str]:
 
 def format_link_fault(interface: str, detail: str) -> str:
     """Return the text of a fault that :func:`is_link_fault` recognizes. No stored field duplicates this prefix."""
-    return f"interface {interface} {detail}"
+    return msg("network.link_fault", "interface {interface} {cause}", interface=interface, cause=detail)
 
 
 def is_link_fault(interface: str, text: str) -> bool:

@@ -313,12 +313,14 @@ class NetworkMonitor:
     def _link_error(self, name: str) -> str:
         link = self._links.link(name)
         if link is None:
-            return compat.format_link_fault(name, "does not exist")
+            return compat.format_link_fault(name, msg("network.link_missing", "does not exist"))
         if fault := alternative_name_fault(name, link):
             return fault
         if not link.up:
-            return compat.format_link_fault(name, f"is down: ip link set {name} up")
-        return "" if link.carrier else compat.format_link_fault(name, "has no carrier: cable or switch port")
+            return compat.format_link_fault(name, msg("network.link_down", "is down: ip link set {name} up", name=name))
+        if link.carrier:
+            return ""
+        return compat.format_link_fault(name, msg("network.link_no_carrier", "has no carrier: cable or switch port"))
 
 
 def _send_probe(state: _MonitoredInterface, target: str, mac: bytes, *, anonymous: bool = False) -> bool:

@@ -15,9 +15,17 @@ import anyio
 from hasys.model.errors import HasysError
 from hasys.model.text import concat, msg
 from hasys.monitors.base import Check, CheckResult
-from hasys.monitors.monitor_state_machine import EvaluationPolicy, Evaluator, MonitorState, Verdict
+from hasys.monitors.monitor_state_machine import EvaluationPolicy, Evaluator, FailureAction, MonitorState, Verdict
 
 log = logging.getLogger(__name__)
+
+_ACTION_NAMES = {
+    FailureAction.ALERT: msg("check.action_alert", "Alert"),
+    FailureAction.RESTART: msg("check.action_restart", "Restart"),
+    FailureAction.FAILOVER: msg("check.action_failover", "Failover"),
+    FailureAction.STOP: msg("check.action_stop", "Stop"),
+    FailureAction.PREFER: msg("check.action_prefer", "Prefer"),
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,7 +142,7 @@ class MonitorTask:
                 if after.restarts
                 else ""
             )
-            action = concat("; ", after.action.value) if after.action is not None else ""
+            action = concat("; ", _ACTION_NAMES[after.action]) if after.action is not None else ""
             self._callbacks.record_event("MonitorFailed", concat(after.message, detail, restarts, action))
         elif after.state is MonitorState.OK and before.state in (MonitorState.FAILED, MonitorState.RESTARTING):
             self._callbacks.record_event("MonitorRecovered", "")

@@ -57,7 +57,7 @@ class ManifestFault:
     message: str
 
     def __str__(self) -> str:
-        return one_line(concat(f"{self.file}:{self.line}: ", f"{self.field}: " if self.field else "", self.message))
+        return one_line(concat(self.file, f":{self.line}: ", f"{self.field}: " if self.field else "", self.message))
 
 
 class InvalidManifest(Refused):
@@ -141,7 +141,7 @@ def load(sources: Sequence[tuple[str, str]], *, names_only: bool = False) -> Man
             msg(
                 "manifest.no_objects",
                 "{names}: no objects found",
-                names=", ".join((file for file, _ in sources)) or "input",
+                names=join_texts(", ", (file for file, _ in sources)) or "input",
             )
         )
     return manifests

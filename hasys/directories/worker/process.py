@@ -330,7 +330,7 @@ class Worker:
         paths = {item.name: item.path for item in opened.settings.directories} if opened is not None else {}
         resolved = [(paths.get(name, name), backup) for name, _, backup in (item.partition("/") for item in backups)]
         self._agent.send(
-            control_protocol.Event("FilesSetAside", " and ".join(f"{path}/{backup}" for path, backup in resolved))
+            control_protocol.Event("FilesSetAside", ", ".join(f"{path}/{backup}" for path, backup in resolved))
         )
         self._register_backups()
 
