@@ -75,11 +75,17 @@ class Catalog:
         current = {
             PLACEHOLDER.sub(r"{\1}", template): self._translations[code]
             for code, template in self.templates.items()
-            if code not in _AMBIGUOUS_CODES
-            and (not PLACEHOLDER.search(template) or len(PLACEHOLDER.sub("", template)) >= _MIN_TEMPLATE_CHARS)
+            if code not in _AMBIGUOUS_CODES and _is_recognizable(template)
         }
         legacy = _read_entries(self._legacy_path) if self._legacy_path else {}
         return TemplateMatcher(legacy | current | self._labels)
+
+
+def _is_recognizable(template: str) -> bool:
+    """Return whether a text that matches the template is unlikely to be anything else, such as the name of a group."""
+    if PLACEHOLDER.search(template):
+        return len(PLACEHOLDER.sub("", template)) >= _MIN_TEMPLATE_CHARS
+    return not _is_name(template)
 
 
 def _is_name(piece: str) -> bool:

@@ -33,6 +33,12 @@ def test_appended_program_output_is_not_mistaken_for_a_label():
     assert CATALOG.translate(restore_codes("".join(text), encode_codes(text))) == "n1 노드 응답 없음: Running"
 
 
+def test_name_that_equals_a_message_of_one_word_is_not_translated():
+    catalog = Catalog({"test.data\x04data": "데이터"})
+    assert catalog.translate("data") == "data"
+    assert catalog.translate(msg("test.data", "data")) == "데이터"
+
+
 def test_names_and_program_output_are_not_translated():
     printed = msg("test.exit", "exit status {status}: {output}", status=1, output="node {x} is lost")
     assert CATALOG.translate(printed) == "종료 코드 1: node {x} is lost"
