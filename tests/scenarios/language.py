@@ -13,18 +13,19 @@
 Each line holds one command:
 
 - Objects: ``cluster``, ``group``, ``nodes of GROUP NODE:PRIO...``, ``was GROUP NODE@EPOCH``, ``delete GROUP``,
-  ``copies GROUP PRIMARY [PARTNER]``
+  ``replicas GROUP PRIMARY [SYNC_STANDBY]``
 - Farms: ``farm NAME NODE[:WEIGHT]... [drain=TIME] [needs=GROUP] with RESOURCE...``, ``weights of FARM
   NODE:WEIGHT...``, ``clients FARM``
 - Time: ``advance TIME``
-- Nodes: ``power-off|power-on|silence|deafen|heal|freeze NODE``, ``watchdog NODE TIME``,
+- Nodes: ``power-off|power-on|isolate|drop-incoming|heal|freeze NODE``, ``watchdog NODE TIME``,
   ``kill-agent|start-agent NODE``, ``disarm NODE``, ``fill|free disk of NODE``
-- Networks: ``cut|join NODE at ADDRESS``, ``network NODE link|silent|gateway|unsteady|well [asked MEMBER...] [gateway]``
-  (sets the state of eth0)
-- Resources: ``break RESOURCE on NODE: WORDS``, ``hang|mend RESOURCE on NODE``, ``stick|unstick RESOURCE on NODE``
-- Preconditions: ``gate GROUP on NODE closed: WORDS``, ``gate GROUP on NODE open``
+- Networks: ``disconnect|reconnect NODE at ADDRESS``,
+  ``network NODE link|silent|gateway|unsteady|healthy [probed MEMBER...] [gateway]`` (sets the state of eth0)
+- Resources: ``break RESOURCE on NODE: MESSAGE``, ``hang|repair RESOURCE on NODE``,
+  ``block-stop|unblock-stop RESOURCE on NODE``
+- Preconditions: ``precondition GROUP on NODE fails: MESSAGE``, ``precondition GROUP on NODE passes``
 - The store: ``lose leader|quorum``, ``regain quorum``
-- Operations: ``do OPERATION [GROUP] [to|on NODE] [as ROLE] [step RESOURCE] [accepting loss] [because WORDS]``
+- Operations: ``do OPERATION [GROUP] [to|on NODE] [as ROLE] [step RESOURCE] [accepting loss] [because MESSAGE]``
 - Queries: ``what-if lose|unplug NODE``, ``what-if OPERATION ...`` (same arguments as ``do``), ``show``
 """
 
@@ -187,7 +188,7 @@ class Interpreter:
         parts = (f"{node} {to_percent(buckets)} %" for node, buckets in self.world.open_buckets(args[0]).items())
         self.world.log(f"clients of {args[0]}: {', '.join(parts)}")
 
-    def _copies(self, args: list[str], line: str) -> None:
+    def _replicas(self, args: list[str], line: str) -> None:
         name, primary, *sync_standby = args
         group = self.world.groups[name]
         replicas = {"db": ReplicaRecord("7001", primary, group.assignment.epoch, *sync_standby)}
@@ -226,16 +227,16 @@ class Interpreter:
     def _watchdog(self, args: list[str], line: str) -> None:
         self.world.machines[args[0]].watchdog = parse_duration(args[1])
 
-    def _silence(self, args: list[str], line: str) -> None:
+    def _isolate(self, args: list[str], line: str) -> None:
         self.world.machines[args[0]].unreachable = True
 
-    def _deafen(self, args: list[str], line: str) -> None:
+    def _drop_incoming(self, args: list[str], line: str) -> None:
         self.world.machines[args[0]].drops_incoming = True
 
-    def _cut(self, args: list[str], line: str) -> None:
+    def _disconnect(self, args: list[str], line: str) -> None:
         self._update_unreachable(args[0], lambda cut: (*cut, args[2]))
 
-    def _join(self, args: list[str], line: str) -> None:
+    def _reconnect(self, args: list[str], line: str) -> None:
         self._update_unreachable(args[0], lambda cut: tuple(address for address in cut if address != args[2]))
 
     def _update_unreachable(self, node: str, change: Callable[[tuple[str, ...]], tuple[str, ...]]) -> None:
@@ -265,8 +266,8 @@ class Interpreter:
         """Set the state of eth0 as the agent detects it. The guard reports it immediately."""
         machine, kind = self.world.machines[args[0]], args[1]
         machine.networks.clear()
-        if kind != "well":
-            probed = tuple(args[3:]) if "asked" in args else ()
+        if kind != "healthy":
+            probed = tuple(args[3:]) if "probed" in args else ()
             members = tuple(name for name in probed if name != "gateway")
             machine.networks["eth0"] = InterfaceFault(
                 "eth0", FaultLevel[kind.upper()], _NETWORK_MESSAGES[kind], members, "gateway" in probed
@@ -280,15 +281,15 @@ class Interpreter:
     def _hang(self, args: list[str], line: str) -> None:
         self.world.machines[args[2]].hanging.add(args[0])
 
-    def _mend(self, args: list[str], line: str) -> None:
+    def _repair(self, args: list[str], line: str) -> None:
         machine = self.world.machines[args[2]]
         machine.broken.pop(args[0], None)
         machine.hanging.discard(args[0])
 
-    def _stick(self, args: list[str], line: str) -> None:
+    def _block_stop(self, args: list[str], line: str) -> None:
         self.world.machines[args[2]].stuck.add(args[0])
 
-    def _unstick(self, args: list[str], line: str) -> None:
+    def _unblock_stop(self, args: list[str], line: str) -> None:
         self.world.machines[args[2]].stuck.discard(args[0])
 
     def _fill(self, args: list[str], line: str) -> None:
@@ -297,13 +298,13 @@ class Interpreter:
     def _free(self, args: list[str], line: str) -> None:
         self.world.machines[args[2]].disk_full = False
 
-    def _gate(self, args: list[str], line: str) -> None:
+    def _precondition(self, args: list[str], line: str) -> None:
         """Set or clear a failed precondition of the group on a node, as a monitor would."""
         group, node = self.world.groups[args[0]], args[2]
-        closed = {n: reason for n, reason in group.unmet_preconditions.items() if n != node}
-        if args[3] != "open":
-            closed[node] = line.partition(": ")[2]
-        self.world.groups[args[0]] = replace(group, unmet_preconditions=closed)
+        unmet = {n: reason for n, reason in group.unmet_preconditions.items() if n != node}
+        if args[3] != "passes":
+            unmet[node] = line.partition(": ")[2]
+        self.world.groups[args[0]] = replace(group, unmet_preconditions=unmet)
         self.world.request_reconcile()
 
     def _lose(self, args: list[str], line: str) -> None:

@@ -19,7 +19,7 @@ SEEDS = seed_range(2)
 NODES = ("n1", "n2", "n3")
 SETUP_COMMANDS = (
     "power-off {n}", "do drain on {n}", "do pause web", "do pause db",
-    "gate web on {n} closed: precondition replica: 3", "gate db on {n} closed: precondition replica: 3",
+    "precondition web on {n} fails: precondition replica: 3", "precondition db on {n} fails: precondition replica: 3",
     "network {n} gateway", "network {n} link", "kill-agent {n}",
     "do switchover web", "do switchover db to {n}", "disarm {n}", "do stop web",
 )  # fmt: skip

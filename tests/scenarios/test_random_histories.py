@@ -19,14 +19,15 @@ pytestmark = proves("S1b", "S5")
 SEEDS = seed_range(3)
 NODES = ("n1", "n2", "n3")
 FAULTS = (
-    "power-off {n}", "power-on {n}", "silence {n}", "deafen {n}", "heal {n}", "kill-agent {n}", "start-agent {n}",
-    "break web-app on {n}: exit code 1", "stick web-app on {n}", "unstick web-app on {n}", "lose leader",
+    "power-off {n}", "power-on {n}", "isolate {n}", "drop-incoming {n}", "heal {n}", "kill-agent {n}",
+    "start-agent {n}",
+    "break web-app on {n}: exit code 1", "block-stop web-app on {n}", "unblock-stop web-app on {n}", "lose leader",
     "do switchover web", "do switchover web to {n}", "do failover web to {n}", "do drain on {n}",
     "do drain on {n} because shutdown", "do undrain on {n}", "do pause web", "do resume web", "do retry web",
     "do stop web", "do start web", "do stop shop",
     "do resolve web on {n} as active", "do resolve web on {n} as standby", "lose quorum", "regain quorum",
-    "fill disk of {n}", "free disk of {n}", "gate shop on {n} closed: precondition replica: 3", "gate shop on {n} open",
-    "freeze {n}",
+    "fill disk of {n}", "free disk of {n}", "precondition shop on {n} fails: precondition replica: 3",
+    "precondition shop on {n} passes", "freeze {n}",
 )  # fmt: skip
 
 
@@ -62,7 +63,7 @@ def _update_replicas(interpreter: Interpreter, rng: random.Random) -> None:
     group = interpreter.world.groups["db"]
     if group.phase is Phase.RUNNING and not group.is_moving:
         standby = next(node for node in ("n1", "n2") if node != group.assignment.node)
-        interpreter.execute(f"copies db {group.assignment.node} {rng.choice([standby, ''])}".strip())
+        interpreter.execute(f"replicas db {group.assignment.node} {rng.choice([standby, ''])}".strip())
 
 
 def _execute_if_applicable(interpreter: Interpreter, line: str) -> None:
@@ -93,8 +94,8 @@ def repair_all(interpreter: Interpreter) -> None:
         "do resume web",
         "do start web",
         "do start shop",
-        "gate shop on n1 open",
-        "gate shop on n3 open",
+        "precondition shop on n1 passes",
+        "precondition shop on n3 passes",
     ):
         interpreter.execute(line)
 

@@ -517,4 +517,4 @@ def _format_assignment(assignment: Assignment) -> str:
         else ""
     )
     attempt = f", attempt {assignment.attempt}" if assignment.attempt else ""
-    return f"{assignment.node or 'nobody'}@{assignment.epoch}{after}{attempt}"
+    return f"{assignment.node or 'unassigned'}@{assignment.epoch}{after}{attempt}"
