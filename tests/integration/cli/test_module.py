@@ -62,7 +62,7 @@ def test_install_can_write_manifest_instead_of_applying(hasys: Run, cluster: Fak
 def test_missing_parameters_are_listed_with_descriptions(hasys: Run) -> None:
     result = hasys("module", "install", "mirror", "--set", "folder=/srv/app")
     assert result.exit_code == 1
-    assert "--set unit=...: The service, like myapp.service" in result.stderr
+    assert "--set unit=...: Service name, for example myapp.service" in result.stderr
     assert "--set address=...: " in result.stderr
 
 

@@ -2,42 +2,42 @@ name: altibase
 version: "2"
 title: {en: Altibase, ko: Altibase}
 about:
-  en: "Written from Altibase's documents and not run by us. conf/altibase.properties and the licence must be the same on all servers."
-  ko: "알티베이스 문서를 보고 작성했으며 직접 실행해 보지 않았습니다. conf/altibase.properties와 라이선스는 모든 서버에서 같아야 합니다."
+  en: "Based on Altibase's documentation; this module is untested. conf/altibase.properties and the licence must be the same on all servers."
+  ko: "알티베이스 문서를 보고 작성했으며 테스트하지 않은 모듈입니다. conf/altibase.properties와 라이선스는 모든 서버에서 같아야 합니다."
 include: [storage, cloud]
 parameters:
   - name: address
     type: address
-    title: {en: "A free address at which clients find it, like 192.0.2.120/24", ko: "클라이언트가 쓸 빈 주소, 예: 192.0.2.120/24"}
+    title: {en: "Virtual IP (an unused address), for example 192.0.2.120/24", ko: "가상 IP(사용하지 않는 주소), 예: 192.0.2.120/24"}
   - name: home
     type: path
     default: /home/altibase/altibase_home
-    title: {en: Where the program is installed on every server, ko: 모든 서버에서 프로그램이 설치된 곳}
+    title: {en: Installation directory on every server, ko: 모든 서버의 설치 디렉터리}
   - name: sid
     default: mydb
-    title: {en: Name of the database, ko: 데이터베이스 이름}
+    title: {en: Database name, ko: 데이터베이스 이름}
   - name: user
     default: altibase
-    title: {en: The user who owns it, ko: 소유한 사용자}
+    title: {en: Operating system user that owns the database, ko: 데이터베이스를 소유한 운영 체제 사용자}
   - name: folder
     type: directory
     default: /srv/altibase
-    title: {en: "The folder with its data, control and log files", ko: "데이터, 컨트롤, 로그 파일이 있는 폴더"}
+    title: {en: "Directory for the data, control and log files", ko: "데이터, 컨트롤, 로그 파일이 있는 디렉터리"}
   - name: port
     type: port
     default: "20300"
-    title: {en: Its port, ko: 포트}
+    title: {en: Port, ko: 포트}
   - name: data
     type: choice
     of: [volume, disk]
     default: volume
-    title: {en: How the other server gets the data, ko: 다른 서버가 데이터를 얻는 방법}
+    title: {en: Storage type, ko: 스토리지 유형}
     help:
-      en: "volume: a disk of each server, kept the same by DRBD ('hasys volume create' makes it). disk: one that all servers reach (SAN)."
-      ko: "volume: 각 서버의 디스크를 DRBD가 똑같이 유지합니다('hasys volume create'로 만듭니다). disk: 모든 서버가 연결된 디스크(SAN)입니다."
+      en: "volume: DRBD replicates a local disk between the servers (create it with 'hasys volume create'). disk: all servers share one disk (SAN)."
+      ko: "volume: DRBD가 서버 간에 로컬 디스크를 복제합니다('hasys volume create'로 만듭니다). disk: 모든 서버가 디스크 하나를 공유합니다(SAN)."
 needs:
   - test: [test, -d, <home>]
-    else: the program is not installed there
+    else: the installation directory does not exist
   - test: [pgrep, --version]
     else: "pgrep is missing: install procps"
 prepare:

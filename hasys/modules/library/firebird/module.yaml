@@ -6,27 +6,27 @@ include: [storage, cloud]
 parameters:
   - name: address
     type: address
-    title: {en: "A free address at which clients find the database, like 192.0.2.120/24", ko: "클라이언트가 쓸 빈 주소, 예: 192.0.2.120/24"}
+    title: {en: "Virtual IP (an unused address), for example 192.0.2.120/24", ko: "가상 IP(사용하지 않는 주소), 예: 192.0.2.120/24"}
   - name: unit
     type: unit
     default: firebird3.0.service
     find: [sh, -c, "systemctl list-unit-files --no-legend 'firebird*.service' | awk '!/@/ {print $1; exit}'"]
-    title: {en: Its service, ko: 서비스}
+    title: {en: Service name, ko: 서비스 이름}
   - name: folder
     type: directory
     default: /var/lib/firebird/3.0
     find: [sh, -c, "ls -d /var/lib/firebird/[0-9]* | tail -n 1"]
-    title: {en: "The folder with its databases and users (security3.fdb)", ko: "데이터베이스와 사용자(security3.fdb)가 있는 폴더"}
+    title: {en: "Directory for the databases and user accounts (security3.fdb)", ko: "데이터베이스와 사용자(security3.fdb)가 있는 디렉터리"}
   - name: port
     type: port
     default: "3050"
     find: [sh, -c, 'ss -Hltnp | grep "pid=$(systemctl show -p MainPID --value "$0")," | awk "{print \$4}" | sed "s/.*://" | sort -n', <unit>]
-    title: {en: Its port, ko: 포트}
+    title: {en: Port, ko: 포트}
 needs:
   - test: [systemctl, cat, <unit>]
     else: "there is no such service: apt install firebird3.0-server"
 prepare:
   - run: [systemctl, disable, --now, <unit>]
 notes:
-  en: "Clients find it at <address>. If they cannot connect: RemoteBindAddress in firebird.conf must be empty, on every server. Keep ForcedWrites on (gstat -h shows it)."
+  en: "Clients connect to <address>. If they cannot connect, clear RemoteBindAddress in firebird.conf on every server. Keep ForcedWrites on (gstat -h shows it)."
   ko: "클라이언트는 <address>로 접속합니다. 접속되지 않으면 모든 서버의 firebird.conf에서 RemoteBindAddress를 비우십시오. ForcedWrites는 켜 두십시오(gstat -h로 확인)."

@@ -3,22 +3,22 @@ version: "3"
 proven: true
 title: {en: A virtual machine (KVM with libvirt), ko: 가상 머신 (KVM과 libvirt)}
 about:
-  en: "For programs that know nothing of clusters, also on Windows: the whole machine moves with its disk. Its own address stays."
-  ko: "클러스터를 모르는 프로그램용이며 윈도우도 됩니다. 가상 머신 전체가 디스크와 함께 옮겨 가고 주소도 그대로입니다."
+  en: "For applications that are not cluster-aware, including Windows applications. The virtual machine fails over with its disk and keeps its IP address."
+  ko: "Windows 애플리케이션을 포함하여 클러스터를 지원하지 않는 애플리케이션용입니다. 가상 머신이 디스크와 함께 장애 조치되며 IP 주소는 유지됩니다."
 include: [storage]
 parameters:
   - name: domain
-    title: {en: "Its name in libvirt (virsh list --all)", ko: "libvirt의 이름 (virsh list --all)"}
+    title: {en: "Domain name in libvirt (virsh list --all)", ko: "libvirt 도메인 이름 (virsh list --all)"}
   - name: address
     type: address
-    title: {en: "A free address for whoever asks where it runs, like 192.0.2.120/24", ko: "실행 중인 서버를 찾을 때 쓸 빈 주소, 예: 192.0.2.120/24"}
+    title: {en: "Virtual IP of the host that runs the guest (an unused address), for example 192.0.2.120/24", ko: "가상 머신을 실행하는 호스트의 가상 IP(사용하지 않는 주소), 예: 192.0.2.120/24"}
   - name: folder
     type: directory
     default: /srv/machines
-    title: {en: "The folder with its disk image; its definition comes there, too, as NAME.xml", ko: "디스크 이미지가 있는 폴더. 정의 파일 NAME.xml도 이곳에 저장됩니다"}
+    title: {en: "Directory for the disk image; the domain definition is also saved there as NAME.xml", ko: "디스크 이미지가 있는 디렉터리. 정의 파일 NAME.xml도 이곳에 저장됩니다"}
 needs:
   - test: [sh, -c, 'echo "$0" | grep -qE "^[[:alnum:]]+([.-][[:alnum:]]+)*$" && test ${#0} -le 50', <domain>]
-    else: "libvirt leaves other characters than letters, digits, '-' and '.' out of the name of its control group, and a fence would not find it: virsh domrename"
+    else: "libvirt omits characters other than letters, digits, '-' and '.' from the cgroup name, so fencing would not find the guest; rename it with virsh domrename"
   - test: [virsh, version]
     else: "apt install libvirt-daemon-system qemu-system-x86"
 prepare:

@@ -6,21 +6,21 @@ include: [storage, cloud]
 parameters:
   - name: address
     type: address
-    title: {en: "A free address at which clients find it, like 192.0.2.120/24", ko: "클라이언트가 쓸 빈 주소, 예: 192.0.2.120/24"}
+    title: {en: "Virtual IP (an unused address), for example 192.0.2.120/24", ko: "가상 IP(사용하지 않는 주소), 예: 192.0.2.120/24"}
   - name: folder
     type: directory
     default: /var/vmail
-    title: {en: "The folder with all mailboxes (mail_location of Dovecot)", ko: "모든 메일함이 있는 폴더 (Dovecot의 mail_location)"}
+    title: {en: "Mailbox directory (mail_location in Dovecot)", ko: "모든 메일함이 있는 디렉터리 (Dovecot의 mail_location)"}
   - name: postfix
     type: unit
     default: postfix.service
     find: [sh, -c, "systemctl cat postfix.service | grep -q ExecStart=/bin/true && echo postfix@-.service"]
-    title: {en: "The service of Postfix that runs its master (Debian 12: postfix@-.service)", ko: "Postfix master를 실행하는 서비스 (Debian 12: postfix@-.service)"}
+    title: {en: "Service that runs the Postfix master process (Debian 12: postfix@-.service)", ko: "Postfix master를 실행하는 서비스 (Debian 12: postfix@-.service)"}
   - name: queue
     type: directory
     default: /var/spool/postfix
     find: [postconf, -h, queue_directory]
-    title: {en: "The folder with mail that waits for delivery (queue_directory of Postfix)", ko: "배달을 기다리는 메일이 있는 폴더 (Postfix의 queue_directory)"}
+    title: {en: "Mail queue directory (queue_directory in Postfix)", ko: "메일 큐 디렉터리 (Postfix의 queue_directory)"}
 needs:
   - test: [systemctl, cat, postfix.service, dovecot.service]
     else: "apt install postfix dovecot-imapd dovecot-lmtpd"
@@ -32,5 +32,5 @@ prepare:
       - mkdir -p /etc/systemd/system-generators && ln -sf /dev/null /etc/systemd/system-generators/postfix-instance-generator && systemctl daemon-reload
     when: {postfix: postfix@-.service}
 notes:
-  en: "Users and settings (/etc/postfix, /etc/dovecot) are each server's own: make them the same. On a disk or a volume, put the queue there too: queue_directory in main.cf."
-  ko: "사용자와 설정(/etc/postfix, /etc/dovecot)은 서버마다 따로 있으므로 똑같이 만드십시오. 디스크나 볼륨을 쓰면 큐도 그곳에 두십시오(main.cf의 queue_directory)."
+  en: "Users and configuration (/etc/postfix, /etc/dovecot) are not replicated; keep them identical on all servers. With a shared disk or a volume, put the queue on it too (queue_directory in main.cf)."
+  ko: "사용자와 설정(/etc/postfix, /etc/dovecot)은 복제되지 않으므로 모든 서버에서 동일하게 유지하십시오. 디스크나 볼륨을 쓰면 큐도 그곳에 두십시오(main.cf의 queue_directory)."

@@ -9,27 +9,27 @@ include: [storage, cloud]
 parameters:
   - name: address
     type: address
-    title: {en: "A free address at which clients find it, like 192.0.2.120/24", ko: "클라이언트가 쓸 빈 주소, 예: 192.0.2.120/24"}
+    title: {en: "Virtual IP (an unused address), for example 192.0.2.120/24", ko: "가상 IP(사용하지 않는 주소), 예: 192.0.2.120/24"}
   - name: unit
     type: unit
     default: redis-server.service
     find: [sh, -c, "for u in redis-server valkey-server redis valkey; do systemctl cat $u.service >/dev/null 2>&1 && echo $u.service && exit; done; exit 1"]
-    title: {en: Its service, ko: 서비스}
+    title: {en: Service name, ko: 서비스 이름}
   - name: folder
     type: directory
     default: /var/lib/redis
     find: [sh, -c, "cat /etc/redis/redis.conf /etc/valkey/valkey.conf /etc/redis.conf 2>/dev/null | sed -n 's/^dir  *//p' | tail -n 1"]
-    title: {en: The folder with its data, ko: 데이터 폴더}
+    title: {en: Data directory, ko: 데이터 디렉터리}
   - name: port
     type: port
     default: "6379"
     find: [sh, -c, 'ss -Hltnp | grep "pid=$(systemctl show -p MainPID --value "$0")," | awk "{print \$4}" | sed "s/.*://" | sort -n', <unit>]
-    title: {en: Its port, ko: 포트}
+    title: {en: Port, ko: 포트}
 needs:
   - test: [systemctl, cat, <unit>]
     else: "there is no such service: apt install redis-server"
 prepare:
   - run: [systemctl, disable, --now, <unit>]
 notes:
-  en: "Clients find it at <address>, port <port>. If they cannot connect: 'bind 0.0.0.0' and a password in its settings, on every server."
+  en: "Clients connect to <address>, port <port>. If they cannot connect, set 'bind 0.0.0.0' and a password in the configuration on every server."
   ko: "클라이언트는 <address>, 포트 <port>로 접속합니다. 접속되지 않으면 모든 서버의 설정에서 'bind 0.0.0.0'과 암호를 지정하십시오."

@@ -1,7 +1,7 @@
 # In a cloud, an address belongs to a network interface. A server cannot claim it without calling the cloud's API.
 name: cloud
 version: "1"
-title: {en: Whose network it is, ko: 네트워크가 있는 곳}
+title: {en: Cloud network, ko: 클라우드 네트워크}
 parameters:
   - name: cloud
     type: choice
@@ -15,10 +15,10 @@ parameters:
         cd /sys/class/dmi/id && case "$(cat sys_vendor product_name chassis_asset_tag)" in
         *"Amazon EC2"*) echo aws ;; *"Google Compute Engine"*) echo google ;;
         *7783-7084-3265-9085-8269-3286-77*) echo azure ;; *) exit 1 ;; esac
-    title: {en: "The cloud in which the servers run, and whose network has the address", ko: "서버가 실행되고 주소가 속한 네트워크가 있는 클라우드"}
+    title: {en: "Cloud provider that hosts the servers and the virtual IP", ko: "서버와 가상 IP가 있는 클라우드 공급자"}
   - name: cloud-servers
     when: {cloud: "aws,google,azure"}
-    title: {en: "The interface of each server there (n1=...,n2=...)", ko: "클라우드에서 각 서버의 인터페이스 (n1=...,n2=...)"}
+    title: {en: "Cloud network interface of each server (n1=...,n2=...)", ko: "각 서버의 클라우드 네트워크 인터페이스 (n1=...,n2=...)"}
     help:
       en: |
         aws: the network interface: n1=eni-0a1b2c,n2=eni-0d3e4f; both in one subnet.
@@ -30,11 +30,11 @@ parameters:
         azure: 리소스 그룹/네트워크 인터페이스: n1=shop/nic-1,n2=shop/nic-2
 needs:
   - test: [sh, -c, command -v aws]
-    else: "install the AWS CLI, and let root change the interfaces: a role of the instance, or aws configure"
+    else: "install the AWS CLI and authorize root to modify the interfaces: use an instance role or run aws configure"
     when: {cloud: aws}
   - test: [sh, -c, command -v gcloud]
-    else: "install gcloud, and let root change the instances: a service account, or gcloud auth login"
+    else: "install gcloud and authorize root to modify the instances: use a service account or run gcloud auth login"
     when: {cloud: google}
   - test: [sh, -c, command -v az]
-    else: "install the Azure CLI, and let root change the interfaces: az login --identity"
+    else: "install the Azure CLI and authorize root to modify the interfaces: az login --identity"
     when: {cloud: azure}

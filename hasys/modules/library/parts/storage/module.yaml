@@ -1,29 +1,29 @@
 name: storage
 version: "1"
-title: {en: Where the data lie, ko: 데이터가 있는 곳}
+title: {en: Storage, ko: 스토리지}
 parameters:
   - name: data
     type: choice
     of: [directory, volume, disk]
     default: directory
     find: [sh, -c, 'case "$(findmnt -nvo SOURCE -T "$0")" in /dev/drbd*) echo volume ;; /dev/mapper/mpath*) echo disk ;; *) exit 1 ;; esac', <folder>]
-    title: {en: How the other server gets the data, ko: 다른 서버가 데이터를 얻는 방법}
+    title: {en: Storage type, ko: 스토리지 유형}
     help:
       en: |
-        directory: hasys keeps the folder the same on all servers. Nothing else is needed.
-        volume: DRBD keeps a disk of each server the same; fastest. 'hasys docs replication' compares them.
-        disk: all servers reach the same disk (SAN, iSCSI).
+        directory: hasys replicates the directory to all servers. Nothing else is needed.
+        volume: DRBD replicates a local disk between the servers. This is fastest; see 'hasys docs replication' for a comparison.
+        disk: all servers share one disk (SAN, iSCSI).
       ko: |
-        directory: hasys가 모든 서버의 폴더를 똑같이 유지합니다. 다른 것은 필요 없습니다.
-        volume: DRBD가 각 서버의 디스크를 똑같이 유지합니다. 가장 빠릅니다.
-        disk: 모든 서버가 같은 디스크에 연결됩니다 (SAN, iSCSI).
+        directory: hasys가 디렉터리를 모든 서버에 복제합니다. 다른 것은 필요 없습니다.
+        volume: DRBD가 서버 간에 로컬 디스크를 복제합니다. 가장 빠릅니다.
+        disk: 모든 서버가 디스크 하나를 공유합니다 (SAN, iSCSI).
   - name: device
     type: path
     when: {data: "volume,disk"}
     find: [sh, -c, 'findmnt -nvo SOURCE -T "$0" | grep -E "^/dev/(drbd|mapper/mpath)"', <folder>]
-    title: {en: "The device, the same on all servers (/dev/disk/by-id/..., /dev/sdb1, /dev/drbd0)", ko: "장치, 모든 서버에서 같은 경로 (/dev/disk/by-id/..., /dev/sdb1, /dev/drbd0)"}
+    title: {en: "Device path, identical on all servers (/dev/disk/by-id/..., /dev/sdb1, /dev/drbd0)", ko: "장치, 모든 서버에서 같은 경로 (/dev/disk/by-id/..., /dev/sdb1, /dev/drbd0)"}
     help:
-      en: "With DRBD: an empty disk or partition of each server. hasys makes the volume, and moves the data onto it."
+      en: "For DRBD, use an empty disk or partition on each server. hasys creates the volume and moves the data onto it."
       ko: "DRBD: 각 서버의 빈 디스크나 파티션. hasys가 볼륨을 만들고 데이터를 옮깁니다."
   - name: resource
     when: {data: volume}
@@ -38,7 +38,7 @@ parameters:
         done
       - <device>
       - <group>
-    title: {en: Name of the DRBD resource, ko: DRBD 리소스 이름}
+    title: {en: DRBD resource name, ko: DRBD 리소스 이름}
 needs:
   - test: [test, -c, /dev/fuse]
     else: "/dev/fuse is missing: modprobe fuse"
