@@ -37,7 +37,7 @@ from hasys.api.schema.kinds import Ref
 from hasys.api.schema.protobuf_conversion import duration
 from hasys.api.schema.protobuf_conversion import now as wall_clock
 from hasys.config import Member, NodeConfig
-from hasys.config.member_conversion import spec_of
+from hasys.config.member_conversion import member_to_node_spec
 from hasys.config.node_yaml_parser import load
 from hasys.lease.wire import parse_secret
 from hasys.model.errors import HasysError
@@ -219,7 +219,7 @@ async def add_nodes(client: Client, cluster: LoopbackCluster, count: int) -> lis
         seed = ClusterPlan(first.cluster, first.cluster_id, (*first.members, member), "wan")
         write_member_dir(cluster.directory / member.name, member, ca, seed, secret)
     for begin in range(0, count, 25):
-        await asyncio.gather(*(client.add_member(m.name, spec_of(m)) for m in members[begin : begin + 25]))
+        await asyncio.gather(*(client.add_member(m.name, member_to_node_spec(m)) for m in members[begin : begin + 25]))
     return [member.name for member in members]
 
 

@@ -82,7 +82,9 @@ class SimulatedGuard:
         self._key = parse_secret(config.node_secret.read_bytes())
         stores = [m.name for m in config.voters]
         new_nonce = lambda: secrets.randbits(64)  # noqa: E731
-        self._holder = LeaseHolder(config.cluster_id, config.name, stores, config.seed_timing(), "bench", new_nonce)
+        self._holder = LeaseHolder(
+            config.cluster_id, config.name, stores, config.initial_cluster_timing(), "bench", new_nonce
+        )
         self._stores = {m.name: (m.addresses[0], m.lease_port) for m in config.voters}
         self._socket = socket.socket(socket.AF_INET, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
         self._socket.bind((config.me.addresses[0], 0))
@@ -141,10 +143,10 @@ class SimulatedGuard:
         for effect in effects:
             if isinstance(effect, Revoke):  # this process renewed too late
                 self.revocation_count += 1
-                self._holder.instances.record_open(effect.group, 0, 0)
+                self._holder.instances.record_open_buckets(effect.group, 0, 0)
                 self._apply_effects(self._holder.on_released(effect.group, effect.epoch, time.monotonic()))
             elif isinstance(effect, SetBuckets):
-                self._holder.instances.record_open(effect.group, effect.owned, 0)
+                self._holder.instances.record_open_buckets(effect.group, effect.owned, 0)
                 self.buckets_changed_at = time.time()
                 self.buckets_changed.set()
                 asyncio.get_running_loop().call_soon(self._on_timer)

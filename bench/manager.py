@@ -42,7 +42,7 @@ from hasys.manager.database import Database
 from hasys.manager.v1 import manager_pb2
 from hasys.node.member_directories import write_client_dir
 from hasys.node.pki import CertificateAuthority
-from hasys.util.files import write_new
+from hasys.util.files import create_and_sync_file
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
@@ -154,10 +154,10 @@ async def prepare(directory: Path) -> str:
     Return the session's secret.
     """
     ca = CertificateAuthority.create("bench", "bench")
-    node, admin = ca.issue_node("n1", ["127.0.0.1"]), ca.issue_admin("admin")
-    write_new(directory / "ca.crt", ca.issued.certificate_pem)
-    write_new(directory / "node.crt", node.certificate_pem)
-    write_new(directory / "node.key", node.key_pem)
+    node, admin = ca.issue_node_certificate("n1", ["127.0.0.1"]), ca.issue_admin_certificate("admin")
+    create_and_sync_file(directory / "ca.crt", ca.issued.certificate_pem)
+    create_and_sync_file(directory / "node.crt", node.certificate_pem)
+    create_and_sync_file(directory / "node.key", node.key_pem)
     data_dir = DataDirectory(directory / "manager")
     data_dir.create()
     for number in range(CLUSTERS):

@@ -120,7 +120,7 @@ class GuestNode(Node):
         self._guests.sh(
             self.name, f"modprobe fuse; mkdir -p /srv/hasys {RUN_DIR}; mount /dev/vdc /srv/hasys; mkdir -p {HASYS_PATH}"
         )
-        socket_path = control_protocol.control_socket(RUN_DIR, GROUP)
+        socket_path = control_protocol.control_socket_path(RUN_DIR, GROUP)
         for argv in (
             [sys.executable, "-m", "hasys.directories", "--run-dir", str(RUN_DIR), "--group", GROUP],
             [sys.executable, "-c", LISTENER_SCRIPT, str(RUN_DIR), self._address, str(REPLICATION_PORT)],

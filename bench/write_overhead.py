@@ -34,17 +34,19 @@ from hasys.directories.fuse import mount
 from hasys.directories.fuse.connection import FuseConnection
 from hasys.directories.fuse.event_loop import EventLoop
 from hasys.directories.fuse.protocol import (
-    NEGATIVE_ENTRY, OPEN_OUT, ROOT_NODE, WRITE_IN, WRITE_OUT, Op, attr_out, entry_out
+    NEGATIVE_ENTRY, OPEN_OUT, ROOT_NODE, WRITE_IN, WRITE_OUT, Op, encode_attr_reply, encode_entry_reply
 )
 path, loop = sys.argv[1], EventLoop()
 directory, file = os.stat(path), os.stat(sys.argv[2])
 kernel = FuseConnection(mount.mount(path, os.open(path, os.O_RDONLY), "floor"), loop.stop)
 size = lambda body: WRITE_OUT.pack(WRITE_IN.unpack_from(body)[2], 0)
 kernel.handlers = {
-    Op.GETATTR: lambda unique, node, *_: kernel.reply(unique, attr_out(directory if node == ROOT_NODE else file)),
+    Op.GETATTR: lambda unique, node, *_: kernel.reply(
+        unique, encode_attr_reply(directory if node == ROOT_NODE else file)
+    ),
     Op.LOOKUP: lambda unique, *_: kernel.reply(unique, NEGATIVE_ENTRY),
     Op.UNLINK: lambda unique, *_: kernel.reply(unique),
-    Op.CREATE: lambda unique, *_: kernel.reply(unique, entry_out(2, file) + OPEN_OUT.pack(0, 0, 0)),
+    Op.CREATE: lambda unique, *_: kernel.reply(unique, encode_entry_reply(2, file) + OPEN_OUT.pack(0, 0, 0)),
     Op.WRITE: lambda unique, node, body, *_: kernel.reply(unique, size(body)),
 }
 loop.watch(kernel.fd, kernel.ready)

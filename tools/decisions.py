@@ -18,11 +18,11 @@ from hasys.model.cluster_view import (
     Resource,
     ResourceState,
 )
-from hasys.model.monitor_failures import Finding, MonitorAction
+from hasys.model.monitor_failures import MonitorAction, MonitorFailure
 from hasys.model.network_faults import LARGE_PACKETS_LOST, FaultLevel, InterfaceFault
 from hasys.model.placement_records import (
     Assignment,
-    Failure,
+    GroupFailureRecord,
     GroupRecord,
     NodeRecord,
     OperationRecord,
@@ -32,7 +32,7 @@ from hasys.model.placement_records import (
 from hasys.model.timing import PROFILES
 from hasys.placement.decide import decide
 from hasys.placement.decision import RecordWrite
-from hasys.placement.role_table import Situation, situation_of
+from hasys.placement.role_table import GroupSituation, situation_of
 
 NOW, LONG_AGO = 10_000.0, 1_000.0
 APP_RESOURCE = Resource("Application", "app", "n1", 3, ResourceState.RUNNING, version=5)
@@ -90,8 +90,8 @@ def _with_network_fault(fault: FaultLevel, text: str) -> Change:
     return _with_observation(networks=(InterfaceFault("eth0", fault, text),), networks_since=LONG_AGO)
 
 
-def _make_findings(action: MonitorAction) -> tuple[Finding, ...]:
-    return (Finding("m", "n1", action, "check failed", epoch=3, since=LONG_AGO),)
+def _make_findings(action: MonitorAction) -> tuple[MonitorFailure, ...]:
+    return (MonitorFailure("m", "n1", action, "check failed", epoch=3, since=LONG_AGO),)
 
 
 NEVER_RAN = {
@@ -100,23 +100,23 @@ NEVER_RAN = {
     "resources": (Resource("Application", "app"),),
 }
 STOPPED_RECORD = GroupRecord(Assignment(epoch=3, cause="stop by admin", stopped=True), reason="stop by admin")
-SITUATIONS: dict[Situation, Change] = {
-    Situation.DELETING: _with_group_fields(deleting=True),
-    Situation.STOPPED: _with_group_fields(**NEVER_RAN | {"record": STOPPED_RECORD}),
-    Situation.NOBODY: _with_group_fields(**NEVER_RAN),
-    Situation.LOST: _with_observation(last_heard=LONG_AGO, confirmed=LONG_AGO),
-    Situation.GAVE_UP: _with_observation(released={"web": 3}, message="its lease ended"),
-    Situation.LEAVING: _drain_n1,
-    Situation.CUT_OFF: _with_network_fault(FaultLevel.LINK, "eth0 has no carrier"),
-    Situation.NO_GATEWAY: _with_network_fault(FaultLevel.GATEWAY, "the gateway does not answer on eth0"),
-    Situation.NO_DISK: _with_observation(disk_failed=True, message="disk: No space left on device"),
-    Situation.IDLE: _stall_start,
-    Situation.FAILED: _with_group_fields(
+SITUATIONS: dict[GroupSituation, Change] = {
+    GroupSituation.DELETING: _with_group_fields(deleting=True),
+    GroupSituation.STOPPED: _with_group_fields(**NEVER_RAN | {"record": STOPPED_RECORD}),
+    GroupSituation.NOBODY: _with_group_fields(**NEVER_RAN),
+    GroupSituation.LOST: _with_observation(last_heard=LONG_AGO, confirmed=LONG_AGO),
+    GroupSituation.GAVE_UP: _with_observation(released={"web": 3}, message="its lease ended"),
+    GroupSituation.LEAVING: _drain_n1,
+    GroupSituation.CUT_OFF: _with_network_fault(FaultLevel.LINK, "eth0 has no carrier"),
+    GroupSituation.NO_GATEWAY: _with_network_fault(FaultLevel.GATEWAY, "the gateway does not answer on eth0"),
+    GroupSituation.NO_DISK: _with_observation(disk_failed=True, message="disk: No space left on device"),
+    GroupSituation.IDLE: _stall_start,
+    GroupSituation.FAILED: _with_group_fields(
         resources=(replace(APP_RESOURCE, state=ResourceState.FAILED, message="exit code 1"),)
     ),
-    Situation.HALTED: _with_group_fields(findings=_make_findings(MonitorAction.STOP)),
-    Situation.UNFIT: _with_group_fields(findings=_make_findings(MonitorAction.FAILOVER)),
-    Situation.SERVING: _with_group_fields(),
+    GroupSituation.HALTED: _with_group_fields(findings=_make_findings(MonitorAction.STOP)),
+    GroupSituation.UNFIT: _with_group_fields(findings=_make_findings(MonitorAction.FAILOVER)),
+    GroupSituation.SERVING: _with_group_fields(),
 }
 """The change that produces each situation of the role table on n1. These are the rows of the first table."""
 
@@ -124,7 +124,9 @@ CONDITIONS: dict[str, Change] = {
     "Auto": _with_group_fields(),
     "Auto, n2 is lost too": lambda group, nodes: _lose_n2(group, nodes),
     "Auto, a precondition fails on n2": _with_group_fields(unmet_preconditions={"n2": "gate g: check failed"}),
-    "Auto, the group previously failed on n2": _with_record_fields(failures={"n2": Failure(2, "exit code 1")}),
+    "Auto, the group previously failed on n2": _with_record_fields(
+        failures={"n2": GroupFailureRecord(2, "exit code 1")}
+    ),
     "Auto, failover limit reached": lambda group, nodes: replace(
         group,
         limit=FAILOVER_LIMIT,
@@ -217,11 +219,11 @@ OPERATIONS = {
     "fence-confirm n1": Operation("op", OperationType.FENCE_CONFIRM, node="n1"),
 }
 INITIAL_STATES: dict[str, Change] = {
-    "running on n1": SITUATIONS[Situation.SERVING],
-    "n1 is lost, failover is Manual": lambda group, nodes: SITUATIONS[Situation.LOST](
+    "running on n1": SITUATIONS[GroupSituation.SERVING],
+    "n1 is lost, failover is Manual": lambda group, nodes: SITUATIONS[GroupSituation.LOST](
         replace(group, manual=True), nodes
     ),
-    "failed on n1, failover is Manual": lambda group, nodes: SITUATIONS[Situation.FAILED](
+    "failed on n1, failover is Manual": lambda group, nodes: SITUATIONS[GroupSituation.FAILED](
         replace(group, manual=True, record=replace(group.record, phase=Phase.FAILED)), nodes
     ),
     "n2 is lost": _lose_n2,
@@ -263,6 +265,6 @@ def render_page(notice: str) -> str:
     return "\n".join(lines) + "\n"
 
 
-def classify_situations() -> dict[Situation, Situation]:
+def classify_situations() -> dict[GroupSituation, GroupSituation]:
     """Map the situation that each row names to the situation that the role table finds in the row's view."""
     return {s: situation_of(v.groups["web"], v)[0] for s, change in SITUATIONS.items() for v in [build_view(change)]}

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
 
-from hasys.api.schema.field_rules import FieldInfo, fields_of, shorthand_of, unions_of
+from hasys.api.schema.field_rules import FieldInfo, exclusive_field_sets, fields_of, shorthand_of
 from hasys.api.schema.kinds import KINDS
 from hasys.api.schema.user_roles import Role
 from hasys.api.server.editor_permissions import EDITABLE_FIELDS
@@ -16,7 +16,7 @@ from hasys.lease.group_hold_rules import EXTENSION_DESCRIPTIONS
 from hasys.lease.group_hold_rules import RULES_BY_POLICY as RIGHTS
 from hasys.model.event_catalog import CATALOG
 from hasys.node.telemetry.metrics import ALL_METRICS as METRICS
-from hasys.placement.role_table import ROLE_TABLE, Policy, Situation
+from hasys.placement.role_table import ROLE_TABLE, AutomationPolicy, GroupSituation
 
 ROOT = Path(__file__).resolve().parent.parent
 sys.path.insert(0, str(ROOT))  # makes the tools package importable in a script
@@ -38,11 +38,11 @@ def render_placement() -> str:
         "(`hasys/placement/role_table.py`). The first matching row applies.",
         "Operator commands are independent of this table. Neither Manual mode nor a pause blocks them.",
         "",
-        "| situation | " + " | ".join(f"{policy}" for policy in Policy) + " |",
-        "|---|" + "---|" * len(Policy),
+        "| situation | " + " | ".join(f"{policy}" for policy in AutomationPolicy) + " |",
+        "|---|" + "---|" * len(AutomationPolicy),
     ]
-    for situation in Situation:
-        outcomes = " | ".join(str(ROLE_TABLE[situation, policy]) for policy in Policy)
+    for situation in GroupSituation:
+        outcomes = " | ".join(str(ROLE_TABLE[situation, policy]) for policy in AutomationPolicy)
         lines.append(f"| {situation} | {outcomes} |")
     return "\n".join(lines) + "\n"
 
@@ -224,7 +224,7 @@ def _describe_unions(message: Descriptor, path: str) -> list[str]:
         f"{'Exactly' if required else 'At most'} one of "
         + ", ".join(f"`{path}.{json_names[name]}`" for name in names)
         + "."
-        for names, required in unions_of(message)
+        for names, required in exclusive_field_sets(message)
     ]
 
 

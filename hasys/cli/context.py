@@ -22,7 +22,7 @@ CommandFunction = TypeVar("CommandFunction", bound=Callable[..., Any])
 """The function of a click command, which an option decorator returns with its type unchanged."""
 
 
-def remember_context(ctx: click.Context, parameter: click.Parameter, value: str | None) -> None:
+def store_context_option(ctx: click.Context, parameter: click.Parameter, value: str | None) -> None:
     """Store the value of ``--context``. This is a click callback, and the last occurrence of the option wins."""
     if value:
         ctx.find_root().meta[_META_KEY] = value
@@ -35,7 +35,7 @@ def context_option(command: CommandFunction) -> CommandFunction:
         metavar="FILE",
         type=click.Path(),
         expose_value=False,
-        callback=remember_context,
+        callback=store_context_option,
         help="Client settings file of the cluster to use.",
     )(command)
 

@@ -24,8 +24,8 @@ from hasys.model.timing import PROFILES
 from hasys.node import paths as node_paths
 from hasys.node.init_validation import (
     ClusterPlan,
-    check_arbiter,
-    check_label,
+    check_arbiter_path,
+    check_dns_label,
     check_members,
     parse_member,
     plan_cluster,
@@ -118,12 +118,12 @@ def prompt_for_cluster(
         )
     )
     cluster = options.cluster or _prompt_until_valid(
-        msg("init_prompt.cluster_name", "Cluster name"), lambda t: check_label("cluster", t), "demo"
+        msg("init_prompt.cluster_name", "Cluster name"), lambda t: check_dns_label("cluster", t), "demo"
     )
     members = options.members if any(m.runs_groups for m in options.members) else _prompt_members(options.members)
-    policy = options.policy or _prompt_policy(members)
+    policy = options.policy or _prompt_two_node_policy(members)
     arbiter = options.arbiter or _prompt_arbiter(policy)
-    profile = options.profile or _prompt_profile()
+    profile = options.profile or _prompt_timing_profile()
     plan = plan_cluster(cluster, members, profile, policy, arbiter)
     first_group = _prompt_first_group(members)
 
@@ -183,7 +183,7 @@ def _prompt_member(default_name: str, role: str, others: Sequence[Member]) -> Me
     label = "witness" if role == "Witness" else "server"
 
     def validate_name(text: str) -> str:
-        check_members([*others, Member(check_label(label, text), role, ())])
+        check_members([*others, Member(check_dns_label(label, text), role, ())])
         return text
 
     def parse_address(text: str) -> Member:
@@ -231,7 +231,7 @@ def _prompt_member(default_name: str, role: str, others: Sequence[Member]) -> Me
     )
 
 
-def _prompt_policy(members: Sequence[Member]) -> str:
+def _prompt_two_node_policy(members: Sequence[Member]) -> str:
     """Prompt for the two-node policy if the cluster consists of exactly two voting servers; otherwise return ""."""
     if len(members) != 2 or not all(m.is_voter and m.runs_groups for m in members):
         return ""
@@ -261,11 +261,11 @@ def _prompt_arbiter(policy: str) -> str:
     )
     return _prompt_until_valid(
         msg("init_prompt.arbiter_path", "Path of the disk, such as /dev/disk/by-id/..."),
-        lambda path: check_arbiter(policy, path),
+        lambda path: check_arbiter_path(policy, path),
     )
 
 
-def _prompt_profile() -> str:
+def _prompt_timing_profile() -> str:
     print_message(
         msg(
             "init_prompt.profiles",

@@ -32,7 +32,7 @@ def warn(text: str) -> None:
     echo(text, err=True)
 
 
-def prompt_input(prompt: str) -> str:
+def prompt_translated(prompt: str) -> str:
     """Show a translated click prompt, such as ``Write it [Y/n]: ``, and return the user's input.
 
     This function replaces click's own input function, so every visible prompt passes through it. click formats the

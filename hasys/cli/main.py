@@ -8,11 +8,11 @@ import sys
 import click
 
 from hasys import __version__
-from hasys.cli.context import remember_context
+from hasys.cli.context import store_context_option
 from hasys.cli.foreign_command_hints import COMMAND_SUGGESTIONS
-from hasys.cli.language import prompt_input
+from hasys.cli.language import prompt_translated
 from hasys.cli.lazy_group import LazyCommand, LazyGroup
-from hasys.cli.terminal_encoding import configure_stream
+from hasys.cli.terminal_encoding import configure_stream_encoding
 
 _SET_UP, _USE, _ACT, _RUN, _MORE = (
     "Set up",
@@ -187,7 +187,7 @@ def _print_version(ctx: click.Context, parameter: click.Parameter, requested: bo
     metavar="FILE",
     type=click.Path(),
     expose_value=False,
-    callback=remember_context,
+    callback=store_context_option,
     is_eager=True,
     help="Client settings file. Default: $HASYS_CONTEXT, then ~/.config/hasys/client.yaml, then (for root) "
     "/etc/hasys/*/client.",
@@ -205,6 +205,6 @@ def main() -> None:
     """Run the ``hasys`` command."""
     os.environ.setdefault("GRPC_VERBOSITY", "NONE")  # gRPC's C core would duplicate our error messages.
     for stream in (sys.stdin, sys.stdout, sys.stderr):
-        configure_stream(stream, os.environ)
-    click.termui.visible_prompt_func = prompt_input
+        configure_stream_encoding(stream, os.environ)
+    click.termui.visible_prompt_func = prompt_translated
     app(prog_name="hasys")

@@ -46,7 +46,7 @@ def _read_inputs(names: Sequence[str]) -> Iterable[tuple[str, bytes]]:
             continue
         path = Path(name)
         if not path.is_dir():
-            yield name, _read_bytes(path)
+            yield name, _read_with_size_limit(path)
             continue
         files = sorted(file for file in path.iterdir() if file.suffix.lower() in _SUFFIXES and file.is_file())
         if not files:
@@ -59,10 +59,10 @@ def _read_inputs(names: Sequence[str]) -> Iterable[tuple[str, bytes]]:
                 )
             )
         for file in files:
-            yield str(file), _read_bytes(file)
+            yield str(file), _read_with_size_limit(file)
 
 
-def _read_bytes(path: Path) -> bytes:
+def _read_with_size_limit(path: Path) -> bytes:
     try:
         with path.open("rb") as file:
             return file.read(MAX_INPUT_BYTES + 1)

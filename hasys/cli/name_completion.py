@@ -82,7 +82,7 @@ def group_option(help_text: str) -> Callable[[CommandFunction], CommandFunction]
     return decorate
 
 
-def argument_or_option(argument: str, option: str) -> str:
+def name_from_argument_or_option(argument: str, option: str) -> str:
     """Return a name that was given as an argument or as an option. Raise ``UsageError`` if the two differ."""
     if argument and option and argument != option:
         raise click.UsageError(

@@ -238,7 +238,7 @@ def complete_event_subject(ctx: click.Context, parameter: click.Parameter, incom
     return [name for name in fetch_object_names(ctx, ("Group", "Node")) if name.startswith(incomplete)]
 
 
-class LabelsParam(click.ParamType[dict[str, str]]):
+class LabelSelectorParam(click.ParamType[dict[str, str]]):
     """A click parameter type for a label selector of the form ``KEY=VALUE,KEY=VALUE``."""
 
     name = "labels"

@@ -12,7 +12,7 @@ KOREAN_ENCODING = "cp949"
 _LEGACY_CODESETS = ("euckr", "cp949", "uhc", "ms949", "ksc5601")
 
 
-def configure_stream(stream: object, environment: Mapping[str, str]) -> None:
+def configure_stream_encoding(stream: object, environment: Mapping[str, str]) -> None:
     """Set the encoding and error handling of a standard stream to suit the terminal.
 
     Characters that the terminal cannot show are replaced instead of causing an error. If the locale names a legacy code

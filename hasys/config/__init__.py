@@ -74,14 +74,14 @@ class Member:
         return self.role != "Witness"
 
     @property
-    def site_phrase(self) -> str:
+    def site_description(self) -> str:
         return (
             msg("node_config.at_site", "at site {site}", site=self.site)
             if self.site
             else msg("node_config.at_first_site", "at the first site")
         )
 
-    def check_update(self, updated: Member) -> None:
+    def check_role_and_site_unchanged(self, updated: Member) -> None:
         """Raise :class:`Refused` if ``updated`` changes the role or the site. Only the addresses may change."""
         if self.role != updated.role:
             raise Refused(
@@ -99,8 +99,8 @@ class Member:
                     "node_config.site_change",
                     "{node} is {site}; remove it before adding it again {new_site}",
                     node=self.name,
-                    site=self.site_phrase,
-                    new_site=updated.site_phrase,
+                    site=self.site_description,
+                    new_site=updated.site_description,
                 )
             )
 
@@ -136,7 +136,7 @@ class LogConfig:
 
 
 @dataclass(frozen=True, slots=True)
-class HealthConfig:
+class HealthEndpointConfig:
     """The endpoint at which external load balancers check whether a group serves on this node."""
 
     address: str = ""
@@ -189,7 +189,7 @@ class NodeConfig:
     """
     arbiter: Path | None = None
     """Under the arbiter policy, the disk that both nodes write to."""
-    common_start: CommonStart | None = None
+    common_start: BootCommand | None = None
     common_stop: NodeCommand | None = None
     """The command that runs when this node shuts down gracefully, after its groups have left."""
     watchdog: WatchdogConfig = WatchdogConfig()
@@ -198,7 +198,7 @@ class NodeConfig:
     log: LogConfig = LogConfig()
     telemetry: TelemetryConfig | None = None
     """The telemetry that this node exports, or None."""
-    health: HealthConfig | None = None
+    health: HealthEndpointConfig | None = None
     """The health endpoint, or None if it is disabled."""
     reboot: NodeCommand | None = None
     """The command that runs after a group with ``rebootFailedNode`` has failed over from here.
@@ -250,7 +250,7 @@ class NodeConfig:
         return self.run_dir / "guard.sock"
 
     @property
-    def tokens_path(self) -> Path:
+    def ownership_tokens_path(self) -> Path:
         """The location of this node's ownership tokens (docs/two-nodes.md), which must survive a power loss."""
         return self.data_dir / "tokens"
 
@@ -264,13 +264,13 @@ class NodeConfig:
         """The file in which the guard records what it holds, for use after a reset (hasys.guard.crash_log)."""
         return self.data_dir / "guard.notes"
 
-    def seed_timing(self) -> Timing:
+    def initial_cluster_timing(self) -> Timing:
         """Return the timing that a new cluster starts with."""
         return self.timing or LEGACY_PROFILES[self.profile]
 
 
 @dataclass(frozen=True, slots=True)
-class CommonStart:
+class BootCommand:
     """A command that this node runs once per boot before it takes any role. Durations are in seconds."""
 
     command: tuple[str, ...]

@@ -8,7 +8,7 @@ from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import raft_pb2
 
 
-def member_from(name: str, message: pb.NodeSpec | api.MemberView | raft_pb2.Peer) -> Member:
+def member_from_proto(name: str, message: pb.NodeSpec | api.MemberView | raft_pb2.Peer) -> Member:
     """Build a member from a message, whose role may be an enum value or a string."""
     role = message.role if isinstance(message.role, str) else pb.NodeSpec.Role.Name(message.role)
     return Member(
@@ -23,7 +23,7 @@ def member_from(name: str, message: pb.NodeSpec | api.MemberView | raft_pb2.Peer
     )
 
 
-def spec_of(member: Member, *, drained: bool = False) -> pb.NodeSpec:
+def member_to_node_spec(member: Member, *, drained: bool = False) -> pb.NodeSpec:
     return pb.NodeSpec(
         role=pb.NodeSpec.Role.Value(member.role),
         addresses=member.addresses,

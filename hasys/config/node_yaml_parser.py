@@ -22,9 +22,9 @@ from hasys.config import (
     ROLES,
     SMALL_CLUSTER_MEMBERS,
     WATCHDOG_MODES,
-    CommonStart,
+    BootCommand,
     EtcdConfig,
-    HealthConfig,
+    HealthEndpointConfig,
     LogConfig,
     Member,
     NodeCommand,
@@ -517,13 +517,13 @@ class _ConfigParser:
             raw, self.refuse, lambda otlp: self.seconds(dict(otlp), "telemetry.otlp", "interval", "15s"), first_address
         )
 
-    def health(self) -> HealthConfig | None:
+    def health(self) -> HealthEndpointConfig | None:
         if "health" not in self.raw:
             return None
         raw = self.section("health", ("address", "port")) or {}
-        return HealthConfig(**telemetry_config.parse_listener("health", raw, self.refuse, "", HEALTH_PORT))
+        return HealthEndpointConfig(**telemetry_config.parse_listener("health", raw, self.refuse, "", HEALTH_PORT))
 
-    def common_start(self) -> CommonStart | None:
+    def common_start(self) -> BootCommand | None:
         raw = self.section("commonStart", ("command", "timeout", "wait", "onFailure"))
         if raw is None:
             return None
@@ -536,7 +536,7 @@ class _ConfigParser:
             options,
             msg("node_config.use_stop_or_continue", "use Stop or Continue"),
         )
-        return CommonStart(
+        return BootCommand(
             self.command(raw, "commonStart"),
             self.seconds(raw, "commonStart", "timeout", "5m"),
             self.seconds(raw, "commonStart", "wait", "0s"),

@@ -20,12 +20,12 @@ from hasys.util import dataclass_json
 MAX_LINE_BYTES = 1 << 20
 
 
-def control_socket(run_dir: Path, group: str) -> Path:
+def control_socket_path(run_dir: Path, group: str) -> Path:
     """Return the path at which a group's worker listens for the agent."""
     return run_dir / "directories" / f"{group}.sock"
 
 
-def handoff_socket(run_dir: Path, group: str) -> Path:
+def handoff_socket_path(run_dir: Path, group: str) -> Path:
     """Return the path at which a worker receives connections from other nodes, one for each datagram.
 
     See :mod:`hasys.directories.listener`.
@@ -118,9 +118,9 @@ class Promote:
     won: bool = False
     """See :attr:`hasys.model.in_sync_set.Begin.won`."""
 
-    def is_refused(self, node: str, metadata: ReplicaMetadata | None) -> bool:
+    def is_blocked_by_external_change(self, node: str, metadata: ReplicaMetadata | None) -> bool:
         """Return whether the replica was modified outside hasys and no user has chosen it in spite of that."""
-        return metadata is not None and metadata.modified and not (self.on_oath or self.copies.is_chosen(node))
+        return metadata is not None and metadata.modified and not (self.on_oath or self.copies.is_forced_by_user(node))
 
 
 @dataclass(frozen=True, slots=True)

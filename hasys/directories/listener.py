@@ -16,7 +16,7 @@ from pathlib import Path
 import anyio
 from anyio.abc import TaskGroup
 
-from hasys.directories.control_protocol import handoff_socket
+from hasys.directories.control_protocol import handoff_socket_path
 
 _GREETING = re.compile(rb"hasys directories 1 ([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?)\n")
 """Matches the line that :func:`hasys.directories.control_protocol.greeting` produces."""
@@ -66,7 +66,7 @@ class ReplicationListener:
         try:
             sock.setblocking(False)
             with sock, suppress(OSError), anyio.move_on_after(GREETING_TIMEOUT_SECONDS):
-                group = await _read_greeting(sock)
+                group = await _read_group_from_greeting(sock)
                 if group:
                     self._pass_to_worker(sock, group)
         finally:
@@ -78,11 +78,11 @@ class ReplicationListener:
         If that is absent or busy, the connection ends and the client retries.
         """
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK) as channel:
-            channel.connect(str(handoff_socket(self._run_dir, group)))
+            channel.connect(str(handoff_socket_path(self._run_dir, group)))
             socket.send_fds(channel, [b"1"], [sock.fileno()])
 
 
-async def _read_greeting(sock: socket.socket) -> str:
+async def _read_group_from_greeting(sock: socket.socket) -> str:
     """Read the greeting and nothing beyond it. Return the group that it names, or an empty string if it is invalid."""
     line = b""
     while not line.endswith(b"\n"):

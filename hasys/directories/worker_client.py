@@ -13,7 +13,7 @@ from pathlib import Path
 import anyio
 from anyio.abc import SocketStream
 
-from hasys.directories.control_protocol import MessageDecoder, ToAgent, ToWorker, control_socket, encode_line
+from hasys.directories.control_protocol import MessageDecoder, ToAgent, ToWorker, control_socket_path, encode_line
 from hasys.model.errors import Unavailable
 from hasys.model.text import msg
 from hasys.util.dataclass_json import DecodeError
@@ -64,7 +64,7 @@ class WorkerConnection:
 async def connect(run_dir: Path, group: str) -> AsyncIterator[WorkerConnection]:
     """Connect to a group's worker. Raises :class:`WorkerGone` if none is listening."""
     try:
-        stream = await anyio.connect_unix(control_socket(run_dir, group))
+        stream = await anyio.connect_unix(control_socket_path(run_dir, group))
     except OSError as e:
         raise WorkerGone(
             msg("directory_worker.not_listening", "no directory worker is listening for group {group}", group=group)

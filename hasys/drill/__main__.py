@@ -48,7 +48,7 @@ def main() -> int:
     parser.add_argument("directories", nargs="*")
     args = parser.parse_args()
     try:
-        return {"clone": _clone, "play": _run_sandbox, "inside": _run_steps, "remove": _remove}[args.do](args)
+        return {"clone": _run_clone, "play": _run_sandbox, "inside": _run_steps, "remove": _remove}[args.do](args)
     except (HasysError, OSError) as e:
         send(Failure(_format_error(e)))
     except Exception as e:  # The agent shows the message, and the traceback goes to the log.
@@ -61,12 +61,12 @@ def main() -> int:
     return 1
 
 
-def _clone(args: argparse.Namespace) -> int:
+def _run_clone(args: argparse.Namespace) -> int:
     from hasys.drill import sandbox
     from hasys.drill.clone import DirectoryClone
 
     _lower_priority(Path(args.cgroup))
-    sandbox.restrict_view(args.directories, args.folder)
+    sandbox.restrict_to_directories(args.directories, args.folder)
     clones = [DirectoryClone(path, args.last.split(",") if args.last else ()) for path in args.directories]
     for _ in sys.stdin:
         send(Cloned(sum(clone.run_pass() for clone in clones)))
@@ -77,7 +77,7 @@ def _remove(args: argparse.Namespace) -> int:
     from hasys.drill import sandbox
     from hasys.drill.clone import remove_clone
 
-    sandbox.restrict_view(args.directories, args.folder)
+    sandbox.restrict_to_directories(args.directories, args.folder)
     for path in args.directories:
         remove_clone(path)
     return 0
@@ -101,7 +101,7 @@ def _run_sandbox(args: argparse.Namespace) -> int:
     os.close(map_reply[0])
     os.close(steps_alive[1])
     if os.read(map_request[0], 1):
-        _map_all_ids(init_pid)
+        _map_uids_and_gids(init_pid)
         os.write(map_reply[1], b"+")
     init_pidfd = syscalls.pidfd_open(init_pid)
     while True:
@@ -112,7 +112,7 @@ def _run_sandbox(args: argparse.Namespace) -> int:
             os.kill(init_pid, signal.SIGKILL)
             os.waitpid(init_pid, 0)
             return 0
-        if ready or (shortage := _find_shortage(args.directories)):
+        if ready or (shortage := _find_memory_or_disk_shortage(args.directories)):
             os.kill(init_pid, signal.SIGKILL)
             os.waitpid(init_pid, 0)
             if ready:
@@ -131,7 +131,7 @@ def _lower_priority(cgroup: Path) -> None:
     Path("/proc/self/oom_score_adj").write_text("1000")
 
 
-def _map_all_ids(pid: int) -> None:
+def _map_uids_and_gids(pid: int) -> None:
     """Map every user and group ID to itself in the new user namespace, so that files keep their owners."""
     for kind in ("uid_map", "gid_map"):
         ranges = [line.split() for line in Path(f"/proc/self/{kind}").read_text().splitlines()]
@@ -140,7 +140,7 @@ def _map_all_ids(pid: int) -> None:
         )
 
 
-def _find_shortage(directories: Sequence[str]) -> str:
+def _find_memory_or_disk_shortage(directories: Sequence[str]) -> str:
     """Return a message if memory or disk space is running out, otherwise ""."""
     meminfo = dict(line.split(":") for line in Path("/proc/meminfo").read_text().splitlines())
     memory = [int(meminfo[name].split()[0]) for name in ("MemAvailable", "MemTotal")]

@@ -85,7 +85,7 @@ class DirectoryClone:
                     count += self._clone_entry(f"{prefix}{name}", entry.stat(follow_symlinks=False))
             if has_changed or count:
                 _copy_attributes(source, target, info)
-            self._remember(prefix, version)
+            self._record_cloned_version(prefix, version)
         return count
 
     def _clone_entry(self, name: str, info: os.stat_result) -> int:
@@ -118,10 +118,10 @@ class DirectoryClone:
             else:
                 os.mkfifo(target)
         _copy_attributes(source, target, info)
-        self._remember(name, version)
+        self._record_cloned_version(name, version)
         return 1
 
-    def _remember(self, name: str, version: _FileVersion) -> None:
+    def _record_cloned_version(self, name: str, version: _FileVersion) -> None:
         """Record the cloned version of a file, unless it changed too recently. Directory names end with a slash."""
         if time.time_ns() - version.ctime_ns > _CTIME_MARGIN_NS:
             self._cloned[name] = version

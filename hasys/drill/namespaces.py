@@ -21,7 +21,7 @@ _PIVOT_ROOT_NUMBERS = {"x86_64": 155, "aarch64": 41, "riscv64": 41, "ppc64le": 2
 
 def unshare(flags: int) -> None:
     """Move this process into new namespaces. :data:`NEWPID` applies to its future children instead."""
-    _call("unshare", flags)
+    _call_libc("unshare", flags)
 
 
 def unshare_mounts() -> None:
@@ -39,7 +39,7 @@ def mount(source: str, mount_point: str, type: str, flags: int = 0, options: str
         ctypes.c_ulong(flags),
         os.fsencode(options),
     )
-    _call("mount", *arguments, filename=source if flags & BIND else mount_point)
+    _call_libc("mount", *arguments, filename=source if flags & BIND else mount_point)
 
 
 def bind(source: str, mount_point: str, flags: int = 0) -> None:
@@ -51,7 +51,7 @@ def bind(source: str, mount_point: str, flags: int = 0) -> None:
 
 def unmount(mount_point: str) -> None:
     """Detach a mount from this mount table immediately. Files that are open in it remain usable."""
-    _call("umount2", os.fsencode(mount_point), _DETACH | _NOFOLLOW, filename=mount_point)
+    _call_libc("umount2", os.fsencode(mount_point), _DETACH | _NOFOLLOW, filename=mount_point)
 
 
 def pivot_root(directory: str) -> None:
@@ -66,17 +66,17 @@ def pivot_root(directory: str) -> None:
                 machine=os.uname().machine,
             )
         )
-    _call("syscall", number, b".", b".")
-    _call("umount2", b".", _DETACH)
+    _call_libc("syscall", number, b".", b".")
+    _call_libc("umount2", b".", _DETACH)
     os.chdir("/")
 
 
 def set_parent_death_signal(signal: int) -> None:
     """Have the kernel send ``signal`` to this process when its parent exits or is killed."""
-    _call("prctl", _PR_SET_PDEATHSIG, signal, 0, 0, 0)
+    _call_libc("prctl", _PR_SET_PDEATHSIG, signal, 0, 0, 0)
 
 
-def _call(function: str, *arguments: object, filename: str | None = None) -> None:
+def _call_libc(function: str, *arguments: object, filename: str | None = None) -> None:
     libc = ctypes.CDLL(None, use_errno=True)
     if libc[function](*arguments) < 0:
         error_code = ctypes.get_errno()

@@ -26,7 +26,7 @@ from hasys.monitors.check_factory import CheckFactory, with_defaults
 from hasys.monitors.command_runner import MonitorCommandRunner
 from hasys.monitors.task import run_check
 from hasys.placement import start_order
-from hasys.placement.start_order import Progress
+from hasys.placement.start_order import StepState
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application.cgroup import AGENT_DIR, GROUPS_DIR, Cgroup, node_cgroup_path
 from hasys.resources.application.output_files import OutputFiles
@@ -45,10 +45,10 @@ _LOOPBACK_INDEX = 1
 """The index of the only interface in the sandbox."""
 _DRILLED_CHECKS = ("process", "process_count", "tcp", "http", "script")
 """The kinds of check that test the group itself. The others watch the machine, its networks or other groups."""
-_PROGRESS_BY_STATE = {State.RUNNING: Progress.UP, State.FAILED: Progress.FAILED}
+_PROGRESS_BY_STATE = {State.RUNNING: StepState.UP, State.FAILED: StepState.FAILED}
 
 
-class _DrillRunner:
+class _ResourceRunner:
     """Runs one resource in the drill."""
 
     def __init__(self, resource: Resource, paths: ServicePaths, changes: _ChangeSignal, systemctl: Systemctl) -> None:
@@ -64,10 +64,12 @@ class _DrillRunner:
     @property
     def step(self) -> start_order.Step:
         """The resource's step in the start order. A resource that drills skip counts as up."""
-        spec, progress = self.resource.spec, Progress.UP
+        spec, progress = self.resource.spec, StepState.UP
         if self.driver is not None:
             progress = (
-                _PROGRESS_BY_STATE.get(self.driver.condition.state, Progress.BUSY) if self.started else Progress.WAITING
+                _PROGRESS_BY_STATE.get(self.driver.condition.state, StepState.BUSY)
+                if self.started
+                else StepState.WAITING
             )
         return start_order.Step(
             self.resource.metadata.name, progress, frozenset(spec.after), spec.on_start_failure == pb.Continue
@@ -85,11 +87,11 @@ class _DrillRunner:
             self.driver.set_state(State.FAILED, str(e))
 
     def _on_change(self) -> None:
-        if not self._duration and self.step.progress is not Progress.BUSY:
+        if not self._duration and self.step.progress is not StepState.BUSY:
             self._duration = anyio.current_time() - self._started_at
         self._changes.notify()
 
-    def to_report(self, runners: Sequence[_DrillRunner]) -> Step:
+    def to_report(self, runners: Sequence[_ResourceRunner]) -> Step:
         """Return the resource's entry in the drill report."""
         outcome, message = Outcome.LEFT_OUT, ""
         if self.driver is not None:
@@ -99,7 +101,7 @@ class _DrillRunner:
             if not self.started:
                 steps = [runner.step for runner in runners]
                 outcome, message = Outcome.NOT_REACHED, start_order.explain_wait(self.resource.metadata.name, steps)
-        return _make_step(self.resource, outcome, self._duration, message)
+        return _make_report_step(self.resource, outcome, self._duration, message)
 
 
 def _describe_failure(condition: ResourceCondition) -> str:
@@ -133,10 +135,10 @@ async def run_drill(node: str, groups: Sequence[str], objects: Iterable[pb.Objec
         await systemctl.wait_for_boot()
     all_objects = tuple(objects)
     resources: dict[str, dict[str, Resource]] = {group: {} for group in groups}
-    for member in map(kinds.resource_in, all_objects):
+    for member in map(kinds.unwrap_resource, all_objects):
         if member is not None:
             resources[member.metadata.group][member.metadata.name] = member
-    _add_addresses(resources, node)
+    _add_loopback_addresses(resources, node)
     base, outputs, records, all_up = (
         node_cgroup_path("drill"),
         OutputFiles(RUN_DIR / "output"),
@@ -153,7 +155,7 @@ async def run_drill(node: str, groups: Sequence[str], objects: Iterable[pb.Objec
                 instance, cgroup = ResourceInstance(node, group, name, 1), Cgroup(base / GROUPS_DIR / group / name)
                 helpers = Cgroup(base / AGENT_DIR / f"{group}.{name}")
                 runners.append(
-                    _DrillRunner(
+                    _ResourceRunner(
                         resource,
                         ServicePaths(instance, cgroup, helpers, records, outputs, in_drill=True),
                         changes,
@@ -164,7 +166,9 @@ async def run_drill(node: str, groups: Sequence[str], objects: Iterable[pb.Objec
             reporters += [partial(runner.to_report, runners) for runner in runners]
         up_at = anyio.current_time()
         monitor_steps = [
-            await _run_monitor(monitor, node, resources, base) if all_up else _make_step(monitor, Outcome.NOT_REACHED)
+            await _run_monitor(monitor, node, resources, base)
+            if all_up
+            else _make_report_step(monitor, Outcome.NOT_REACHED)
             for monitor in (obj.monitor for obj in all_objects if obj.HasField("monitor"))
         ]
         duration = anyio.current_time() - began
@@ -175,7 +179,7 @@ async def run_drill(node: str, groups: Sequence[str], objects: Iterable[pb.Objec
     return duration
 
 
-async def _start_group(runners: Sequence[_DrillRunner], changes: _ChangeSignal, tasks: TaskGroup) -> bool:
+async def _start_group(runners: Sequence[_ResourceRunner], changes: _ChangeSignal, tasks: TaskGroup) -> bool:
     """Start the resources of one group in order, and return whether the group came up."""
     while True:
         steps = [runner.step for runner in runners]
@@ -183,8 +187,8 @@ async def _start_group(runners: Sequence[_DrillRunner], changes: _ChangeSignal, 
         for runner in runners:
             if runner.resource.metadata.name in ready:
                 runner.start(tasks)
-        if not ready and not any(step.progress is Progress.BUSY for step in steps):
-            return all(step.progress is Progress.UP or step.tolerated for step in steps)
+        if not ready and not any(step.progress is StepState.BUSY for step in steps):
+            return all(step.progress is StepState.UP or step.tolerated for step in steps)
         await changes.wait()
 
 
@@ -196,7 +200,7 @@ async def _run_monitor(
     # Each kind is a field of the spec.
     is_drilled = any(spec.HasField(kind) for kind in _DRILLED_CHECKS)  # type: ignore[arg-type]
     if not is_drilled or spec.on == mpb.MonitorSpec.Standby:
-        return _make_step(monitor, Outcome.LEFT_OUT)
+        return _make_report_step(monitor, Outcome.LEFT_OUT)
     environment = {"HASYS_NODE": node, "HASYS_GROUP": group, "HASYS_MONITOR": name, "HASYS_DRILL": "1"}
     agent_state = AgentState(
         {},
@@ -211,7 +215,7 @@ async def _run_monitor(
     try:
         check = CheckFactory().create(spec, CheckContext(group, name, commands, agent_state, node, environment))
     except (HasysError, ValueError, OSError) as e:
-        return _make_step(monitor, Outcome.FAILED, 0, str(e))
+        return _make_report_step(monitor, Outcome.FAILED, 0, str(e))
     await anyio.sleep(seconds(spec.start_delay))
     for attempt in range(spec.failures):
         await anyio.sleep(seconds(spec.interval) if attempt else 0)
@@ -219,15 +223,17 @@ async def _run_monitor(
         if result.ok:
             break
     outcome = Outcome.OK if result.ok else Outcome.FAILED
-    return _make_step(monitor, outcome, anyio.current_time() - began, result.error)
+    return _make_report_step(monitor, outcome, anyio.current_time() - began, result.error)
 
 
-def _make_step(member: Resource | pb.Monitor, outcome: Outcome, duration: float = 0.0, message: str = "") -> Step:
+def _make_report_step(
+    member: Resource | pb.Monitor, outcome: Outcome, duration: float = 0.0, message: str = ""
+) -> Step:
     kind = "Monitor" if isinstance(member, pb.Monitor) else kind_name(member)
     return Step(member.metadata.group, kind, member.metadata.name, outcome, round(duration, 3), message)
 
 
-def _add_addresses(resources: Mapping[str, Mapping[str, Resource]], node: str) -> None:
+def _add_loopback_addresses(resources: Mapping[str, Mapping[str, Resource]], node: str) -> None:
     """Add the addresses that the groups would have on this node to the sandbox's isolated loopback interface."""
     kernel, addresses = netlink.Netlink(), _virtual_ips(resources, node)
     try:

@@ -34,7 +34,7 @@ _TMPFS_SIZE = "20%"
 """The share of the machine's memory that is available for files written outside the clones."""
 
 
-def restrict_view(directories: Iterable[str], staging: str) -> None:
+def restrict_to_directories(directories: Iterable[str], staging: str) -> None:
     """Restrict this process to the given directories as they are on disk, so that it keeps no other disk busy.
 
     Raises ``OSError``.
@@ -65,7 +65,7 @@ def build(staging: str, directories: Iterable[str]) -> None:
         info = os.stat(point)
         os.chown(upper, info.st_uid, info.st_gid)
         os.chmod(upper, stat.S_IMODE(info.st_mode))
-        options = f"lowerdir={_escape(point)},upperdir={_escape(upper)},workdir={_escape(work)}"
+        options = "lowerdir={},upperdir={},workdir={}".format(*map(_escape_overlay_path, (point, upper, work)))
         try:
             namespaces.mount("drill", root + point, "overlay", NODEV, options)
         except OSError as e:
@@ -78,10 +78,10 @@ def build(staging: str, directories: Iterable[str]) -> None:
                 )
             ) from e
     for point, depth in FRESH_DIRECTORIES.items():
-        _mount_fresh(point, depth, f"{staging}/{point[1:].replace('/', '.')}", root)
+        _mount_skeleton_directory(point, depth, f"{staging}/{point[1:].replace('/', '.')}", root)
     for path in _hidden_install_paths():
         os.makedirs(root + path, exist_ok=True)
-        namespaces.mount("drill", root + path, "overlay", NODEV | NOSUID, _read_only_options(path, staging))
+        namespaces.mount("drill", root + path, "overlay", NODEV | NOSUID, _read_only_overlay_options(path, staging))
     for path in directories:
         standby_read_only_mount.unmount_in_namespace(path)
         os.makedirs(root + path, exist_ok=True)
@@ -119,10 +119,10 @@ def _hidden_install_paths() -> list[str]:
     return sorted(path for path in paths if path.startswith(tuple(f"{point}/" for point in FRESH_DIRECTORIES)))
 
 
-def _read_only_options(path: str, staging: str) -> str:
+def _read_only_overlay_options(path: str, staging: str) -> str:
     """Return the mount options for a read-only overlay, which needs two lower layers."""
     os.makedirs(empty := f"{staging}/empty", exist_ok=True)
-    return f"lowerdir={_escape(path)}:{_escape(empty)}"
+    return f"lowerdir={_escape_overlay_path(path)}:{_escape_overlay_path(empty)}"
 
 
 def _read_fstab() -> Mapping[str, str]:
@@ -134,7 +134,7 @@ def _read_fstab() -> Mapping[str, str]:
     return {row[1]: row[0] for row in lines if len(row) > 3 and row[0][0] != "#" and "noauto" not in row[3].split(",")}
 
 
-def _mount_fresh(point: str, depth: int, backing: str, root: str) -> None:
+def _mount_skeleton_directory(point: str, depth: int, backing: str, root: str) -> None:
     """Mount a fresh directory that has the subdirectories that programs expect, such as /run/postgresql."""
     os.mkdir(backing)
     if not os.path.isdir(point):
@@ -184,6 +184,6 @@ def _mount_proc_and_sys(root: str) -> None:
     namespaces.mount("drill", f"{root}/sys/fs/cgroup", "cgroup2", safe)
 
 
-def _escape(path: str) -> str:
+def _escape_overlay_path(path: str) -> str:
     """Escape a path for use in the mount options of an overlay."""
     return path.replace("\\", "\\\\").replace(":", "\\:").replace(",", "\\,")

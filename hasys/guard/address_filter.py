@@ -18,7 +18,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass
 
 from hasys.guard import address_filter_ruleset, restored_ruleset_detection
-from hasys.guard.address_filter_ruleset import Permission, permitted_set
+from hasys.guard.address_filter_ruleset import Permission, permitted_set_name
 from hasys.guard.nft import HANDLES, STATELESS, TERSE, Nft, NftError
 from hasys.guard.nft_elements import ElementOperation, NftElements
 from hasys.model.farm_names import is_instance
@@ -68,12 +68,12 @@ class FilterStats:
     longest_exposure: float = 0.0
 
 
-def probe_rules(nft: Nft, table: str) -> None:
+def check_kernel_support(nft: Nft, table: str) -> None:
     """Create the rules in a table of this name and delete it again.
 
     Raise ``NftError`` if the kernel lacks a feature.
     """
-    script = address_filter_ruleset.interface_chains(table, "lo", carries_addresses=False)
+    script = address_filter_ruleset.interface_chain_commands(table, "lo", carries_addresses=False)
     nft.run(f"{address_filter_ruleset.base_commands(table)}\n{script}\ndelete table netdev {table}")
 
 
@@ -120,7 +120,7 @@ class AddressFilter:
             self.found_restored = restored_ruleset_detection.is_restored(self._list_structure())
             if self.found_restored:
                 return {}
-            held_marks = address_filter_ruleset.parse_elements(self._list_set("held"))
+            held_marks = address_filter_ruleset.parse_element_expiries(self._list_set("held"))
             self.filtered = frozenset((*self._read_set("gated4"), *self._read_set("gated6")))
             live = {
                 permission: {**self._read_set(f"{permission}4"), **self._read_set(f"{permission}6")}
@@ -144,7 +144,7 @@ class AddressFilter:
     def _read_set(self, set_name: str) -> dict[str, int | None]:
         """Return the elements of a set, or nothing if an earlier version created the table without that set."""
         try:
-            return address_filter_ruleset.parse_elements(self._list_set(set_name))
+            return address_filter_ruleset.parse_element_expiries(self._list_set(set_name))
         except NftError as e:
             if e.missing:
                 return {}
@@ -152,7 +152,7 @@ class AddressFilter:
 
     def probe(self) -> None:
         """Check that the kernel supports the filter by trying the rules in a separate table. May raise ``NftError``."""
-        probe_rules(self._nft, f"{self.table}_probe")
+        check_kernel_support(self._nft, f"{self.table}_probe")
 
     def install(
         self,
@@ -177,33 +177,33 @@ class AddressFilter:
         script = [f"add table netdev {self.table}\ndelete table netdev {self.table}"] if recreate else []
         script.append(address_filter_ruleset.base_commands(self.table))
         script += [
-            address_filter_ruleset.interface_chains(self.table, i, carries_addresses=True)
+            address_filter_ruleset.interface_chain_commands(self.table, i, carries_addresses=True)
             for i in sorted(address_interfaces)
         ]
         script += [
-            address_filter_ruleset.interface_chains(self.table, i, carries_addresses=False)
+            address_filter_ruleset.interface_chain_commands(self.table, i, carries_addresses=False)
             for i in sorted(other_interfaces)
         ]
-        script += address_filter_ruleset.filter_commands(self.table, sorted(desired))
+        script += address_filter_ruleset.filter_address_commands(self.table, sorted(desired))
         self._run("\n".join(script))
         self._installed_at = self._clock()
         dropped = frozenset[str]() if recreate else self.filtered - desired
         obsolete = [
             (a, s)
             for a in dropped
-            for s in (*(permitted_set(p, a) for p in Permission), address_filter_ruleset.filtered_set(a))
+            for s in (*(permitted_set_name(p, a) for p in Permission), address_filter_ruleset.filtered_set_name(a))
         ]
         self._apply(
             [
                 operation
                 for address, name in obsolete
-                for operation in _ensure_absent(name, address_filter_ruleset.address_key(address))
+                for operation in _idempotent_delete_operations(name, address_filter_ruleset.address_key(address))
             ]
         )
         self.address_interfaces, self.other_interfaces = address_interfaces, other_interfaces
         self.filtered = desired
         self.held = {group: live & desired for group, live in self.held.items()}
-        self._complete_structure()
+        self._finalize_table_setup()
 
     @property
     def is_installed(self) -> bool:
@@ -217,17 +217,17 @@ class AddressFilter:
             ):
                 return False
             filtered = {
-                *address_filter_ruleset.parse_elements(self._list_set("gated4")),
-                *address_filter_ruleset.parse_elements(self._list_set("gated6")),
+                *address_filter_ruleset.parse_element_expiries(self._list_set("gated4")),
+                *address_filter_ruleset.parse_element_expiries(self._list_set("gated6")),
             }
-            return filtered == self.filtered and not self._has_foreign_permissions()
+            return filtered == self.filtered and not self._permits_unheld_address()
         except (NftError, OSError):
             return False
 
-    def _has_foreign_permissions(self) -> bool:
+    def _permits_unheld_address(self) -> bool:
         """Return whether the kernel permits an address that no held group has."""
         own = {
-            (permitted_set(self._permission(g), a), address_filter_ruleset.address_key(a))
+            (permitted_set_name(self._permission(g), a), address_filter_ruleset.address_key(a))
             for g, live in self.held.items()
             for a in live
         }
@@ -263,7 +263,7 @@ class AddressFilter:
         if relays != (group in self._relays):
             self.drop([group])
             (self._relays.add if relays else self._relays.discard)(group)
-        set_name_of = functools.partial(permitted_set, self._permission(group))
+        set_name_of = functools.partial(permitted_set_name, self._permission(group))
         desired = frozenset(addresses)
         if not desired <= self.filtered:
             raise FilterError(
@@ -274,15 +274,15 @@ class AddressFilter:
                 )
             )
         mark, to_block = _group_key(group), self.held.get(group, frozenset()) - desired
-        self._run_with_fuse(
+        self._run_transaction_with_deadline(
             {group: until},
             lambda ms: [
-                *_ensure_absent("held", mark),
+                *_idempotent_delete_operations("held", mark),
                 ElementOperation(True, "held", mark, ms[group]),
                 *(
                     o
                     for a in desired | to_block
-                    for o in _ensure_absent(set_name_of(a), address_filter_ruleset.address_key(a))
+                    for o in _idempotent_delete_operations(set_name_of(a), address_filter_ruleset.address_key(a))
                 ),
                 *(
                     ElementOperation(True, set_name_of(a), address_filter_ruleset.address_key(a), ms[group])
@@ -312,7 +312,9 @@ class AddressFilter:
         if not due:
             return {}
         try:
-            self._run_with_fuse(due, lambda ms: [o for g, t in ms.items() for o in self._renewal_operations(g, t)])
+            self._run_transaction_with_deadline(
+                due, lambda ms: [o for g, t in ms.items() for o in self._renewal_operations(g, t)]
+            )
             return {}
         except FilterError as e:
             if len(due) == 1:
@@ -327,10 +329,10 @@ class AddressFilter:
         operations: list[ElementOperation] = []
         for group in groups:
             permission = self._permission(group)
-            operations += _ensure_absent("held", _group_key(group))
+            operations += _idempotent_delete_operations("held", _group_key(group))
             for address in self.held.pop(group, ()):
-                operations += _ensure_absent(
-                    permitted_set(permission, address), address_filter_ruleset.address_key(address)
+                operations += _idempotent_delete_operations(
+                    permitted_set_name(permission, address), address_filter_ruleset.address_key(address)
                 )
             self._expiries.pop(group, None)
         self._apply(operations)
@@ -342,18 +344,20 @@ class AddressFilter:
             [
                 o
                 for a in blocked
-                for o in _ensure_absent(permitted_set(permission, a), address_filter_ruleset.address_key(a))
+                for o in _idempotent_delete_operations(
+                    permitted_set_name(permission, a), address_filter_ruleset.address_key(a)
+                )
             ]
         )
         self.held = {g: live - blocked if self._permission(g) is permission else live for g, live in self.held.items()}
 
     # ---- Internals
-    def _run_with_fuse(self, until: Mapping[str, float], build: TransactionBuilder) -> None:
+    def _run_transaction_with_deadline(self, until: Mapping[str, float], build: TransactionBuilder) -> None:
         """Run a transaction whose timeouts expire by ``until``, and retry if the kernel rejects it as too late."""
         for _ in range(MAX_ATTEMPTS):
             self._apply(
                 [
-                    *_ensure_absent("held", _FUSE_KEY),
+                    *_idempotent_delete_operations("held", _FUSE_KEY),
                     ElementOperation(True, "held", _FUSE_KEY, int(FUSE_SECONDS * 1000)),
                 ]
             )
@@ -391,7 +395,7 @@ class AddressFilter:
         permission = self._permission(group)
         elements = [
             ("held", _group_key(group)),
-            *((permitted_set(permission, a), address_filter_ruleset.address_key(a)) for a in self.held[group]),
+            *((permitted_set_name(permission, a), address_filter_ruleset.address_key(a)) for a in self.held[group]),
         ]
         return [
             o
@@ -414,15 +418,15 @@ class AddressFilter:
     def _list_set(self, set_name: str) -> str:
         return self._nft.run(f"list set netdev {self.table} {set_name}")
 
-    def _complete_structure(self) -> None:
+    def _finalize_table_setup(self) -> None:
         """Record the table's origin, delete the chains of former interfaces, and remember the result."""
         try:
             listing = self._list_structure()
-            if record := restored_ruleset_detection.record_commands(self.table, listing):
+            if record := restored_ruleset_detection.origin_marker_commands(self.table, listing):
                 self._run(record)
             desired = {address_filter_ruleset.chain_suffix(i) for i in self.address_interfaces | self.other_interfaces}
             for suffix in sorted(address_filter_ruleset.chain_suffixes(listing) - desired):
-                for command in address_filter_ruleset.remove_chains(self.table, suffix):
+                for command in address_filter_ruleset.remove_chain_commands(self.table, suffix):
                     self._run(command, missing_ok=True)
             self._installed_listing = self._list_structure()
         except NftError as e:  # the ruleset was flushed again in the meantime
@@ -458,7 +462,7 @@ def _host_order(mark: int) -> bytes:
 _FUSE_KEY = _host_order(address_filter_ruleset.FUSE_MARK)
 
 
-def _ensure_absent(set_name: str, key: bytes) -> list[ElementOperation]:
+def _idempotent_delete_operations(set_name: str, key: bytes) -> list[ElementOperation]:
     """Return operations that remove an element whether or not it exists.
 
     The element is added and deleted in the same transaction, so it never becomes visible.

@@ -111,11 +111,11 @@ def format_element(address: str) -> str:
     return str(ip) if ip.version == 4 else f"0x{int(ip):032x}"
 
 
-def permitted_set(permission: Permission, address: str) -> str:
+def permitted_set_name(permission: Permission, address: str) -> str:
     return f"{permission}6" if ":" in address else f"{permission}4"
 
 
-def filtered_set(address: str) -> str:
+def filtered_set_name(address: str) -> str:
     return "gated6" if ":" in address else "gated4"
 
 
@@ -129,22 +129,22 @@ def base_commands(table: str) -> str:
         *(f"add set {t} {permission}4 {{ type ipv4_addr; flags timeout; }}" for permission in Permission),
         *(f"add set {t} {permission}6 {{ typeof {_TARGET6}; flags timeout; }}" for permission in Permission),
         f"add set {t} held {{ type mark; flags timeout; }}",
-        *(_regular_chain(table, name, rules) for name, rules in _IPV6_CHAINS.items()),
-        _base_chain(table, "lo_in", "lo", "ingress", _LO_IN),
+        *(_regular_chain_commands(table, name, rules) for name, rules in _IPV6_CHAINS.items()),
+        _base_chain_commands(table, "lo_in", "lo", "ingress", _LO_IN),
     ))  # fmt: skip
 
 
-def interface_chains(table: str, interface: str, *, carries_addresses: bool) -> str:
+def interface_chain_commands(table: str, interface: str, *, carries_addresses: bool) -> str:
     """Return the commands that create both chains of an interface and replace their rules in one transaction."""
     name = chain_suffix(interface)
     ingress, egress = (_CARRIER_IN, _CARRIER_OUT) if carries_addresses else (_OTHER_IN, _OTHER_OUT)
     return "\n".join((
-        _base_chain(table, f"in_{name}", interface, "ingress", ingress),
-        _base_chain(table, f"out_{name}", interface, "egress", egress),
+        _base_chain_commands(table, f"in_{name}", interface, "ingress", ingress),
+        _base_chain_commands(table, f"out_{name}", interface, "egress", egress),
     ))  # fmt: skip
 
 
-def remove_chains(table: str, suffix: str) -> list[str]:
+def remove_chain_commands(table: str, suffix: str) -> list[str]:
     """Return one command for each chain of an interface that deletes the chain.
 
     Run them separately, because the kernel may have removed some chains together with the interface.
@@ -162,9 +162,9 @@ def chain_suffixes(listing: str) -> set[str]:
     return set(re.findall(r"^\s*chain in_(\S+) \{", listing, re.MULTILINE))
 
 
-def filter_commands(table: str, addresses: Iterable[str]) -> list[str]:
+def filter_address_commands(table: str, addresses: Iterable[str]) -> list[str]:
     """Return the commands that add these addresses to the filtered sets."""
-    return [f"add element netdev {table} {filtered_set(a)} {{ {format_element(a)} }}" for a in addresses]
+    return [f"add element netdev {table} {filtered_set_name(a)} {{ {format_element(a)} }}" for a in addresses]
 
 
 @functools.lru_cache(maxsize=4096)
@@ -182,7 +182,7 @@ FUSE_MARK = 0
 """The element of the set ``held`` that is reserved for the fuse. See :mod:`hasys.guard.address_filter`."""
 
 
-def parse_elements(listing: str) -> dict[str, int | None]:
+def parse_element_expiries(listing: str) -> dict[str, int | None]:
     """Return the milliseconds until each element of a listed set expires, or None if it never does.
 
     The keys are addresses, or group marks in hexadecimal.
@@ -199,7 +199,7 @@ def _parse_milliseconds(text: str) -> int:
     return sum(int(n) * _UNITS_MS[unit] for n, unit in _DURATION.findall(text))
 
 
-def _base_chain(table: str, name: str, interface: str, hook: str, rules: Iterable[str]) -> str:
+def _base_chain_commands(table: str, name: str, interface: str, hook: str, rules: Iterable[str]) -> str:
     # Run before every other chain on ingress, and after every other chain on egress.
     priority = -500 if hook == "ingress" else 500
     t = f"netdev {table} {name}"
@@ -207,6 +207,6 @@ def _base_chain(table: str, name: str, interface: str, hook: str, rules: Iterabl
     return "\n".join((head, f"flush chain {t}", *(f"add rule {t} {rule}" for rule in rules)))
 
 
-def _regular_chain(table: str, name: str, rules: Iterable[str]) -> str:
+def _regular_chain_commands(table: str, name: str, rules: Iterable[str]) -> str:
     t = f"netdev {table} {name}"
     return "\n".join((f"add chain {t}", f"flush chain {t}", *(f"add rule {t} {rule}" for rule in rules)))

@@ -218,7 +218,7 @@ def _parse_counter(value: Any) -> int:
     return int(value)
 
 
-class RoundRunner:
+class DiskRoundRunner:
     """Runs one disk round per call, which may hang. It opens the disk on first use and again after an error."""
 
     def __init__(self, slot: ArbiterSlot, clock: Callable[[], float]) -> None:
@@ -253,7 +253,7 @@ A fence device could implement the same interface.
 
 def start_worker(slot: ArbiterSlot, loop: EventLoop, clock: Callable[[], float]) -> ArbiterWorker:
     return WorkerThread(
-        "arbiter", loop, RoundRunner(slot, clock), lambda error: Refused(concat(slot.path, ": ", repr(error)))
+        "arbiter", loop, DiskRoundRunner(slot, clock), lambda error: Refused(concat(slot.path, ": ", repr(error)))
     )
 
 
@@ -273,7 +273,7 @@ class Arbiter:
 
     def start(self) -> None:
         self._start_round()
-        self._loop.call_at(self._round_started + self._interval, self._check_overdue)
+        self._loop.call_at(self._round_started + self._interval, self._report_overdue_round)
 
     def to_json(self) -> dict[str, Any]:
         """Return the status: this node's claims, and whether it is up to date enough to take anything over."""
@@ -299,12 +299,12 @@ class Arbiter:
     def _interval(self) -> float:
         return self.locks.claim_table.lifetime / ROUNDS_PER_LIFETIME
 
-    def _check_overdue(self) -> None:
+    def _report_overdue_round(self) -> None:
         """Report a round that does not finish. The next round starts only after that one has finished."""
         now = self._loop.now()
         if now - self._round_started > self.locks.claim_table.lifetime:
             self.error = msg("arbiter_disk.not_responding", "arbiter: disk is not responding")
-        self._loop.call_at(now + self._interval, self._check_overdue)
+        self._loop.call_at(now + self._interval, self._report_overdue_round)
 
     def _on_round_done(self, result: DiskRound | Refused) -> None:
         if isinstance(result, Refused):

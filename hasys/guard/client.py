@@ -27,7 +27,7 @@ from hasys.guard import json_fields, protocol, undelivered_reports
 from hasys.guard.protocol import PERMITTED, Plan
 from hasys.guard.undelivered_reports import FenceReport as FenceReport
 from hasys.guard.undelivered_reports import OverrideReport as OverrideReport
-from hasys.lease.holder_actions import LeaseChanged as LeaseChanged
+from hasys.lease.holder_actions import LeaseValidityChanged as LeaseValidityChanged
 from hasys.lease.holder_actions import StaleEpoch as StaleEpoch
 from hasys.model.errors import Refused, TimedOut, Unavailable
 from hasys.model.network_faults import InterfaceFault
@@ -85,14 +85,16 @@ class OverrideEnded:
 
 
 @dataclass(frozen=True, slots=True)
-class ReportAvailable:
+class FenceReportAvailable:
     """The guard has a new :class:`FenceReport`."""
 
 
-GuardEvent: TypeAlias = Permitted | Revoked | LeaseChanged | OverrideStarted | OverrideEnded | ReportAvailable
+GuardEvent: TypeAlias = (
+    Permitted | Revoked | LeaseValidityChanged | OverrideStarted | OverrideEnded | FenceReportAvailable
+)
 EVENT_TYPES: Mapping[str, type[GuardEvent]] = {
-    "permitted": Permitted, "revoked": Revoked, "lease": LeaseChanged, "oath": OverrideStarted,
-    "oath-ended": OverrideEnded, "note": ReportAvailable,
+    "permitted": Permitted, "revoked": Revoked, "lease": LeaseValidityChanged, "oath": OverrideStarted,
+    "oath-ended": OverrideEnded, "note": FenceReportAvailable,
 }  # fmt: skip
 """The event classes by their wire names. The field names of each class are the JSON keys of the event."""
 
@@ -213,7 +215,7 @@ class GuardClient:
                 await self._send(id, request)
                 reply = await future
         except TimeoutError:
-            operation = protocol.op_of(request)
+            operation = protocol.request_op_name(request)
             raise TimedOut(
                 msg(
                     "guard_client.timed_out",
@@ -241,7 +243,7 @@ class GuardClient:
                 line = await self._reader.readuntil(b"\n")
                 raw = json_fields.parse_object(line, protocol.MAX_REPLY_BYTES)
                 if raw.get("event") == "ping":  # answering here proves that this event loop is running
-                    await self._send(0, protocol.Alive())
+                    await self._send(0, protocol.PingReply())
                 else:
                     self._dispatch(raw)
         except (asyncio.IncompleteReadError, ConnectionError):
@@ -296,7 +298,7 @@ def _check_reply(reply: dict[str, Any]) -> dict[str, Any]:
     """Return a successful reply, or raise the exception that matches its error code."""
     if reply.get("ok") is True:
         return reply
-    error = json_fields.with_codes(str(reply.get("error", "refused")), reply)
+    error = json_fields.attach_message_codes(str(reply.get("error", "refused")), reply)
     text = msg("guard_client.refused", "guard: {error}", error=error)
     match reply.get("code"):
         case "stale":
@@ -308,7 +310,7 @@ def _check_reply(reply: dict[str, Any]) -> dict[str, Any]:
 
 
 @asynccontextmanager
-async def _aborting(writer: asyncio.StreamWriter) -> AsyncIterator[None]:
+async def _abort_connection_on_exit(writer: asyncio.StreamWriter) -> AsyncIterator[None]:
     """Abort the connection at the end of the block, discarding any data that the guard has not read."""
     try:
         yield
@@ -337,7 +339,7 @@ async def connect(socket: Path, *, timeout: float = 5.0) -> AsyncIterator[GuardC
         ) from None
     client = GuardClient(reader, writer, timeout)
     failure: Exception | None = None
-    async with _aborting(writer), anyio.create_task_group() as tasks:
+    async with _abort_connection_on_exit(writer), anyio.create_task_group() as tasks:
         tasks.start_soon(client._read_loop)
         try:
             yield client

@@ -73,7 +73,7 @@ class CloneDetector:
 
     def check(self, now: float) -> None:
         """Probe once, and withhold the groups that another machine may be running."""
-        waiting = {group: self._exclusive_addresses(group) for group in self._holder.waiting_tokens()}
+        waiting = {group: self._exclusive_addresses(group) for group in self._holder.idle_groups_with_token()}
         answers_are_due = self._own_address_probed
         if waiting:
             self._probe({address for addresses in waiting.values() for address in addresses}, now)
@@ -82,7 +82,7 @@ class CloneDetector:
         self._probing = bool(waiting)
         self._holder.unprobed = frozenset(waiting.keys() - self._planned)
         self._planned = waiting.keys() & self._state.persistent.plans.keys()
-        unique = answers_are_due and not any(claim.address in self._peers for claim in self._claims())
+        unique = answers_are_due and not any(claim.address in self._peers for claim in self._recent_address_claims())
         if unique or not waiting or self._holder.holdings():
             self._may_be_clone = False
         # With a lease the leader knows what the peer runs, so only a second instance of this node is a reason to wait.
@@ -90,11 +90,11 @@ class CloneDetector:
         contested = {
             group: claim
             for group, addresses in waiting.items()
-            for claim in self._claims()
+            for claim in self._recent_address_claims()
             if claim.address in self._peers or (not leased and any(claim.address == a.address for a in addresses))
         }
         self._holder.contested = frozenset(contested)
-        self._state.problems["duplicate"] = _describe(contested)
+        self._state.problems["duplicate"] = _describe_address_conflict(contested)
 
     def _exclusive_addresses(self, group: str) -> list[Address]:
         stored = self._state.persistent.plans.get(group)
@@ -116,7 +116,7 @@ class CloneDetector:
             claim: at for claim, at in self._last_seen.items() if now - at < self._holder.isolation_timeout
         }
 
-    def _claims(self) -> Iterator[AddressClaim]:
+    def _recent_address_claims(self) -> Iterator[AddressClaim]:
         """Yield the recent claims, except those of a router with proxy ARP, which answers for both nodes."""
         seen = self._last_seen
         for claim in sorted(seen):
@@ -127,7 +127,7 @@ class CloneDetector:
                 yield claim
 
 
-def _describe(contested: Mapping[str, AddressClaim]) -> str:
+def _describe_address_conflict(contested: Mapping[str, AddressClaim]) -> str:
     if not contested:
         return ""
     claim = contested[min(contested)]

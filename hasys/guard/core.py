@@ -186,7 +186,7 @@ class Guard:
             self.counts["own address not proved unique"] += 1
         elif isinstance(message, Grant):
             self.apply(deps.holder.on_grant(message, self.now()))
-            deps.save_lease_end(deps.holder.last_right_end(""))
+            deps.save_lease_end(deps.holder.revoked_rights_expire_at(""))
         elif isinstance(message, LeaderHint):
             deps.holder.schedule.on_hint(message, self.now())
         self.tick()
@@ -232,27 +232,27 @@ class Guard:
                     if self._permit(effect) and group != requested_group:
                         self.deps.push({"event": "permitted", "group": group, "epoch": epoch})
                 case lease.Extend(until):
-                    self._revoke(self.filters.extend(until))
+                    self._fence_revoked_groups(self.filters.extend(until))
                     if until.keys() >= self.persistent.held:
                         self.deps.watchdog.on_grant()
                 case lease.Revoke():
                     revoked.append(effect)
                 case lease.SetBuckets():
-                    self._revoke(self.filters.buckets.apply(effect))
-                case lease.LeaseChanged(valid):
+                    self._fence_revoked_groups(self.filters.buckets.apply(effect))
+                case lease.LeaseValidityChanged(valid):
                     self.deps.push({"event": "lease", "valid": valid})
-                case lease.OverrideBounded(group, epoch):
-                    if not self.state.save(self.overrides.mark_bounded(group)):
-                        self._revoke([lease.Revoke(group, epoch, self.state.problems["plan"])])
+                case lease.OverrideRenewalStopped(group, epoch):
+                    if not self.state.save(self.overrides.with_self_renewal_stopped(group)):
+                        self._fence_revoked_groups([lease.Revoke(group, epoch, self.state.problems["plan"])])
                 case lease.TokenAcquired(group, epoch):
                     if self.tokens is not None and not self.tokens.add(effect):
-                        self._revoke([lease.Revoke(group, epoch, self.state.problems["plan"])])
+                        self._fence_revoked_groups([lease.Revoke(group, epoch, self.state.problems["plan"])])
                 case lease.TokenDropped():
                     if self.tokens is not None:
                         self.tokens.remove(effect)
                 case lease.GrantIgnored(reason):
                     self.counts[reason] += 1
-        self._revoke(revoked)
+        self._fence_revoked_groups(revoked)
 
     def _permit(self, permit: lease.Permit) -> bool:
         """Persist the permit and then unblock the group's addresses. Return False if the group cannot be permitted."""
@@ -272,11 +272,11 @@ class Guard:
             lost = self.filters.hold(permit, addresses, relays=relays)
         else:
             lost = [lease.Revoke(permit.group, permit.epoch, self.state.problems["plan"])]
-        self._revoke(lost)
+        self._fence_revoked_groups(lost)
         return all(revoke.group != permit.group for revoke in lost)
 
     # ---- Fencing
-    def _revoke(self, revoked: list[lease.Revoke]) -> None:
+    def _fence_revoked_groups(self, revoked: list[lease.Revoke]) -> None:
         if revoked:
             self.fences.begin([(r.group, r.epoch) for r in revoked], revoked[0].reason)
 
@@ -284,7 +284,7 @@ class Guard:
         """Close the buckets of these groups and block their addresses."""
         given_up = tuple(groups)
         had_open_buckets = self.filters.buckets.close(given_up)
-        self._revoke(self.filters.drop(given_up))
+        self._fence_revoked_groups(self.filters.drop(given_up))
         if had_open_buckets:  # other nodes of the farm can now take its clients
             self.deps.holder.schedule.send_now(self.now())
             self.deps.loop.call_at(self.now(), self.tick)
@@ -297,7 +297,7 @@ class Guard:
     # ---- Periodic checks of the machine, the agent and the peer
     def on_nft_change(self) -> None:
         """Check and repair the nftables tables, which another process may have changed."""
-        self._revoke(self.filters.check())
+        self._fence_revoked_groups(self.filters.check())
 
     def on_link_change(self) -> None:
         try:
@@ -317,7 +317,7 @@ class Guard:
         """
         self.deps.push({"event": "ping"})
         self._node_problem = self.deps.node_problem()
-        self.apply(self.filters.buckets.take_whole_farms(self.now(), self.takeover.owns_whole_farm))
+        self.apply(self.filters.buckets.open_all_buckets_if_alone(self.now(), self.takeover.owns_whole_farm))
         unresponsive_for = self.now() - self.agent_seen_at
         if unresponsive_for > self.deps.agent_grace and self.persistent.held:
             self.apply(
@@ -338,18 +338,18 @@ class Guard:
         )
 
     def _poll_takeover(self) -> None:
-        self._take_over()
+        self._take_over_eligible_groups()
         self.deps.loop.call_at(self.now() + two_node_takeover.CHECK_INTERVAL_SECONDS, self._poll_takeover)
 
     def _on_arbiter_round(self, effects: list[lease.Effect]) -> None:
         self.apply(effects)
-        self._take_over()
+        self._take_over_eligible_groups()
         self.tick()
 
-    def _take_over(self) -> None:
+    def _take_over_eligible_groups(self) -> None:
         """Take over the groups that the policy allows, provided that the agent, filter and network are healthy."""
         can_serve = self.agent_connected and self.deps.address_filter is not None
-        can_serve = can_serve and not two_node_takeover.is_cut_off(
+        can_serve = can_serve and not two_node_takeover.has_unhealthy_interface(
             self.persistent.candidate_addresses, self.networks or ()
         )
         for group, epoch, reason in self.takeover.check(self.now(), can_serve=can_serve):
@@ -386,7 +386,7 @@ class Guard:
             self._replace_plan(plan, stored)
         self.releasing.discard(group)
         state, effects = self.deps.holder.register_plan(group, plan.epoch, plan.version, self.now())
-        gained = stored is not None and _addresses(plan) - _addresses(stored.plan)
+        gained = stored is not None and _plan_addresses(plan) - _plan_addresses(stored.plan)
         if gained and state == "permitted" and not any(isinstance(effect, lease.Permit) for effect in effects):
             # This version was permitted before, and the lease holder permits each version only once.
             effects.append(lease.Permit(group, plan.epoch, plan.version, self.deps.holder.holdings()[group].until))
@@ -403,7 +403,7 @@ class Guard:
         self.state.save_or_raise(persistent)
         try:
             self.filters.sync()
-            to_block = {e.address for e in dropped if isinstance(e, AnyAddress)} - _addresses(plan)
+            to_block = {e.address for e in dropped if isinstance(e, AnyAddress)} - _plan_addresses(plan)
             self.filters.block(plan.group, to_block)
         except (Refused, FilterError) as e:
             self.state.save(before)
@@ -504,5 +504,5 @@ class Guard:
         return []
 
 
-def _addresses(plan: Plan) -> set[str]:
+def _plan_addresses(plan: Plan) -> set[str]:
     return {entry.address for entry in plan.entries if isinstance(entry, AnyAddress)}

@@ -17,7 +17,7 @@ from typing import Any
 from hasys.guard import undelivered_reports
 from hasys.guard.event_loop import EventLoop
 from hasys.guard.fence import FenceJob
-from hasys.guard.json_fields import codes_member, is_number, with_codes
+from hasys.guard.json_fields import attach_message_codes, is_bounded_integer, message_codes_field
 from hasys.guard.state_file import PersistentState
 from hasys.guard.system_interfaces import CrashLogFile
 from hasys.guard.undelivered_reports import FenceReport, OverrideReport
@@ -77,7 +77,7 @@ class CrashLog:
         )
         reports = undelivered_reports.merge([*persistent.reports, *fence_reports, *override_reports])
         if previous.get("boot") != self._file.boot:
-            for report in self._reset_reports(previous, reset_by_watchdog=self._file.reset_by_watchdog):
+            for report in self._reports_of_machine_reset(previous, reset_by_watchdog=self._file.reset_by_watchdog):
                 reports = undelivered_reports.append(reports, report)
         return persistent.with_reports(reports)
 
@@ -111,7 +111,9 @@ class CrashLog:
         stopped = [self._make_report("FileSystemStopped", _group_epochs(job), text) for text in job.shutdown_messages]
         return [self._make_report("GuardFenced", _group_epochs(job), concat(job.reason, f" ({steps})", hung)), *stopped]
 
-    def _reset_reports(self, previous: Mapping[str, Any], *, reset_by_watchdog: bool) -> Iterable[FenceReport]:
+    def _reports_of_machine_reset(
+        self, previous: Mapping[str, Any], *, reset_by_watchdog: bool
+    ) -> Iterable[FenceReport]:
         """Yield a report of the reset if the previous boot ended while the guard held or fenced a group."""
         held, fencing, watchdog = previous.get("held"), previous.get("fencing"), previous.get("watchdog", "none")
         armed = (
@@ -122,9 +124,9 @@ class CrashLog:
         if isinstance(fencing, list) and fencing and isinstance(fencing[0], dict):
             jobs = [job for job in fencing if isinstance(job, dict)]
             groups = {g: e for job in jobs for g, e in _parse_epochs(job.get("groups")).items()}
-            reasons = join_texts("; ", (with_codes(str(job.get("reason", "")), job) for job in jobs))
+            reasons = join_texts("; ", (attach_message_codes(str(job.get("reason", "")), job) for job in jobs))
             blockers = join_texts(
-                "; ", (with_codes(str(b), job) for job in jobs for b in _as_list(job.get("blockers")))
+                "; ", (attach_message_codes(str(b), job) for job in jobs for b in _as_list(job.get("blockers")))
             )
             stuck = msg("guard_report.unfinished", "; unfinished: {cause}", cause=blockers) if blockers else ""
             cause = (
@@ -185,7 +187,7 @@ class CrashLog:
 def _job_to_json(job: FenceJob) -> dict[str, Any]:
     blockers = list(job.blockers) if job.attempts > 3 else []
     values = {"groups": _group_epochs(job), "reason": job.reason, "blockers": blockers}
-    return {**values, **codes_member(job.reason, *blockers)}
+    return {**values, **message_codes_field(job.reason, *blockers)}
 
 
 def _group_epochs(job: FenceJob) -> dict[str, int]:
@@ -201,7 +203,7 @@ def _format_groups(groups: Mapping[str, int]) -> str:
 
 
 def _parse_epochs(value: object) -> dict[str, int]:
-    return {str(g): e for g, e in value.items() if is_number(e)} if isinstance(value, dict) else {}
+    return {str(g): e for g, e in value.items() if is_bounded_integer(e)} if isinstance(value, dict) else {}
 
 
 def _as_list(value: object) -> list[object]:

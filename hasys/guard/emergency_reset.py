@@ -51,18 +51,18 @@ class EmergencyReset:
         if (
             reset is None
             or self._deps.watchdog.timeout
-            or not any(self._is_overdue(g, job.unreleased_devices) for g in job.groups)
+            or not any(self._is_disk_release_overdue(g, job.unreleased_devices) for g in job.groups)
         ):
             return False
         reset()
         return True
 
-    def _is_overdue(self, group: StoredPlan, devices: tuple[str, ...]) -> bool:
+    def _is_disk_release_overdue(self, group: StoredPlan, devices: tuple[str, ...]) -> bool:
         """Return whether the group still uses a disk that other nodes may be using already or may use soon."""
         holder, machine = self._deps.holder, self._deps.machine
         if holder.policy == SAFE:
             return False  # the peer takes over only after an operator's confirmation
-        if self._deps.clock() < holder.last_right_end(group.plan.group) + group.plan.patience:
+        if self._deps.clock() < holder.revoked_rights_expire_at(group.plan.group) + group.plan.patience:
             return False
         return any(machine.is_disk_in_use(entry) for entry in group.mounts if entry.device in devices)
 

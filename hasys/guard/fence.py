@@ -29,7 +29,7 @@ from hasys.guard.fence_plan_entries import (
     MountEntry,
     PlanEntry,
     RelayEntry,
-    SharedEntry,
+    SharedAddressEntry,
 )
 from hasys.guard.shared_disk_release import DiskReleaser, ReleaseProgress
 from hasys.guard.state_file import AgentProcess, StoredPlan
@@ -221,7 +221,7 @@ class LinuxMachine:
         return [
             str(process)
             for process in process_holders.identify(cgroup.processes(path))
-            if process_holders.is_hung(process.pid)
+            if process_holders.is_hung_after_kill(process.pid)
         ]
 
     def is_disk_in_use(self, entry: MountEntry) -> bool:
@@ -247,7 +247,7 @@ def addresses_by_interface(entries: Iterable[PlanEntry]) -> dict[str, list[str]]
         match entry:
             case AddressEntry():
                 result[""].add(entry.address)
-            case SharedEntry():
+            case SharedAddressEntry():
                 result["lo"].add(entry.address)
             case RelayEntry():
                 result[entry.interface].add(entry.address)
@@ -275,7 +275,7 @@ def present_entries(machine: LinuxMachine, entries: Collection[PlanEntry]) -> li
                 return machine.is_disk_in_use(entry)
             case FuseEntry():
                 return machine.has_fuse_mount(entry.path)
-            case SharedEntry():
+            case SharedAddressEntry():
                 return ("lo", entry.address) in present
             case RelayEntry():
                 return (entry.interface, entry.address) in present
@@ -316,7 +316,7 @@ def describe_leftover(entry: PlanEntry) -> str:
                 resource=entry.resource,
                 path=entry.path,
             )
-        case SharedEntry():
+        case SharedAddressEntry():
             return msg(
                 "guard_fence.leftover_address",
                 "{resource}: address {address} is still on {interface}",

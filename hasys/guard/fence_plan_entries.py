@@ -95,7 +95,7 @@ class FuseEntry:
 
 
 @dataclass(frozen=True, slots=True, order=True)
-class SharedEntry:
+class SharedAddressEntry:
     """A resource may serve its share of the clients of an address that the other nodes of a farm also serve.
 
     The address is on ``lo``, and clients arrive through ``interface``. The guard undoes this by deleting the address
@@ -144,10 +144,10 @@ class RelayEntry:
         return Address(self.interface, self.address)
 
 
-FarmEntry: TypeAlias = SharedEntry | RelayEntry
-AnyAddress: TypeAlias = AddressEntry | SharedEntry | RelayEntry
+FarmEntry: TypeAlias = SharedAddressEntry | RelayEntry
+AnyAddress: TypeAlias = AddressEntry | SharedAddressEntry | RelayEntry
 """An entry that puts a virtual address on this machine."""
-PlanEntry: TypeAlias = AddressEntry | CgroupEntry | MountEntry | FuseEntry | SharedEntry | RelayEntry
+PlanEntry: TypeAlias = AddressEntry | CgroupEntry | MountEntry | FuseEntry | SharedAddressEntry | RelayEntry
 
 
 def parse_address(interface: object, text: object, where: str = "address") -> Address:
@@ -185,7 +185,7 @@ def entry_from_json(raw: Mapping[str, Any], where: str) -> PlanEntry:
                 json_fields.get_number(raw, "seed"),
             )
             sticky, balanced = raw.get("sticky") is True, raw.get("balanced") is True
-            return SharedEntry(parsed.interface, parsed.address, resource, seed, sticky, balanced)
+            return SharedAddressEntry(parsed.interface, parsed.address, resource, seed, sticky, balanced)
         case "relay":
             parsed = parse_address(raw.get("interface"), raw.get("address"), where)
             return RelayEntry(parsed.interface, parsed.address, resource, raw.get("multicast") is True)

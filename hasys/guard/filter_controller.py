@@ -35,7 +35,7 @@ class FilterController:
         try:
             # filtered until it is off its interface
             desired |= frozenset(self._deps.machine.present_addresses(dropped))
-            address_interfaces, other_interfaces = self._interfaces()
+            address_interfaces, other_interfaces = self._interfaces_needing_rules()
             if (desired, address_interfaces, other_interfaces) != (
                 address_filter.filtered,
                 address_filter.address_interfaces,
@@ -93,7 +93,7 @@ class FilterController:
         try:
             if self._filter is not None:
                 self._filter.drop(dropped)
-            self.buckets.on_blocked(dropped)
+            self.buckets.on_groups_blocked(dropped)
         except FilterError:
             return self._repair(self._deps.clock())  # a recreated table blocks every group that is not held
         return []
@@ -109,7 +109,7 @@ class FilterController:
         assert address_filter is not None
         before = dict(address_filter.held)
         try:
-            address_filter.repair(*self._interfaces(), detected_at)
+            address_filter.repair(*self._interfaces_needing_rules(), detected_at)
             problems["gate"] = ""
         except (FilterError, OSError) as e:
             problems["gate"] = str(e)
@@ -122,7 +122,7 @@ class FilterController:
         held = self._deps.holder.holdings()
         return [Revoke(group, held[group].epoch, reason) for group in groups if group in held]
 
-    def _interfaces(self) -> tuple[frozenset[str], frozenset[str]]:
+    def _interfaces_needing_rules(self) -> tuple[frozenset[str], frozenset[str]]:
         """Return the interfaces that carry filtered addresses, and the other interfaces that need rules."""
         links = {link.name: link for link in self._deps.links.links()}
         address_interfaces = frozenset(

@@ -62,18 +62,18 @@ class RestartWatchdog:
 
     def check(self) -> float:
         """Fence the groups if a lease is about to expire and no guard runs. Return the seconds until the next check."""
-        remaining = self._time_left()
+        remaining = self._seconds_until_fence()
         if remaining > 0:
             return min(remaining, MAX_INTERVAL_SECONDS)
         with self._lock() as locked:
-            if locked and self._time_left() <= 0:  # a guard may have run in the meantime
-                self._fence()
+            if locked and self._seconds_until_fence() <= 0:  # a guard may have run in the meantime
+                self._fence_all_groups()
         return URGENT_INTERVAL_SECONDS
 
     def _unfenced_groups(self, persistent: PersistentState) -> list[str]:
         return [group for group in persistent.held if (group, persistent.plans[group].plan.epoch) not in self._fenced]
 
-    def _time_left(self) -> float:
+    def _seconds_until_fence(self) -> float:
         """Return the seconds until this process must act."""
         persistent = self._load()
         lease_ends, now = self._lease_ends(persistent), self._clock()
@@ -82,7 +82,7 @@ class RestartWatchdog:
             default=MAX_INTERVAL_SECONDS,
         )
 
-    def _fence(self) -> None:
+    def _fence_all_groups(self) -> None:
         """Fence all groups of the node, because the same missing guard ends all of their leases."""
         persistent, started = self._load(), self._clock()
         groups = tuple(persistent.plans[group] for group in self._unfenced_groups(persistent))
@@ -91,7 +91,7 @@ class RestartWatchdog:
             persistent.agent,
             msg("guard_fence.guard_not_restarted", "the guard did not restart in time"),
             started,
-            _leave_to_kernel,
+            _skip_address_blocking,
             self._machine,
         )
         while not job.step(self._clock) and self._clock() < started + FENCE_TIMEOUT_SECONDS:
@@ -99,7 +99,7 @@ class RestartWatchdog:
         self._fenced |= {(stored.plan.group, stored.plan.epoch) for stored in groups}
 
 
-def _leave_to_kernel(groups: Iterable[str]) -> None:
+def _skip_address_blocking(groups: Iterable[str]) -> None:
     """Do nothing, because the kernel blocks the addresses when the lease expires."""
 
 
@@ -107,7 +107,7 @@ def run(config: NodeConfig) -> None:
     """Print that this process is ready, and keep checking until standard input reports that a guard is back."""
     watchdog = _create_watchdog(config)
     _check(watchdog)
-    realtime.harden()
+    realtime.apply_realtime_protections()
     print(READY, flush=True)  # noqa: T201
     while not select.select([sys.stdin], [], [], _check(watchdog))[0]:
         pass
@@ -146,5 +146,5 @@ def _create_watchdog(config: NodeConfig) -> RestartWatchdog:
         finally:
             os.close(descriptor)
 
-    fence_budget = config.seed_timing().fence_budget
+    fence_budget = config.initial_cluster_timing().fence_budget
     return RestartWatchdog(state_file.load, lease_ends, lock, LinuxMachine(RouteNetlink(), config.name), fence_budget)

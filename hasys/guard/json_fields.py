@@ -85,30 +85,30 @@ def get_text(raw: Mapping[str, Any], field: str) -> str:
     value = raw.get(field)
     if not isinstance(value, str) or not value.isprintable() or len(value) > MAX_TEXT_CHARS:
         raise BadMessage(f"{field}: {safe_repr(value)} is not a single line of at most {MAX_TEXT_CHARS} characters")
-    return with_codes(value, raw)
+    return attach_message_codes(value, raw)
 
 
-def codes_member(*texts: str) -> dict[str, str]:
+def message_codes_field(*texts: str) -> dict[str, str]:
     """Return the optional member ``codes`` for a JSON object with these messages. Older versions ignore it."""
     codes = encode_codes(*texts)
     return {"codes": codes} if codes else {}
 
 
-def with_codes(text: str, raw: Mapping[str, Any]) -> str:
+def attach_message_codes(text: str, raw: Mapping[str, Any]) -> str:
     """Return a text of a JSON object with its codes. A missing or invalid member ``codes`` is not an error."""
     codes = raw.get("codes")
     return restore_codes(text, codes) if isinstance(codes, str) else text
 
 
 def get_number(raw: Mapping[str, Any], field: str) -> int:
-    """Return a field that satisfies :func:`is_number`."""
+    """Return a field that satisfies :func:`is_bounded_integer`."""
     value = raw.get(field)
-    if not is_number(value):
+    if not is_bounded_integer(value):
         raise BadMessage(f"{field}: expected a number from 0 to 2^63 - 1")
     return value
 
 
-def is_number(value: object) -> TypeGuard[int]:
+def is_bounded_integer(value: object) -> TypeGuard[int]:
     """Return whether the value is an integer from 0 to ``MAX_NUMBER``."""
     return isinstance(value, int) and not isinstance(value, bool) and 0 <= value <= MAX_NUMBER
 

@@ -53,7 +53,7 @@ from hasys.linux.netlink import RouteNetlink
 from hasys.linux.procfs import boot_id, has_capability
 from hasys.linux.sd_notify import ALIVE, READY, Notifier, inherited_fds
 from hasys.model.errors import Refused
-from hasys.model.log_format import LogSource, format_json_line, one_line
+from hasys.model.log_format import LogSource, escape_to_one_line, format_json_line
 from hasys.model.text import msg
 from hasys.util.certificate_validity import is_clock_behind, wrong_clock_message
 from hasys.util.files import ensure_private_directory
@@ -132,13 +132,15 @@ class GuardProcess:
             config.cluster_id,
             config.name,
             [m.name for m in config.voters],
-            config.seed_timing(),
+            config.initial_cluster_timing(),
             f"{boot_id()}.{time.monotonic_ns()}",
             lambda: int.from_bytes(os.urandom(8), "big"),
             holder_state(persistent),
             remaining,
             policy=config.policy,
-            tokens={**ownership_tokens.load(config.tokens_path), **persistent.tokens} if config.policy else {},
+            tokens={**ownership_tokens.load(config.ownership_tokens_path), **persistent.tokens}
+            if config.policy
+            else {},
             taken_over=[group for group, override in persistent.overrides.items() if override.by_policy],
         )
         lease_end_file = emergency_reset.LeaseEndFile(config.run_dir)
@@ -148,7 +150,7 @@ class GuardProcess:
             node=config.name,
             key=parse_secret(config.node_secret.read_bytes()),
             version=hasys.__version__,
-            agent_grace=config.seed_timing().agent_grace,
+            agent_grace=config.initial_cluster_timing().agent_grace,
             clock=self.clock,
             loop=self.loop,
             holder=holder,
@@ -160,10 +162,15 @@ class GuardProcess:
             state_file=self.state_file,
             sockets=self.sockets,
             watchdog=WatchdogManager(
-                config.watchdog, self.loop, config.seed_timing().ttl / 2, inherited_fd=inherited_fds().get("watchdog")
+                config.watchdog,
+                self.loop,
+                config.initial_cluster_timing().ttl / 2,
+                inherited_fd=inherited_fds().get("watchdog"),
             ),
             push=self.agent_channel.push,
-            token_writer=worker_thread.start_file_writer(config.tokens_path, self.loop) if config.policy else None,
+            token_writer=worker_thread.start_file_writer(config.ownership_tokens_path, self.loop)
+            if config.policy
+            else None,
             prober=KernelAddressProber(self.route) if config.policy else None,
             peer_addresses=_peer_addresses(config),
             arbiter=arbiter_disk.start_worker(slot, self.loop, self.clock) if slot is not None else None,
@@ -173,7 +180,9 @@ class GuardProcess:
                 crash_log.read(config.crash_log_file),
                 crash_log.was_reset_by_watchdog(config.watchdog.device),
             ),
-            node_problem=lambda: read_problem_file(config.store_error_file) or _clock_problem(config.certificate),
+            node_problem=lambda: (
+                read_problem_file(config.store_error_file) or _describe_clock_problem(config.certificate)
+            ),
             reset_machine=emergency_reset.reset_machine
             if config.last_resort and has_capability(emergency_reset.CAP_SYS_BOOT)
             else None,
@@ -192,7 +201,7 @@ class GuardProcess:
             changes = NftEvents(self.address_filter.table, self.netlink_ports)
             self.loop.add_reader(changes.fileno(), lambda: self.guard.on_nft_change() if changes.drain() else None)
         self.sockets.open(self.clock())
-        hardening_failures = realtime.harden()
+        hardening_failures = realtime.apply_realtime_protections()
         handler = RequestHandler(
             self.guard,
             self.agent_channel,
@@ -244,7 +253,7 @@ class GuardProcess:
         self._signal_sockets = (read_end, write_end)
 
     def _log(self, line: str) -> None:
-        formatted = f"guard: {one_line(line)}"
+        formatted = f"guard: {escape_to_one_line(line)}"
         if self.config.log.format == "json":
             formatted = format_json_line(
                 time.time(), "INFO", "guard", line, source=LogSource("guard", self.config.name)
@@ -300,12 +309,12 @@ def run(config: NodeConfig) -> None:
 def read_problem_file(path: Path) -> str:
     """Return the line in a file that exists only while there is a problem, or "" if there is none."""
     try:
-        return one_line(path.read_text("utf-8", "replace")[:MAX_PROBLEM_CHARS].strip())
+        return escape_to_one_line(path.read_text("utf-8", "replace")[:MAX_PROBLEM_CHARS].strip())
     except OSError:
         return ""
 
 
-def _clock_problem(certificate: Path) -> str:
+def _describe_clock_problem(certificate: Path) -> str:
     """Return a message if the clock is behind, which may keep this node's agent from reaching any store."""
     return wrong_clock_message(certificate) if is_clock_behind(certificate) else ""
 

@@ -58,7 +58,7 @@ class NftEvents(RouteEvents):
     def __init__(self, table: str, own_ports: Collection[int]) -> None:
         super().__init__()
         self._table = table.encode() + b"\0"
-        _drop_from_ports(self._socket, frozenset(own_ports) - {0})
+        _ignore_messages_from_ports(self._socket, frozenset(own_ports) - {0})
         self._socket.setsockopt(270, 1, NFNLGRP_NFTABLES)  # SOL_NETLINK, NETLINK_ADD_MEMBERSHIP
 
     def _is_relevant(self, data: bytes) -> bool:
@@ -70,7 +70,7 @@ class NftEvents(RouteEvents):
         )
 
 
-def _drop_from_ports(sock: socket.socket, ports: Collection[int]) -> None:
+def _ignore_messages_from_ports(sock: socket.socket, ports: Collection[int]) -> None:
     """Attach a socket filter that drops the messages from these netlink ports."""
     load_port = (0x20, 0, 0, 12)  # A = the word at offset 12 of the header, read as big endian
     ports = [socket.htonl(port) for port in ports]

@@ -56,7 +56,7 @@ class Nft:
         lib.nft_ctx_output_set_flags.argtypes = [ctypes.c_void_p, ctypes.c_uint]
         lib.nft_run_cmd_from_buffer.argtypes = [ctypes.c_void_p, ctypes.c_char_p]
         self._lib = lib
-        before = _open_sockets()
+        before = _list_socket_fds()
         self._ctx = lib.nft_ctx_new(0)
         if not self._ctx:
             raise NftUnavailable(
@@ -68,7 +68,7 @@ class Nft:
         lib.nft_ctx_buffer_output(self._ctx)
         lib.nft_ctx_buffer_error(self._ctx)
         self.run("list tables netdev")  # the socket gets its port with the first request
-        self.port = _netlink_port(_open_sockets() - before)
+        self.port = _netlink_port(_list_socket_fds() - before)
         """The netlink port that identifies this context's own changes in events, or 0 if it is unknown."""
 
     def run(self, commands: str, *, flags: int = 0) -> str:
@@ -95,7 +95,7 @@ def _error_message(text: str) -> str:
     return lines[0][lines[0].index("Error: ") + len("Error: ") :].strip() if lines else text.strip()[:200]
 
 
-def _open_sockets() -> set[int]:
+def _list_socket_fds() -> set[int]:
     return {int(fd) for fd in os.listdir("/proc/self/fd") if _is_socket(int(fd))}
 
 

@@ -58,14 +58,16 @@ class NftElements:
         parts, last = [_BEGIN], len(operations) - 1
         for i, (add, set_name, key, timeout_ms) in enumerate(operations):
             parts.append(
-                _message_prefix(self._table, self._family, add, set_name, key, timeout_ms is not None, i == last)
+                _message_without_timeout(
+                    self._table, self._family, add, set_name, key, timeout_ms is not None, i == last
+                )
             )
             if timeout_ms is not None:
                 parts.append(timeout_ms.to_bytes(8, "big"))
         parts.append(_END)
         try:
             self._socket.send(b"".join(parts))
-            code = self._read_result()
+            code = self._read_batch_errno()
         except OSError as e:
             code = e.errno or errno.EIO
         if code:
@@ -91,7 +93,7 @@ class NftElements:
     def close(self) -> None:
         self._socket.close()
 
-    def _read_result(self) -> int:
+    def _read_batch_errno(self) -> int:
         """Return the first error number of the batch, or 0 if it succeeded.
 
         The kernel replies before ``send`` returns, in message order and with one datagram per reply. It sends every
@@ -111,7 +113,7 @@ def _error_number(datagram: bytes) -> int:
 
 
 @lru_cache(maxsize=8192)
-def _message_prefix(
+def _message_without_timeout(
     table: str, family: int, add: bool, set_name: str, key: bytes, timed: bool, acknowledged: bool
 ) -> bytes:
     """Return a message without the value of its timeout, which comes last.

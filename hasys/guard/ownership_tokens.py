@@ -16,7 +16,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from hasys.guard.event_loop import EventLoop
-from hasys.guard.json_fields import is_number
+from hasys.guard.json_fields import is_bounded_integer
 from hasys.guard.state import GuardState
 from hasys.guard.worker_thread import FileWriter
 from hasys.lease.holder import LeaseHolder
@@ -36,7 +36,7 @@ def load(path: Path) -> dict[str, int]:
     """
     try:
         tokens = dict(json.loads(path.read_bytes()).items())
-        if not all(is_number(epoch) for epoch in tokens.values()):
+        if not all(is_bounded_integer(epoch) for epoch in tokens.values()):
             raise ValueError(msg("guard_tokens.invalid_epoch", "invalid epoch"))
         return tokens
     except FileNotFoundError:

@@ -18,7 +18,7 @@ from typing import Any, TypeAlias
 
 from hasys.guard import json_fields
 from hasys.guard.fence_plan_entries import Address, PlanEntry, entry_from_json, parse_address
-from hasys.guard.json_fields import BadMessage, is_number, parse_object
+from hasys.guard.json_fields import BadMessage, is_bounded_integer, parse_object
 from hasys.model.cluster_level import BASE_LEVEL
 from hasys.model.network_faults import FaultLevel, InterfaceFault
 
@@ -40,7 +40,7 @@ class Hello:
     pid: int
     cgroup: str
     networks: tuple[InterfaceFault, ...] | None = None
-    """The same as in :class:`Networks`, if the agent already knows it."""
+    """The same as in :class:`ReportNetworkFaults`, if the agent already knows it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,14 +109,14 @@ class Status:
 
 
 @dataclass(frozen=True, slots=True)
-class Networks:
+class ReportNetworkFaults:
     """Report all unhealthy interfaces for the keep-alives, replacing the previous report."""
 
     networks: tuple[InterfaceFault, ...]
 
 
 @dataclass(frozen=True, slots=True)
-class Alive:
+class PingReply:
     """The agent's answer to a ping, which shows that its event loop is running. The guard does not reply."""
 
 
@@ -188,7 +188,7 @@ class SetStandalone:
 
 
 @dataclass(frozen=True, slots=True)
-class Serving:
+class ReportServing:
     """Report whether the application of a farm instance serves clients. If not, all its buckets close immediately."""
 
     group: str
@@ -198,16 +198,30 @@ class Serving:
 
 
 Request: TypeAlias = (
-    Hello | FilterAddresses | Stores | Plan | Permit | Release | Status | Networks | Alive | StartOverride |
-    EndOverride | AckOverrideReports | AckFenceReports | Standby | Serving | SetStandalone
-)  # fmt: skip
+    Hello
+    | FilterAddresses
+    | Stores
+    | Plan
+    | Permit
+    | Release
+    | Status
+    | ReportNetworkFaults
+    | PingReply
+    | StartOverride
+    | EndOverride
+    | AckOverrideReports
+    | AckFenceReports
+    | Standby
+    | ReportServing
+    | SetStandalone
+)
 
 
 def parse_request(line: bytes) -> tuple[int, Request]:
     """Return the ID and the content of a request. Raise only :class:`BadMessage`, whatever the input is."""
     raw = parse_object(line)
     id = raw.get("id")
-    if not is_number(id):
+    if not is_bounded_integer(id):
         raise BadMessage("id: expected a number from 0 to 2^63 - 1")
     try:
         return id, _parse_request_body(raw)
@@ -215,7 +229,7 @@ def parse_request(line: bytes) -> tuple[int, Request]:
         raise BadMessage(str(e), id) from None
 
 
-def op_of(request: Request) -> str:
+def request_op_name(request: Request) -> str:
     """Return the name of a request on the wire."""
     return _OPS[type(request)]
 
@@ -228,14 +242,14 @@ def request_to_json(request: Request) -> dict[str, Any]:
     match request:
         case Hello(networks=None):
             del values["networks"]
-        case Hello(networks=networks) | Networks(networks) if networks is not None:
+        case Hello(networks=networks) | ReportNetworkFaults(networks) if networks is not None:
             values["networks"] = [{**asdict(fault), "fault": fault.fault.name} for fault in networks]
         case StartOverride(cause=cause) | EndOverride(cause=cause):
-            values |= json_fields.codes_member(cause)
+            values |= json_fields.message_codes_field(cause)
         case Standby(groups):
             by = ((group, by.epoch, math.ceil(by.outlives * 1000)) for group, by in groups.items())
             values["groups"] = [{"group": g, "epoch": e, "outlives_ms": ms} for g, e, ms in by]
-    return {"op": op_of(request), **values}
+    return {"op": request_op_name(request), **values}
 
 
 def plan_to_json(plan: Plan) -> dict[str, Any]:
@@ -308,7 +322,7 @@ def _get_stores(raw: Mapping[str, Any], field: str) -> tuple[StoreEndpoint, ...]
 
 def _parse_store(raw: Mapping[str, Any], where: str) -> StoreEndpoint:
     port, addresses = raw.get("port"), raw.get("addresses")
-    if not is_number(port) or not 0 < port <= 65535:
+    if not is_bounded_integer(port) or not 0 < port <= 65535:
         raise BadMessage(f"{where}port: {json_fields.safe_repr(port)} is not a valid port")
     if not isinstance(addresses, list) or not 0 < len(addresses) <= 8:
         raise BadMessage(f"{where}addresses: expected 1 to 8 IP addresses")
@@ -338,17 +352,17 @@ _REQUEST_TYPES: Mapping[str, type[Request]] = {
     "gate": FilterAddresses,
     "stores": Stores,
     "plan": Plan,
-    "networks": Networks,
+    "networks": ReportNetworkFaults,
     "standby": Standby,
     "permit": Permit,
     "release": Release,
     "status": Status,
-    "alive": Alive,
+    "alive": PingReply,
     "swear": StartOverride,
     "forswear": EndOverride,
     "told": AckOverrideReports,
     "noted": AckFenceReports,
-    "serving": Serving,
+    "serving": ReportServing,
     "goesalone": SetStandalone,
 }
 """The request class for each ``op``. The keys are the wire format and must not change."""

@@ -73,7 +73,7 @@ class OverrideManager:
         self._notify_agent(group, self._state.persistent.overrides[group])
         return []
 
-    def mark_bounded(self, group: str) -> PersistentState:
+    def with_self_renewal_stopped(self, group: str) -> PersistentState:
         """Return the state in which the group's override no longer renews itself, because a leader has answered."""
         persistent = self._state.persistent
         override = persistent.overrides.get(group)

@@ -16,7 +16,7 @@ PRIORITY = 40
 """The SCHED_FIFO priority (1 to 99): above ordinary processes and below the kernel's own threads (50)."""
 
 
-def harden() -> list[str]:
+def apply_realtime_protections() -> list[str]:
     """Apply every protection, and return a message for each one that failed. Call this once, after all imports."""
     failures = []
     for step, consequence in (

@@ -81,7 +81,7 @@ class RequestHandler:
         guard = self._guard
         match request:
             case protocol.Hello():
-                return self._hello(connection, request)
+                return self._handle_hello(connection, request)
             case protocol.FilterAddresses(addresses):
                 guard.set_filtered_addresses(frozenset(addresses))
             case protocol.Stores(stores, level):
@@ -95,7 +95,7 @@ class RequestHandler:
                 blockers = guard.release(group, epoch)
                 if blockers:
                     raise RequestError(join_texts("; ", blockers), "blocked")
-            case protocol.Networks(faults):
+            case protocol.ReportNetworkFaults(faults):
                 guard.set_network_faults(faults)
             case protocol.Status():
                 return self.status()
@@ -107,17 +107,17 @@ class RequestHandler:
                 guard.takeover.standbys = groups
             case protocol.SetStandalone(group, standalone):
                 return {"said": guard.arbiter is None or guard.arbiter.set_standalone(group, standalone)}
-            case protocol.Serving(group, epoch, ready):
+            case protocol.ReportServing(group, epoch, ready):
                 guard.set_ready(group, epoch, ready=ready)
             case protocol.AckOverrideReports(serial):
                 guard.acknowledge_reports(OverrideReport, serial)
             case protocol.AckFenceReports(serial):
                 guard.acknowledge_reports(FenceReport, serial)
-            case protocol.Alive():
+            case protocol.PingReply():
                 return None
         return {}
 
-    def _hello(self, connection: Connection, hello: protocol.Hello) -> Mapping[str, Any]:
+    def _handle_hello(self, connection: Connection, hello: protocol.Hello) -> Mapping[str, Any]:
         guard = self._guard
         if hello.pid != connection.pid:
             raise RequestError(
@@ -129,7 +129,7 @@ class RequestHandler:
                 )
             )
         if hello.cgroup:
-            self._check_below(hello.cgroup, "agent")
+            self._require_node_cgroup_path(hello.cgroup, "agent")
             if cgroup.contains_self(hello.cgroup):
                 raise RequestError(
                     msg(
@@ -179,7 +179,7 @@ class RequestHandler:
         for entry in plan.entries:
             if isinstance(entry, CgroupEntry) and not self._is_external_cgroup(entry.path):
                 is_replica = self._node_cgroup is not None and entry.path.startswith(f"{self._node_cgroup}/copies/")
-                self._check_below(entry.path, f"{'copies' if is_replica else 'groups'}/{plan.group}/")
+                self._require_node_cgroup_path(entry.path, f"{'copies' if is_replica else 'groups'}/{plan.group}/")
 
     def _is_external_cgroup(self, path: str) -> bool:
         """Return whether this is the cgroup of a single program that systemd, Docker or libvirt runs for the group."""
@@ -188,7 +188,7 @@ class RequestHandler:
         root = f"{self._node_cgroup.parent}/"
         return path.startswith(root) and not cgroup_path_validation.path_error(path.removeprefix(root))
 
-    def _check_below(self, path: str, part: str) -> None:
+    def _require_node_cgroup_path(self, path: str, part: str) -> None:
         if self._node_cgroup is None:
             raise RequestError(
                 msg("guard.no_cgroup_v2", "cannot fence processes: no cgroup v2 hierarchy is mounted on this node")

@@ -23,17 +23,17 @@ def is_restored(listing: str) -> bool:
     cannot load, or a guard died before it wrote the record, in which case the table holds no lease.
     """
     records = _RECORD.findall(listing)
-    return bool(records) and records != [_record_for(listing)]
+    return bool(records) and records != [_origin_marker(listing)]
 
 
-def record_commands(table: str, listing: str) -> str:
+def origin_marker_commands(table: str, listing: str) -> str:
     """Return the commands that add the record to a table, listed with handles, or "" if it has one already."""
-    record = _record_for(listing)
+    record = _origin_marker(listing)
     if not record or _RECORD.search(listing):
         return ""
     return f'add chain netdev {table} origin\nadd rule netdev {table} origin return comment "{record}"'
 
 
-def _record_for(listing: str) -> str:
+def _origin_marker(listing: str) -> str:
     handle = _TABLE_HANDLE.search(listing)
     return f"hasys origin {boot_id()} {handle[1]}" if handle else ""

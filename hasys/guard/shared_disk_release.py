@@ -128,4 +128,4 @@ def _is_visibly_mounted(entry: MountEntry) -> bool:
     That is sufficient for a disk that this node was never permitted to mount.
     """
     table = mount_table.parse_mountinfo(Path(mount_table.MOUNTINFO_PATH).read_text(errors="surrogateescape"))
-    return any(mount_table.is_mount_of(m, entry.device, _disk_of(entry).current_number) for m in table)
+    return any(mount_table.is_mount_of(m, entry.device, _disk_of(entry).current_device_number) for m in table)

@@ -128,7 +128,7 @@ class SocketServer:
         self._connections: set[Connection] = set()
         self._path = path
         self._socket = self._listen()
-        self._timer = loop.call_at(loop.now() + SOCKET_CHECK_SECONDS, self._check_socket_file)
+        self._timer = loop.call_at(loop.now() + SOCKET_CHECK_SECONDS, self._rebind_if_socket_removed)
 
     def _listen(self) -> socket.socket:
         if not self._path.parent.exists():
@@ -144,7 +144,7 @@ class SocketServer:
         self.loop.add_reader(sock.fileno(), self._accept)
         return sock
 
-    def _check_socket_file(self) -> None:
+    def _rebind_if_socket_removed(self) -> None:
         """Listen again if the socket file was removed. Existing connections are not affected."""
         if not self._path.exists():
             old = self._socket
@@ -152,7 +152,7 @@ class SocketServer:
                 self._socket = self._listen()
                 self.loop.remove(old.fileno())
                 old.close()
-        self._timer = self.loop.call_at(self.loop.now() + SOCKET_CHECK_SECONDS, self._check_socket_file)
+        self._timer = self.loop.call_at(self.loop.now() + SOCKET_CHECK_SECONDS, self._rebind_if_socket_removed)
 
     def unregister(self, connection: Connection) -> None:
         """Remove a connection. The connection calls this when it closes."""
@@ -183,4 +183,4 @@ class SocketServer:
 
 
 def _error_reply(id: int, text: str, code: str) -> dict[str, Any]:
-    return {"id": id, "ok": False, "error": text, "code": code, **json_fields.codes_member(text)}
+    return {"id": id, "ok": False, "error": text, "code": code, **json_fields.message_codes_field(text)}

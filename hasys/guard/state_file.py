@@ -184,7 +184,7 @@ class PersistentState:
                     message=current,
                 )
             )
-        leftovers = _leftovers(old.entries, plan, removed)
+        leftovers = _leftover_entries(old.entries, plan, removed)
         permitted = old.permitted and (old.plan.epoch == plan.epoch or plan.group in self.overrides)
         stored = StoredPlan(plan, leftovers, permitted or bool(leftovers), old.untouched and not leftovers)
         return replace(self, plans={**self.plans, plan.group: stored})
@@ -222,7 +222,7 @@ class PersistentState:
         return self.candidate_addresses.union(*(s.addresses for s in self.plans.values()))
 
 
-def _leftovers(entries: Iterable[PlanEntry], plan: Plan, removed: Iterable[PlanEntry]) -> tuple[PlanEntry, ...]:
+def _leftover_entries(entries: Iterable[PlanEntry], plan: Plan, removed: Iterable[PlanEntry]) -> tuple[PlanEntry, ...]:
     """Return the entries that the plan does not cover and that may still exist.
 
     A mount is also covered by an entry that describes the same mount in more detail.

@@ -41,7 +41,7 @@ class StoreProber:
         urgent = self._deps.holder.schedule.was_broadcast
         if self._state.persistent.level >= cluster_level.PROBES:
             self._large = not self._large and not urgent
-            self._send_round(large=self._large)
+            self._send_probe_round(large=self._large)
         self._timer = self._deps.loop.call_at(
             self._deps.clock() + (URGENT_INTERVAL_SECONDS if urgent else INTERVAL_SECONDS), self.start
         )
@@ -51,18 +51,18 @@ class StoreProber:
         if self._unanswered.pop(reply.path, 0) > 1 and not reply.path.large:
             self._unanswered.pop(reply.path._replace(large=True), None)
 
-    def _is_lost(self, path: NetworkPath) -> bool:
+    def _is_path_lost(self, path: NetworkPath) -> bool:
         return self._unanswered[path] >= LOSS_THRESHOLD and not (
             path.large and self._unanswered[path._replace(large=False)]
         )
 
-    def _send_round(self, *, large: bool) -> None:
+    def _send_probe_round(self, *, large: bool) -> None:
         deps = self._deps
         paths = {NetworkPath(store, network, large) for store, network in deps.sockets.paths()}
         current = {(path.store, path.network) for path in paths}
         for obsolete in [path for path in self._unanswered if (path.store, path.network) not in current]:
             del self._unanswered[obsolete]
-        lost = frozenset(path for path in self._unanswered if self._is_lost(path))
+        lost = frozenset(path for path in self._unanswered if self._is_path_lost(path))
         for path in sorted(paths):
             request = ProbeRequest(deps.node, next(self._numbers), path, lost)
             length = deps.sockets.max_payload(path.store, path.network) if large else 0

@@ -105,7 +105,7 @@ class TwoNodeTakeover:
         )
 
 
-def is_cut_off(addresses: Iterable[Address], faults: Iterable[InterfaceFault]) -> bool:
+def has_unhealthy_interface(addresses: Iterable[Address], faults: Iterable[InterfaceFault]) -> bool:
     """Return whether an interface that carries one of the addresses is unhealthy.
 
     An unreachable peer alone does not count, because the peer may be powered off.

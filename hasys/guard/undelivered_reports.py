@@ -11,8 +11,8 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, fields, replace
 from typing import Any, TypeAlias, TypeVar
 
-from hasys.guard.json_fields import codes_member, is_number, with_codes
-from hasys.model.log_format import one_line
+from hasys.guard.json_fields import attach_message_codes, is_bounded_integer, message_codes_field
+from hasys.model.log_format import escape_to_one_line
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,7 +89,7 @@ def to_json(reports: Iterable[Report], kind: type[Report]) -> list[dict[str, Any
 
 def _report_to_json(report: Report) -> dict[str, Any]:
     values = {field.name: getattr(report, field.name) for field in fields(report)}
-    return values | codes_member(*(value for value in values.values() if isinstance(value, str)))
+    return values | message_codes_field(*(value for value in values.values() if isinstance(value, str)))
 
 
 def from_json(value: object, kind: type[ReportT]) -> tuple[ReportT, ...]:
@@ -105,7 +105,7 @@ def _parse_report(raw: object, kind: type[ReportT]) -> ReportT | None:
     if not all(_VALIDATORS[str(f.type)](values[f.name]) for f in fields(kind) if f.name in values):
         return None
     values = {
-        name: normalize_text(with_codes(value, raw)) if isinstance(value, str) else value
+        name: normalize_text(attach_message_codes(value, raw)) if isinstance(value, str) else value
         for name, value in values.items()
     }
     try:
@@ -116,11 +116,11 @@ def _parse_report(raw: object, kind: type[ReportT]) -> ReportT | None:
 
 def normalize_text(text: str) -> str:
     """Return the text as a report stores it: on one line and with a bounded length."""
-    return one_line(text)[:MAX_TEXT_CHARS]
+    return escape_to_one_line(text)[:MAX_TEXT_CHARS]
 
 
 _VALIDATORS: Mapping[str, Callable[[Any], bool]] = {
-    "int": is_number,
+    "int": is_bounded_integer,
     "bool": lambda value: isinstance(value, bool),
     "float": lambda value: isinstance(value, int | float) and 0 <= value < _MAX_TIMESTAMP,
     "str": lambda value: isinstance(value, str) and len(value) <= MAX_LEGACY_TEXT_CHARS and value.isprintable(),

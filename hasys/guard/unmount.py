@@ -45,7 +45,7 @@ def main() -> int:
     operations = LinuxDiskOperations(disk, args.point)
     result, blocker = release(operations, KILL if args.kill else UNMOUNT_ONLY)
     if result is ReleaseResult.FREE and args.opened:
-        blocker = _clear_raw_holders(disk, kill=args.kill)
+        blocker = _find_or_kill_device_holders(disk, kill=args.kill)
     if blocker:
         if result is ReleaseResult.FREE or operations.has_process_holders:  # Raw holders are always processes.
             sys.stdout.write(f"{PROCESSES_LINE}\n")
@@ -53,16 +53,19 @@ def main() -> int:
     return 1 if blocker else 0
 
 
-def _clear_raw_holders(disk: Disk, *, kill: bool) -> str:
+def _find_or_kill_device_holders(disk: Disk, *, kill: bool) -> str:
     """Return a description of the processes that still have the device itself open, after killing them if asked.
 
     An open device is not an exclusive claim, but it keeps DRBD from demoting the volume. A process that also has other
     disks open manages all of them, as multipathd does, and is not killed.
     """
-    criteria, protected = HolderCriteria(raw_devices=frozenset({disk.current_number})), process_holders.protected_pids()
+    criteria, protected = (
+        HolderCriteria(raw_devices=frozenset({disk.current_device_number})),
+        process_holders.protected_pids(),
+    )
     deadline = time.monotonic() + (KILL_WAIT_SECONDS if kill else 0.0)
     while holders := [process for process in process_holders.find_holders(criteria) if process.pid not in protected]:
-        multi_disk_holders = [process for process in holders if _holds_other_disks(process, disk.current_number)]
+        multi_disk_holders = [process for process in holders if _holds_other_disks(process, disk.current_device_number)]
         if time.monotonic() >= deadline or len(multi_disk_holders) == len(holders):
             advice = (
                 msg(

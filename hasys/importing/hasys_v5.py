@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from hasys.api.schema import string_formats
 from hasys.importing import shell_variables
-from hasys.importing.result import ImportResult, parse_nodes, to_label
+from hasys.importing.result import ImportResult, parse_nodes, to_dns_label
 from hasys.importing.shell_variables import Assignment
 from hasys.model.text import msg
 
@@ -94,14 +94,14 @@ def translate(text: str, options: ImportOptions) -> ImportResult:
             )
         else:
             settings[setting.name] = setting
-    gate = _translate_condition(result, settings)
+    gate = _translate_precondition(result, settings)
     policy = {"failover": {"gates": [GATE_MONITOR_NAME]}} if gate else {}
     result.add("Group", options.group, {"nodes": parse_nodes(options.nodes), **policy})
     if gate:
         result.add("Monitor", GATE_MONITOR_NAME, gate, options.group)
     _translate_disk(result, settings, options)
     _translate_heartbeat(result, settings, options)
-    _report_members(result, settings, options)
+    _report_init_command(result, settings, options)
     for name, setting in settings.items():
         hint = next(
             (hint for prefix, hint in _HINTS_BY_PREFIX.items() if name.startswith(prefix)),
@@ -146,7 +146,7 @@ def _translate_disk(result: ImportResult, settings: dict[str, Assignment], optio
         )
 
 
-def _translate_condition(result: ImportResult, settings: dict[str, Assignment]) -> dict[str, object]:
+def _translate_precondition(result: ImportResult, settings: dict[str, Assignment]) -> dict[str, object]:
     """Return the spec of a monitor whose script gates a failover, or an empty dict if there is none.
 
     HA_SYS records only whether there is such a script (Y or N). The script has a fixed name that is not in this file.
@@ -199,7 +199,7 @@ def _translate_condition(result: ImportResult, settings: dict[str, Assignment]) 
     return {"script": {"command": condition.value.split()}, "on": "Standby", "interval": interval, "failures": 1}
 
 
-def _report_members(result: ImportResult, settings: dict[str, Assignment], options: ImportOptions) -> None:
+def _report_init_command(result: ImportResult, settings: dict[str, Assignment], options: ImportOptions) -> None:
     """Report the names and addresses of the two servers as a ``hasys init`` command."""
     assignments = sorted(
         (settings[name] for name in _MEMBER_VARIABLES if name in settings), key=lambda assignment: assignment.line
@@ -213,10 +213,10 @@ def _report_members(result: ImportResult, settings: dict[str, Assignment], optio
         own, peer = own[:1], peer[:1]
     group, server = (settings.pop(name, None) for name in ("HB_GRPN", "HB_SYSN"))
     names = [node.partition("=")[0] for node in options.nodes]
-    local_name = to_label(server.value, "") if server is not None else ""
+    local_name = to_dns_label(server.value, "") if server is not None else ""
     first = local_name if local_name in names else names[0]
     second = next((name for name in names if name != first), "PEER")
-    cluster = options.cluster or (to_label(group.value, "") if group is not None else "") or "NAME"
+    cluster = options.cluster or (to_dns_label(group.value, "") if group is not None else "") or "NAME"
     rename_hint = (
         msg("import_v5.server_renamed", " ({server} becomes {node})", server=server.value, node=first)
         if server is not None and server.value != first
@@ -264,8 +264,8 @@ def _pop_address(result: ImportResult, settings: dict[str, Assignment], name: st
 
 def _translate_heartbeat(result: ImportResult, settings: dict[str, Assignment], options: ImportOptions) -> None:
     """Choose the profile that is closest to the failure detection time of HA_SYS: interval times missed heartbeats."""
-    interval = _find_unique_number(settings, _INTERVAL_NAME)
-    misses = _find_unique_number(settings, _MISS_COUNT_NAME)
+    interval = _find_unique_numeric_setting(settings, _INTERVAL_NAME)
+    misses = _find_unique_numeric_setting(settings, _MISS_COUNT_NAME)
     if interval is None or misses is None or interval is misses:  # HB_FAIL_TIME matches both patterns
         return  # the caller reports the remaining HB_ settings
     detection_time = float(interval.value) * float(misses.value)
@@ -295,7 +295,7 @@ def _translate_heartbeat(result: ImportResult, settings: dict[str, Assignment], 
         )
 
 
-def _find_unique_number(settings: dict[str, Assignment], pattern: re.Pattern[str]) -> Assignment | None:
+def _find_unique_numeric_setting(settings: dict[str, Assignment], pattern: re.Pattern[str]) -> Assignment | None:
     """Return the only numeric setting whose name matches, if it is positive. Return None for none or several."""
     matches = [
         setting

@@ -10,7 +10,7 @@ from typing import Any
 import yaml
 
 from hasys.api.schema.string_formats import check_label as label_fault
-from hasys.model.text import concat, map_pieces, msg
+from hasys.model.text import concat, msg, transform_keeping_codes
 
 MAX_INPUT_CHARS = 256 * 1024
 """The maximum length of a configuration file. The longest real ones are a tenth of this."""
@@ -74,7 +74,7 @@ class ImportResult:
         return "\n".join(header) + "\n" + (body if self.objects else "")
 
 
-def to_label(text: str, default: str) -> str:
+def to_dns_label(text: str, default: str) -> str:
     """Return a DNS label that resembles ``text``, or ``default`` if nothing of the text remains."""
     label = re.sub(r"[^a-z0-9]+", "-", text.lower()).strip("-")[:60].strip("-")
     return label or default
@@ -82,10 +82,10 @@ def to_label(text: str, default: str) -> str:
 
 def to_comment_text(text: str) -> str:
     """Make ``text`` safe for a YAML comment: printable, on one line, and of limited length."""
-    return map_pieces(text, lambda piece: "".join(c if c.isprintable() else "?" for c in piece))[:500]
+    return transform_keeping_codes(text, lambda piece: "".join(c if c.isprintable() else "?" for c in piece))[:500]
 
 
-def node_fault(argument: str) -> str:
+def node_argument_error(argument: str) -> str:
     """Return the problem with a node argument such as ``n1`` or ``n1=100``, or "" if it is valid."""
     name, equals, priority = argument.partition("=")
     if error := label_fault(name):

@@ -192,7 +192,7 @@ class Play:
         return missing
 
     def _substitute(self, text: str) -> str:
-        return templates.substitute(text, self._variables)
+        return templates.substitute_placeholders(text, self._variables)
 
 
 @contextmanager

@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from hasys.lease.disk_lock import ClaimBlock, DiskRound
-from hasys.lease.group_hold_rules import ExtendedBy, Right
+from hasys.lease.group_hold_rules import HoldBasis, RenewalSource
 from hasys.lease.holder import LeaseHolder
 from hasys.lease.holder_actions import Effect
 from hasys.model.farm_names import farm_of, instance_name, is_instance
@@ -54,7 +54,7 @@ class ArbiterLocks:
         effects = self.holder.expire(now)
         before, owned = (
             self.claim_table.peer_changed_at,
-            {group for group in self.claim_table.claims if self.claim_table.is_owned(group)},
+            {group for group in self.claim_table.claims if self.claim_table.is_lock_held(group)},
         )
         lost = self.claim_table.on_round(disk_round, now)
         for group in lost:
@@ -70,7 +70,7 @@ class ArbiterLocks:
         extensions = {
             group: self.claim_table.valid_until(group)
             for group, held in self.holder.holdings().items()
-            if self.holder.is_extended_by(held.right, ExtendedBy.LOCK)
+            if self.holder.is_extended_by(held.right, RenewalSource.LOCK)
             and self.claim_table.valid_until(group) > held.until > now + self.holder.fence_budget
         }
         return effects + self.holder.extend(extensions)
@@ -85,7 +85,7 @@ class ArbiterLocks:
         """Decide which claims the next block adds and drops."""
         holder, table = self.holder, self.claim_table
         to_take = {group for group in {*self.standbys, *self._peer_instances()} if self._can_take_over(group, now)}
-        taken_over = {group for group, held in holder.holdings().items() if held.right is Right.TAKEOVER}
+        taken_over = {group for group, held in holder.holdings().items() if held.right is HoldBasis.TAKEOVER}
         desired = {*holder.tokens(), *taken_over, *to_take}
         for group in [*table.claims]:
             if group not in desired:
@@ -101,7 +101,7 @@ class ArbiterLocks:
     def _can_take_over(self, group: str, now: float) -> bool:
         """Return whether the peer is inactive on both the network and the disk, and this node is up to date."""
         holder, table = self.holder, self.claim_table
-        if table.is_owned(group) or (group in table.claims and group not in holder.tokens()):
+        if table.is_lock_held(group) or (group in table.claims and group not in holder.tokens()):
             return holder.is_isolated(now)
         peer_idle = now - table.peer_changed_at >= table.lifetime
         up_to_date = self.up_to_date and not table.is_peer_standalone(group)

@@ -40,7 +40,7 @@ class GroupAssignment(Assignment):
     share: int = 0
     """The buckets that the group should serve, if it is a farm instance (:mod:`hasys.model.buckets`)."""
 
-    def overrun_on(self, node: str) -> float:
+    def post_lease_seconds_on(self, node: str) -> float:
         """Return the seconds from ``t_q`` during which the group's resources may outlive a grant on ``node``."""
         return max(self.overrun, self.node_overruns.get(node, 0.0))
 

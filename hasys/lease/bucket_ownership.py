@@ -101,7 +101,7 @@ class BucketTracker:
             return
         self._shares = dict(shares)
         self._owners = {bucket: node for node, share in shares.items() for bucket in iter_buckets(share)}
-        self.misplaced = {name for name, node in self._nodes.items() if self._is_misplaced(name, node)}
+        self.misplaced = {name for name, node in self._nodes.items() if self._has_buckets_outside_share(name, node)}
 
     def owners(self, buckets: int) -> set[str]:
         """Return the nodes that should serve at least one of these buckets."""
@@ -154,7 +154,7 @@ class BucketTracker:
         """Return the part of ``share`` that a grant to this node may name now."""
         self._expire(now)
         record = self._nodes.get(node)
-        buckets = share & ~self._open.in_other_sets(record.counted[0] if record is not None else 0)
+        buckets = share & ~self._open.buckets_in_other_sets(record.counted[0] if record is not None else 0)
         others_unreported = self._unreported > (record is not None and not record.has_reported)
         if others_unreported and not (self.frees_on_expiry and now >= self.earlier_expiry):
             buckets &= record.reported if record is not None else 0
@@ -178,14 +178,14 @@ class BucketTracker:
         """Return those of ``buckets`` in which no other live node has connections."""
         self._expire(now)
         _, draining, unknown = self._nodes[node].counted if node in self._nodes else (0, 0, False)
-        return 0 if self._unreported_alive > unknown else buckets & ~self._draining.in_other_sets(draining)
+        return 0 if self._unreported_alive > unknown else buckets & ~self._draining.buckets_in_other_sets(draining)
 
     def has_changed(self, node: str, share: int, now: float) -> bool:
         """Return whether a new grant would name different buckets than the last one did."""
         record = self._nodes.get(node)
         return record is None or record.last_granted != self.grantable(node, share, now)
 
-    def next_free_at(self, node: str, share: int, now: float) -> float:
+    def next_grantable_at(self, node: str, share: int, now: float) -> float:
         """Return the earliest time at which more of ``share`` may become grantable without a report from a guard.
 
         Return infinity if that never happens, or if all of ``share`` is grantable already.
@@ -194,7 +194,7 @@ class BucketTracker:
         return self._next_expiry if missing and self.frees_on_expiry else _NEVER
 
     # ------------------------------------------------------------------ Queries
-    def open_on(self, node: str, now: float) -> int:
+    def possibly_open_buckets(self, node: str, now: float) -> int:
         """Return the buckets that the node may have open, for status and placement.
 
         A redistribution is complete when the result equals the node's share.
@@ -232,12 +232,12 @@ class BucketTracker:
             counter.remove(old)
             counter.add(new)
         self._unreported_alive += after[2] - before[2]
-        if self._is_misplaced(name, node):
+        if self._has_buckets_outside_share(name, node):
             self.misplaced.add(name)
         else:
             self.misplaced.discard(name)
 
-    def _is_misplaced(self, name: str, node: _NodeBuckets) -> bool:
+    def _has_buckets_outside_share(self, name: str, node: _NodeBuckets) -> bool:
         return bool(node.counted[0] & ~self._shares.get(name, 0))
 
     def _expiry(self, node: _NodeBuckets) -> float:

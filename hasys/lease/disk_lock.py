@@ -4,7 +4,7 @@ Each node writes its own block and reads the peer's block. The disk holds nothin
 block lists the node's claims. Each claim has a ballot, which is a number above every ballot that the node had seen. Of
 two claims for a group, the higher ballot wins, and a tie goes to the node name that sorts last. The rules follow;
 docs/decisions/0012 has the safety argument. ``over(t)`` is the time ``t`` plus the allowance for
-clock drift (:func:`hasys.model.timing.with_drift`).
+clock drift (:func:`hasys.model.timing.add_clock_drift_margin`).
 
 1.  A claim is owned once it has been on the disk for ``over(lifetime)`` of every node, and a read that began after that
    shows no winning claim of the peer. It is owned immediately if the read shows no claim of the peer at all and the
@@ -27,7 +27,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 
-from hasys.model.timing import with_drift
+from hasys.model.timing import add_clock_drift_margin
 
 _DISTANT_PAST = float("-inf")
 
@@ -97,7 +97,7 @@ class ClaimTable:
         """Return the time on the local clock until which the group's lock lets this node act."""
         return self._valid_until.get(group, _DISTANT_PAST)
 
-    def is_owned(self, group: str) -> bool:
+    def is_lock_held(self, group: str) -> bool:
         """Return whether this node has won the group's lock and has not lost it since."""
         claim = self._claims.get(group)
         return claim is not None and claim.owned
@@ -200,7 +200,11 @@ class ClaimTable:
             self._extra_waits.get(group),
         )
         uncontested = extra_wait is None and peer_claim is None
-        if claim.owned or uncontested or disk_round.read_started >= since + with_drift(lifetime + (extra_wait or 0.0)):
+        if (
+            claim.owned
+            or uncontested
+            or disk_round.read_started >= since + add_clock_drift_margin(lifetime + (extra_wait or 0.0))
+        ):
             self._claims[group] = LockClaim(claim.ballot, owned=True)
             self._valid_until[group] = disk_round.read_started + self.lifetime
             if claim.standalone and group in self._standalone:

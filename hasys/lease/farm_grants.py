@@ -62,7 +62,7 @@ class FarmGrantor:
             del self._trackers[farm]
         for farm, tracker in self._trackers.items():
             tracker.set_shares(self._shares.get(farm, {}))
-        self._apply_fences()
+        self._apply_fence_confirmations()
 
     def on_keepalive(self, keepalive: KeepAlive, nodes: Iterable[str]) -> bool:
         """Record a keep-alive that is valid in this term. ``nodes`` lists all nodes that run a guard.
@@ -75,7 +75,7 @@ class FarmGrantor:
             self._trackers[farm] = tracker = self.tracker_class(0.0, frees_on_expiry=self._frees_on_expiry)
             tracker.add_nodes(nodes)
             tracker.set_shares(self._shares.get(farm, {}))
-            self._apply_fences()
+            self._apply_fence_confirmations()
         done = False
         for farm, tracker in self._trackers.items():
             opened, draining = reported.get(farm, (0, 0))
@@ -106,7 +106,7 @@ class FarmGrantor:
     def next_due(self, last: KeepAlive, now: float) -> float:
         """Return the earliest time at which a new grant may become due without any further report."""
         return min(
-            (tracker.next_free_at(last.node, share, now) for _, share, tracker in self._reported_instances(last)),
+            (tracker.next_grantable_at(last.node, share, now) for _, share, tracker in self._reported_instances(last)),
             default=_NEVER,
         )
 
@@ -115,7 +115,7 @@ class FarmGrantor:
         result: dict[str, dict[str, int]] = {}
         for instance, assignment in self._instances.items():
             if (tracker := self._tracker(assignment.farm)) is not None:
-                result.setdefault(assignment.node, {})[instance] = tracker.open_on(assignment.node, now)
+                result.setdefault(assignment.node, {})[instance] = tracker.possibly_open_buckets(assignment.node, now)
         return result
 
     def _reported_instances(self, keepalive: KeepAlive) -> Iterator[tuple[str, int, BucketTracker]]:
@@ -138,7 +138,7 @@ class FarmGrantor:
             tracker.earlier_expiry = self._earlier_expiry()
         return tracker
 
-    def _apply_fences(self) -> None:
+    def _apply_fence_confirmations(self) -> None:
         for node in self._fenced:
             for tracker in self._trackers.values():
                 tracker.on_fenced(node, self._fenced_boots(node))

@@ -8,8 +8,9 @@ the voters of this leader answered no earlier leader (both are in
 :class:`~hasys.lease.leader_view_of_guards.LeadershipProof`). ``over(ttl)`` is how long the local clock must run until a
 TTL has elapsed on every other clock.
 
-A grant to a node names a group at epoch E only if all of the following rules hold. :meth:`Grantor._verdict` first
-checks the conditions that only an event can change, and then those that change with time.
+A grant to a node names a group at epoch E only if all of the following rules hold.
+:meth:`Grantor._evaluate_grant_rules` first checks the conditions that only an event can change, and then those that
+change with time.
 
 1.  The applied state assigns the group to the node at E. Alternatively, the node is the previous holder at E, is not
    revoked, and reports E as held in the keep-alive being answered, which lets it stop gracefully.
@@ -41,7 +42,14 @@ from dataclasses import dataclass, field
 
 from hasys.lease.assignments import Assignments, GroupAssignment
 from hasys.lease.farm_grants import FarmGrantor
-from hasys.lease.group_hold_rules import LOCK_LIFETIME_TTLS, MAJORITY, RULES_BY_POLICY, FreedBy, Right, policy_wire_name
+from hasys.lease.group_hold_rules import (
+    LOCK_LIFETIME_TTLS,
+    MAJORITY,
+    RULES_BY_POLICY,
+    HoldBasis,
+    ReassignmentCondition,
+    policy_wire_name,
+)
 from hasys.lease.heartbeat_alignment import aligned_period
 from hasys.lease.leader_view_of_guards import (
     LeadershipProof,
@@ -52,7 +60,7 @@ from hasys.lease.leader_view_of_guards import (
     ready_instances,
 )
 from hasys.lease.wire import UNKNOWN_HEALTH, DatagramRefused, Grant, GroupEpoch, KeepAlive
-from hasys.model.timing import Timing, with_drift
+from hasys.model.timing import Timing, add_clock_drift_margin
 
 MAX_HANDOVERS = 4_096
 """The maximum number of unread handovers that are retained for the history."""
@@ -119,7 +127,7 @@ class GuardRecord:
     def released_epoch(self, boot: str, group: str) -> int:
         return self.released_epochs.get(boot, {}).get(group, -1)
 
-    def reset_term(self) -> None:
+    def discard_previous_term_reports(self) -> None:
         """Discard the reports of the previous term, because they may be out of date."""
         self.released_epochs.clear()
         self.retired.clear()
@@ -145,7 +153,7 @@ class GuardRecord:
         while len(self.seqs) > _MAX_BOOTS:
             self.seqs.popitem(last=False)
 
-    def record_confirmed(self, keepalive: KeepAlive, now: float) -> None:
+    def record_confirming_keepalive(self, keepalive: KeepAlive, now: float) -> None:
         """Record the parts of a keep-alive that apply only to the leader whose grant it confirms."""
         boot, last = keepalive.boot, self.last
         if last is not None and last.boot != boot:
@@ -224,12 +232,12 @@ class PossibleHolders:
     """
 
     def __init__(self, members: Sequence[str], timing: Timing, ttl_max: float, policy: str, seed_ttl: float) -> None:
-        self.freed_by = RULES_BY_POLICY[policy][Right.GRANT].freed_by
+        self.freed_by = RULES_BY_POLICY[policy][HoldBasis.GRANT].freed_by
         """The condition under which a group may be given to another node."""
         self.timing, self.ttl_max, self.seed_ttl = timing, max(ttl_max, timing.ttl), seed_ttl
         self.report_lifetime = LOCK_LIFETIME_TTLS * seed_ttl or timing.ttl
         """The seconds for which a fresh report lets a node act. The peer waits this long, even if the TTL changes."""
-        self.liveness_timing = timing.relaxed_for(self.ttl_max)
+        self.liveness_timing = timing.relaxed_for_max_ttl(self.ttl_max)
         """The timing by which a guard is judged to be unreachable."""
         self._guards = {name: GuardRecord(place) for place, name in enumerate(members)}
         self._all_nodes = frozenset(self._guards)
@@ -260,8 +268,8 @@ class PossibleHolders:
         """
         if self._proof is None:
             return self._all_nodes
-        if self.freed_by is not FreedBy.EXPIRY:
-            return frozenset(node for node in self._guards if not self._is_absent(node, group))
+        if self.freed_by is not ReassignmentCondition.EXPIRY:
+            return frozenset(node for node in self._guards if not self._is_group_absent_on(node, group))
         if now < self._earlier_expiry(0.0):
             return self._all_nodes
         records = self._grant_records.get(group, {})
@@ -270,9 +278,11 @@ class PossibleHolders:
         }
         overrunning = {node for node, seconds in self._former_holders(group) if now < self._earlier_expiry(seconds)}
         granted = {
-            node for (node, boot), record in records.items() if not self._has_ended(node, boot, group, record, now)
+            node
+            for (node, boot), record in records.items()
+            if not self._has_grant_ended(node, boot, group, record, now)
         }
-        lingering = {node for node in self._claimants if now < self._lingering_until(node, group)}
+        lingering = {node for node in self._claimants if now < self._withheld_by_report_until(node, group)}
         return frozenset(overriding | overrunning | granted | lingering)
 
     def _update_claimants(self, node: str, guard: GuardRecord) -> None:
@@ -291,20 +301,23 @@ class PossibleHolders:
         for group, epoch, self_renewing in keepalive.overrides:
             if not self_renewing and guard.bounded_overrides.get(group) != (keepalive.boot, epoch):
                 guard.bounded_overrides[group] = keepalive.boot, epoch
-                duration = max(self.ttl_max, self.seed_ttl, self._overrun(group, keepalive.node))
-                self._merge_record(
-                    group, keepalive.node, keepalive.boot, GrantRecord(epoch, now + with_drift(duration), granted=False)
+                duration = max(self.ttl_max, self.seed_ttl, self._post_lease_seconds(group, keepalive.node))
+                self._merge_grant_record(
+                    group,
+                    keepalive.node,
+                    keepalive.boot,
+                    GrantRecord(epoch, now + add_clock_drift_margin(duration), granted=False),
                 )
 
-    def _merge_record(self, group: str, node: str, boot: str, new: GrantRecord) -> None:
+    def _merge_grant_record(self, group: str, node: str, boot: str, new: GrantRecord) -> None:
         records = self._grant_records.setdefault(group, {})
         old = records.get((node, boot), new)
         epoch, expires_at = max(new.epoch, old.epoch), max(new.expires_at, old.expires_at)
         records[node, boot] = GrantRecord(epoch, expires_at, granted=new.granted or old.granted)
 
-    def _overrun(self, group: str, node: str) -> float:
+    def _post_lease_seconds(self, group: str, node: str) -> float:
         """Return the seconds from ``t_q`` during which the group's resources may outlive a grant on this node."""
-        return self._assignments.groups[group].overrun_on(node) if group in self._assignments.groups else 0.0
+        return self._assignments.groups[group].post_lease_seconds_on(node) if group in self._assignments.groups else 0.0
 
     def _has_unbounded_override(self, node: str, guard: GuardRecord, group: str) -> bool:
         """Return whether the node may hold the group by a quorum override that no leader's grant limits."""
@@ -324,10 +337,10 @@ class PossibleHolders:
     def _is_fenced(self, node: str, boot: str) -> bool:
         return boot in self._fenced_boots(node)
 
-    def _is_absent_elsewhere(self, node: str, group: str) -> bool:
-        return all(self._is_absent(other, group) for other in self._guards if other != node)
+    def _is_group_absent_elsewhere(self, node: str, group: str) -> bool:
+        return all(self._is_group_absent_on(other, group) for other in self._guards if other != node)
 
-    def _is_absent(self, node: str, group: str) -> bool:
+    def _is_group_absent_on(self, node: str, group: str) -> bool:
         """Return whether the node is known to have nothing of the group.
 
         Either its guard reported that, and nothing that this leader has sent since can change it, or an operator
@@ -342,7 +355,7 @@ class PossibleHolders:
             return False
         records = self._grant_records.get(group, {})
         return all(
-            self._has_ended(other, boot, group, record, 0.0)
+            self._has_grant_ended(other, boot, group, record, 0.0)
             for (other, boot), record in records.items()
             if other == node
         )
@@ -351,7 +364,7 @@ class PossibleHolders:
     def _earlier_expiry(self, overrun: float) -> float:
         """Return the time at which all grants of all earlier leaders have expired."""
         assert self._proof is not None
-        return self._proof.silent_since + with_drift(max(self.ttl_max, overrun))
+        return self._proof.silent_since + add_clock_drift_margin(max(self.ttl_max, overrun))
 
     def _former_holders(self, group: str) -> Iterator[tuple[str, float]]:
         """Yield each former holder of the group with the seconds that its resources may outlive an earlier grant.
@@ -365,9 +378,9 @@ class PossibleHolders:
             is_clear = node in self._fenced or any(
                 released_epochs.get(group, -1) >= epoch for released_epochs in per_boot
             )
-            yield node, 0.0 if is_clear else self._overrun(group, node)
+            yield node, 0.0 if is_clear else self._post_lease_seconds(group, node)
 
-    def _others_expiry(self, node: str, group: str, now: float, *, granted_only: bool = False) -> float:
+    def _grant_expiry_on_other_nodes(self, node: str, group: str, now: float, *, granted_only: bool = False) -> float:
         """Return when this leader's last grant of the group to another node expires, or -inf if none is left.
 
         Quorum overrides that this leader only tracks count as well, unless ``granted_only`` is set.
@@ -375,20 +388,20 @@ class PossibleHolders:
         expiry = -_NEVER
         records = self._grant_records.get(group, {})
         for (other, boot), record in list(records.items()):
-            if self._has_ended(other, boot, group, record, now):
+            if self._has_grant_ended(other, boot, group, record, now):
                 del records[other, boot]
             elif other != node and (record.granted or not granted_only):
                 expiry = max(expiry, record.expires_at)
         return expiry
 
-    def _has_ended(self, node: str, boot: str, group: str, record: GrantRecord, now: float) -> bool:
+    def _has_grant_ended(self, node: str, boot: str, group: str, record: GrantRecord, now: float) -> bool:
         """Return whether the guard can no longer act on this grant. Only a release by the same boot counts."""
         guard = self._guards[node]
-        frees_on_expiry = self.freed_by is FreedBy.EXPIRY or not record.granted
+        frees_on_expiry = self.freed_by is ReassignmentCondition.EXPIRY or not record.granted
         ended = now >= record.expires_at if frees_on_expiry else boot in guard.retired
         return ended or guard.released_epoch(boot, group) >= record.epoch or self._is_fenced(node, boot)
 
-    def _lingering_until(self, node: str, group: str) -> float:
+    def _withheld_by_report_until(self, node: str, group: str) -> float:
         """Return until when this guard's last report withholds the group from other nodes (rule 5).
 
         Return -inf if the report did not mention the group.
@@ -396,13 +409,13 @@ class PossibleHolders:
         guard = self._guards[node]
         if group not in guard.lingering or self._is_fenced(node, guard.reported_boot):
             return -_NEVER
-        overrun = self._overrun(group, node)
+        overrun = self._post_lease_seconds(group, node)
         reachable_until = guard.reported_at + self.liveness_timing.suspicion_timeout
         if not overrun and not guard.lingering[group]:
             return reachable_until
-        return max(reachable_until, guard.reported_at + with_drift(max(self.ttl_max, overrun)))
+        return max(reachable_until, guard.reported_at + add_clock_drift_margin(max(self.ttl_max, overrun)))
 
-    def _is_released(self, node: str, group: str, assignment: GroupAssignment) -> bool:
+    def _is_released_or_fenced(self, node: str, group: str, assignment: GroupAssignment) -> bool:
         """Return whether the previous holder confirmed the release or an operator confirmed that it is powered off."""
         guard = self._guards.get(node)
         if guard is None or guard.last is None:
@@ -437,7 +450,9 @@ class Grantor(PossibleHolders):
         self._groups_by_node: dict[str, list[tuple[str, GroupAssignment]]] = {}
         self._facts_changed = False
         self._farms = FarmGrantor(
-            lambda: self._earlier_expiry(0.0), self._fenced_boots, frees_on_expiry=self.freed_by is FreedBy.EXPIRY
+            lambda: self._earlier_expiry(0.0),
+            self._fenced_boots,
+            frees_on_expiry=self.freed_by is ReassignmentCondition.EXPIRY,
         )
         self.handovers: deque[tuple[str, str, int, float]] = deque(maxlen=MAX_HANDOVERS)
         """The group, node, epoch and time (leader's clock) of each first grant of an epoch by this leader.
@@ -454,14 +469,14 @@ class Grantor(PossibleHolders):
         self._farms.reset()
         self._latest_expiry = self._old_ttl_expiry = -_NEVER
         for guard in self._guards.values():
-            guard.reset_term()
+            guard.discard_previous_term_reports()
         self._facts_changed = True
 
     def step_down(self) -> None:
         """Stop granting. Existing grants expire by themselves, and the next leader waits for that."""
         self._proof = None
         for guard in self._guards.values():
-            guard.reset_term()
+            guard.discard_previous_term_reports()
 
     def set_timing(self, timing: Timing, ttl_max: float) -> None:
         """Switch to another timing. ``ttl_max`` is the larger TTL for as long as grants of either timing may be
@@ -470,7 +485,7 @@ class Grantor(PossibleHolders):
         if timing.ttl != self.timing.ttl:
             self._old_ttl_expiry = max(self._old_ttl_expiry, self._latest_expiry)
         self.timing, self.ttl_max = timing, max(ttl_max, timing.ttl)
-        self.liveness_timing = timing.relaxed_for(self.ttl_max)
+        self.liveness_timing = timing.relaxed_for_max_ttl(self.ttl_max)
 
     def is_timing_settled(self, now: float) -> bool:
         """Return whether every grant with a different TTL, from this leader or an earlier one, has expired.
@@ -505,15 +520,15 @@ class Grantor(PossibleHolders):
         assert proof is not None
         self._track_overrides(guard, keepalive, now)
         if keepalive.confirmed is None or keepalive.confirmed[0] != proof.term:
-            return self._issue_grant(keepalive, [], self._assigned_to(keepalive.node), now)
+            return self._issue_grant(keepalive, [], self._groups_possibly_held_by(keepalive.node), now)
         self._facts_changed |= guard.last_seen is None or now - guard.last_seen > self.liveness_timing.suspicion_timeout
         self._facts_changed |= has_relevant_change(guard.last, keepalive)
-        guard.record_confirmed(keepalive, now)
+        guard.record_confirming_keepalive(keepalive, now)
         if self._farms or keepalive.instances:
             self._facts_changed |= self._farms.on_keepalive(keepalive, self._guards)
         for group, epoch in keepalive.held:
             self._highest_epochs[group] = max(epoch, self._highest_epochs.get(group, -1))
-        return self._answer(guard, keepalive, now)
+        return self._build_grant_or_probe(guard, keepalive, now)
 
     def due_grants(
         self, now: float, proof: LeadershipProof | None, assignments: Assignments, nodes: Collection[str] | None = None
@@ -529,14 +544,14 @@ class Grantor(PossibleHolders):
         for guard in [g for name, g in self._guards.items() if nodes is None or name in nodes]:
             if guard.last is None or guard.grant is None or not self._is_reachable(guard, now):
                 continue
-            named, withheld = self._classify_groups(guard, guard.last, now)
+            named, withheld = self._granted_and_withheld_groups(guard, guard.last, now)
             own = {group for group, *_ in named} | {group for group, _ in withheld}
             continued = {group for group, _ in self._adopted_overrides(guard.last, own, now)}
             lost = any(group not in own for group, *_ in guard.grant.groups)
             lost = lost or any(group not in own | continued for group, _ in guard.grant.continued)
             gained = not set(named) <= set(guard.grant.groups) or self._farms.is_due(guard.last, now)
-            if lost or (gained and self._is_confirming(guard, now)):
-                grant = self._answer(guard, guard.last, now)
+            if lost or (gained and self._has_recent_confirmation(guard, now)):
+                grant = self._build_grant_or_probe(guard, guard.last, now)
                 if grant is not None:
                     pushes.append(grant)
         return pushes
@@ -554,7 +569,7 @@ class Grantor(PossibleHolders):
             if guard.last is None or not self._is_reachable(guard, now):
                 continue
             for group, assignment in self._groups_by_node.get(guard.last.node, ()):
-                verdict = self._verdict(guard, guard.last, group, assignment, now)
+                verdict = self._evaluate_grant_rules(guard, guard.last, group, assignment, now)
                 if not verdict.grantable:
                     earliest = min(earliest, verdict.retry_at)
             if self._farms:
@@ -567,7 +582,7 @@ class Grantor(PossibleHolders):
         since = self._proof.silent_since if self._proof else now
         opened = self._farms.open_buckets(now) if self._farms and self._proof is not None else {}
         return {
-            name: g.facts(now, since, opened.get(name, {}), confirming=self._is_confirming(g, now))
+            name: g.facts(now, since, opened.get(name, {}), confirming=self._has_recent_confirmation(g, now))
             for name, g in self._guards.items()
         }
 
@@ -575,7 +590,7 @@ class Grantor(PossibleHolders):
         """Return the timeout in seconds of each node's armed watchdog, as its guard last reported it."""
         return {name: g.last.health.watchdog_timeout if g.last else 0.0 for name, g in self._guards.items()}
 
-    def take_facts_changed(self) -> bool:
+    def pop_facts_changed(self) -> bool:
         """Return whether the facts have changed materially since the last call.
 
         A new or returning guard counts as a change, and so does a change in a guard's groups or health.
@@ -599,24 +614,26 @@ class Grantor(PossibleHolders):
         self._proof = proof
         return True
 
-    def _is_confirming(self, guard: GuardRecord, now: float) -> bool:
+    def _has_recent_confirmation(self, guard: GuardRecord, now: float) -> bool:
         return guard.confirmed_at is not None and now - guard.confirmed_at <= self.liveness_timing.leader_fallback
 
     def _is_reachable(self, guard: GuardRecord, now: float) -> bool:
         return guard.last_seen is not None and now - guard.last_seen < self.liveness_timing.ttl
 
     # ------------------------------------------------------------------ Building grants
-    def _answer(self, guard: GuardRecord, keepalive: KeepAlive, now: float) -> Grant | None:
+    def _build_grant_or_probe(self, guard: GuardRecord, keepalive: KeepAlive, now: float) -> Grant | None:
         """Return a grant that names every grantable group, or a probe if the guard is not confirming grants.
 
         The grant is recorded before it is sent.
         """
-        if not self._is_confirming(guard, now):
-            return self._issue_grant(keepalive, [], self._assigned_to(keepalive.node), now)
-        named, withheld = self._classify_groups(guard, keepalive, now)
+        if not self._has_recent_confirmation(guard, now):
+            return self._issue_grant(keepalive, [], self._groups_possibly_held_by(keepalive.node), now)
+        named, withheld = self._granted_and_withheld_groups(guard, keepalive, now)
         grant = self._issue_grant(keepalive, named, withheld, now, probe=False)
-        if grant is None and self.freed_by is FreedBy.FRESH_REPORT:  # peer unreachable: still show that a leader exists
-            return self._issue_grant(keepalive, [], self._assigned_to(keepalive.node), now)
+        if (
+            grant is None and self.freed_by is ReassignmentCondition.FRESH_REPORT
+        ):  # peer unreachable: still show that a leader exists
+            return self._issue_grant(keepalive, [], self._groups_possibly_held_by(keepalive.node), now)
         return grant
 
     def _issue_grant(
@@ -633,15 +650,15 @@ class Grantor(PossibleHolders):
         age = max(0.0, now - self._proof_time(keepalive, probe=probe))
         if age >= self.timing.ttl:
             return None
-        continued = self._adopted_overrides(keepalive, {group for group, *_ in named}, now) + self._carried_epochs(
+        continued = self._adopted_overrides(keepalive, {group for group, *_ in named}, now) + self._carried_over_epochs(
             keepalive, named
         )
         new_epochs = [(group, epoch) for group, epoch, _ in named if epoch > self._highest_epochs.get(group, -1)]
         self.handovers.extend((group, keepalive.node, epoch, now) for group, epoch in new_epochs)
         for group, epoch in [*((group, epoch) for group, epoch, _ in named), *continued]:
             self._record_grant(group, keepalive.node, keepalive.boot, epoch, proof.t_q)
-        self._latest_expiry = max(self._latest_expiry, proof.t_q + with_drift(self.timing.ttl))
-        expires_at = proof.t_q + with_drift(self.timing.ttl)
+        self._latest_expiry = max(self._latest_expiry, proof.t_q + add_clock_drift_margin(self.timing.ttl))
+        expires_at = proof.t_q + add_clock_drift_margin(self.timing.ttl)
         share_seq, shares = (
             self._farms.grant(keepalive, now, expires_at) if keepalive.instances and not probe else (0, ())
         )
@@ -662,7 +679,7 @@ class Grantor(PossibleHolders):
         guards.
         """
         assert self._proof is not None
-        if probe or self.freed_by is not FreedBy.FRESH_REPORT:
+        if probe or self.freed_by is not ReassignmentCondition.FRESH_REPORT:
             return self._proof.t_q
         excess = max(0.0, self.timing.ttl - self.report_lifetime)
         report_times = [
@@ -673,8 +690,8 @@ class Grantor(PossibleHolders):
         return min([self._proof.t_q, *report_times])
 
     def _record_grant(self, group: str, node: str, boot: str, epoch: int, t_q: float) -> None:
-        expires_at = t_q + with_drift(max(self.timing.ttl, self._overrun(group, node)))
-        self._merge_record(group, node, boot, GrantRecord(epoch, expires_at))
+        expires_at = t_q + add_clock_drift_margin(max(self.timing.ttl, self._post_lease_seconds(group, node)))
+        self._merge_grant_record(group, node, boot, GrantRecord(epoch, expires_at))
         self._highest_epochs[group] = max(epoch, self._highest_epochs.get(group, -1))
 
     def _index_assignments(self, assignments: Assignments) -> None:
@@ -688,7 +705,7 @@ class Grantor(PossibleHolders):
             for node in {assignment.node, assignment.previous_node} - {""}:
                 self._groups_by_node.setdefault(node, []).append((group, assignment))
 
-    def _assigned_to(self, node: str) -> list[GroupEpoch]:
+    def _groups_possibly_held_by(self, node: str) -> list[GroupEpoch]:
         """Return the groups that the node may still hold by an earlier grant. A probe does not revoke these."""
         return [
             (group, a.epoch if a.node == node else a.previous_epoch)
@@ -696,7 +713,7 @@ class Grantor(PossibleHolders):
             if a.node == node or not a.revoked
         ]
 
-    def _classify_groups(
+    def _granted_and_withheld_groups(
         self, guard: GuardRecord, keepalive: KeepAlive, now: float
     ) -> tuple[list[tuple[str, int, int]], list[GroupEpoch]]:
         """Return the groups to name for this node, and the groups that are assigned to it but withheld."""
@@ -704,7 +721,7 @@ class Grantor(PossibleHolders):
         withheld: list[GroupEpoch] = []
         for group, assignment in self._groups_by_node.get(keepalive.node, ()):
             epoch = assignment.epoch if assignment.node == keepalive.node else assignment.previous_epoch
-            if self._verdict(guard, keepalive, group, assignment, now).grantable:
+            if self._evaluate_grant_rules(guard, keepalive, group, assignment, now).grantable:
                 named.append((group, epoch, assignment.version))
             elif assignment.node == keepalive.node:
                 withheld.append((group, epoch))
@@ -721,7 +738,7 @@ class Grantor(PossibleHolders):
             and (a := self._assignments.groups.get(group)) is not None
             and keepalive.node in a.candidates
             and self._guards[keepalive.node].released_epoch(keepalive.boot, group) < epoch
-            and self._others_expiry(keepalive.node, group, now, granted_only=True) <= now
+            and self._grant_expiry_on_other_nodes(keepalive.node, group, now, granted_only=True) <= now
             and not any(
                 group in guard.held
                 or (group in guard.overrides and (other == a.node or other < keepalive.node != a.node))
@@ -730,13 +747,13 @@ class Grantor(PossibleHolders):
             )
         ]
 
-    def _carried_epochs(self, keepalive: KeepAlive, named: list[tuple[str, int, int]]) -> list[GroupEpoch]:
+    def _carried_over_epochs(self, keepalive: KeepAlive, named: list[tuple[str, int, int]]) -> list[GroupEpoch]:
         """Return the groups that the sender still holds at the earlier epoch from which their new epoch continues."""
         held = dict(keepalive.held)
         carried = {group: self._assignments.groups[group].carried for group, *_ in named}
         return [(group, epoch) for group, epoch in carried.items() if epoch and held.get(group) == epoch]
 
-    def _verdict(
+    def _evaluate_grant_rules(
         self, guard: GuardRecord, keepalive: KeepAlive, group: str, assignment: GroupAssignment, now: float
     ) -> GrantVerdict:
         """Apply the rules in the module docstring to a group of which this node is the holder or previous holder."""
@@ -747,29 +764,32 @@ class Grantor(PossibleHolders):
         reports_held = guard.held.get(group, -1) == epoch
         if assignment.node != node:
             superseded = assignment.revoked or not reports_held or self._highest_epochs.get(group, -1) > epoch
-            free = not superseded and self._others_expiry(node, group, now) <= now
-            return GRANTABLE if free and self._may_continue(node, group) else WAIT_FOR_EVENT
+            free = not superseded and self._grant_expiry_on_other_nodes(node, group, now) <= now
+            return GRANTABLE if free and self._can_renew_grant(node, group) else WAIT_FOR_EVENT
         if reports_held:
-            return GRANTABLE if self._may_continue(node, group) else WAIT_FOR_EVENT
-        if self.freed_by is not FreedBy.EXPIRY:
-            return GRANTABLE if self._is_absent_elsewhere(node, group) else WAIT_FOR_EVENT
+            return GRANTABLE if self._can_renew_grant(node, group) else WAIT_FOR_EVENT
+        if self.freed_by is not ReassignmentCondition.EXPIRY:
+            return GRANTABLE if self._is_group_absent_elsewhere(node, group) else WAIT_FOR_EVENT
         if any(self._has_unbounded_override(other, g, group) for other, g in self._claimants.items() if other != node):
             return WAIT_FOR_EVENT
         if (
             assignment.previous_node not in ("", node)
             and not assignment.revoked
-            and not self._is_released(assignment.previous_node, group, assignment)
+            and not self._is_released_or_fenced(assignment.previous_node, group, assignment)
         ):
             return WAIT_FOR_EVENT
         overrun = max(
             (seconds for other, seconds in self._former_holders(group) if other != node), default=assignment.overrun
         )
         lingering_until = max(
-            (self._lingering_until(other, group) for other in self._claimants if other != node), default=-_NEVER
+            (self._withheld_by_report_until(other, group) for other in self._claimants if other != node),
+            default=-_NEVER,
         )
-        grantable_at = max(self._others_expiry(node, group, now), self._earlier_expiry(overrun), lingering_until)
+        grantable_at = max(
+            self._grant_expiry_on_other_nodes(node, group, now), self._earlier_expiry(overrun), lingering_until
+        )
         return GRANTABLE if now >= grantable_at else GrantVerdict(False, grantable_at)
 
-    def _may_continue(self, node: str, group: str) -> bool:
+    def _can_renew_grant(self, node: str, group: str) -> bool:
         """Return whether a group that the node already holds may be granted to it again."""
-        return self.freed_by is not FreedBy.FRESH_REPORT or self._is_absent_elsewhere(node, group)
+        return self.freed_by is not ReassignmentCondition.FRESH_REPORT or self._is_group_absent_elsewhere(node, group)

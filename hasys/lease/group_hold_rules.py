@@ -23,7 +23,7 @@ MAJORITY = ""
 """The policy of a cluster with three or more voters, which has no two-node policy to choose."""
 
 
-class Right(Enum):
+class HoldBasis(Enum):
     """The basis on which a node acts for a group. Each value is the name that the documentation uses."""
 
     GRANT = "grant"
@@ -32,7 +32,7 @@ class Right(Enum):
     TAKEOVER = "takeover"
 
 
-class ExtendedBy(Flag):
+class RenewalSource(Flag):
     """The events that extend a right."""
 
     GRANTS = auto()
@@ -41,29 +41,29 @@ class ExtendedBy(Flag):
 
 
 EXTENSION_DESCRIPTIONS = {
-    ExtendedBy.GRANTS: "grants that name or continue it",
-    ExtendedBy.SELF: (
+    RenewalSource.GRANTS: "grants that name or continue it",
+    RenewalSource.SELF: (
         "each keep-alive that is sent, even if unanswered; a quorum override or a takeover only until a leader answers"
     ),
-    ExtendedBy.LOCK: "each read of the arbiter disk that shows that this node owns the group's lock",
+    RenewalSource.LOCK: "each read of the arbiter disk that shows that this node owns the group's lock",
 }
 
 
-class OnExpiry(Enum):
+class ExpiryAction(Enum):
     """What happens when a right expires."""
 
     FENCE = "the group is fenced"
     BLOCK = "the kernel blocks its addresses; nothing is stopped, because no other node may hold the group"
 
 
-class OnProbe(Enum):
+class ProbeEffect(Enum):
     """How a right is affected by a probe, which is the answer of a leader that is not yet ready to grant."""
 
     REVOKE = "ends it, unless the probe leaves the group with this node"
     IGNORE = "changes nothing"
 
 
-class FreedBy(Enum):
+class ReassignmentCondition(Enum):
     """When a leader may give the group to another node.
 
     An operator's confirmation that the machine is powered off always frees the group as well.
@@ -75,14 +75,14 @@ class FreedBy(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class RightRule:
+class HoldRule:
     """The behavior of one right under one policy."""
 
     given_by: str
-    extended_by: ExtendedBy
-    on_expiry: OnExpiry
-    on_probe: OnProbe
-    freed_by: FreedBy
+    extended_by: RenewalSource
+    on_expiry: ExpiryAction
+    on_probe: ProbeEffect
+    freed_by: ReassignmentCondition
 
 
 _GRANT_SOURCE = "a leader's grant names the group"
@@ -90,45 +90,59 @@ _OWNERSHIP_SOURCE = "the first action under a grant; stored on disk until a lead
 _OVERRIDE_SOURCE = "an operator confirms that no majority exists elsewhere"
 
 
-def _policy_rules(freed_by: FreedBy, **others: RightRule) -> Mapping[Right, RightRule]:
+def _policy_rules(freed_by: ReassignmentCondition, **others: HoldRule) -> Mapping[HoldBasis, HoldRule]:
     """Return the rules of one policy. Grants and quorum overrides differ between policies only in ``freed_by``."""
     return {
-        Right.GRANT: RightRule(_GRANT_SOURCE, ExtendedBy.GRANTS, OnExpiry.FENCE, OnProbe.REVOKE, freed_by),
-        Right.OVERRIDE: RightRule(
-            _OVERRIDE_SOURCE, ExtendedBy.GRANTS | ExtendedBy.SELF, OnExpiry.FENCE, OnProbe.REVOKE, freed_by
+        HoldBasis.GRANT: HoldRule(
+            _GRANT_SOURCE, RenewalSource.GRANTS, ExpiryAction.FENCE, ProbeEffect.REVOKE, freed_by
         ),
-        **{Right[name]: rule for name, rule in others.items()},
+        HoldBasis.OVERRIDE: HoldRule(
+            _OVERRIDE_SOURCE,
+            RenewalSource.GRANTS | RenewalSource.SELF,
+            ExpiryAction.FENCE,
+            ProbeEffect.REVOKE,
+            freed_by,
+        ),
+        **{HoldBasis[name]: rule for name, rule in others.items()},
     }
 
 
-_TOKEN_RULE = RightRule(
-    _OWNERSHIP_SOURCE, ExtendedBy.GRANTS | ExtendedBy.SELF, OnExpiry.BLOCK, OnProbe.REVOKE, FreedBy.REPORT
+_TOKEN_RULE = HoldRule(
+    _OWNERSHIP_SOURCE,
+    RenewalSource.GRANTS | RenewalSource.SELF,
+    ExpiryAction.BLOCK,
+    ProbeEffect.REVOKE,
+    ReassignmentCondition.REPORT,
 )
-RULES_BY_POLICY: Mapping[str, Mapping[Right, RightRule]] = {
-    MAJORITY: _policy_rules(FreedBy.EXPIRY),
-    SAFE: _policy_rules(FreedBy.REPORT, TOKEN=_TOKEN_RULE),
+RULES_BY_POLICY: Mapping[str, Mapping[HoldBasis, HoldRule]] = {
+    MAJORITY: _policy_rules(ReassignmentCondition.EXPIRY),
+    SAFE: _policy_rules(ReassignmentCondition.REPORT, TOKEN=_TOKEN_RULE),
     ALONE_ALLOWED: _policy_rules(
-        FreedBy.REPORT,
+        ReassignmentCondition.REPORT,
         TOKEN=_TOKEN_RULE,
-        TAKEOVER=RightRule(
+        TAKEOVER=HoldRule(
             "this node, after the other node has been unreachable for long enough",
-            ExtendedBy.GRANTS | ExtendedBy.SELF,
-            OnExpiry.FENCE,
-            OnProbe.REVOKE,
-            FreedBy.REPORT,
+            RenewalSource.GRANTS | RenewalSource.SELF,
+            ExpiryAction.FENCE,
+            ProbeEffect.REVOKE,
+            ReassignmentCondition.REPORT,
         ),
     ),
     ARBITER: _policy_rules(
-        FreedBy.FRESH_REPORT,
-        TOKEN=RightRule(
-            _OWNERSHIP_SOURCE, ExtendedBy.GRANTS | ExtendedBy.LOCK, OnExpiry.FENCE, OnProbe.REVOKE, FreedBy.FRESH_REPORT
+        ReassignmentCondition.FRESH_REPORT,
+        TOKEN=HoldRule(
+            _OWNERSHIP_SOURCE,
+            RenewalSource.GRANTS | RenewalSource.LOCK,
+            ExpiryAction.FENCE,
+            ProbeEffect.REVOKE,
+            ReassignmentCondition.FRESH_REPORT,
         ),
-        TAKEOVER=RightRule(
+        TAKEOVER=HoldRule(
             "this node, after it won the lock from the other node, which stopped writing to the arbiter disk",
-            ExtendedBy.LOCK,
-            OnExpiry.FENCE,
-            OnProbe.IGNORE,
-            FreedBy.FRESH_REPORT,
+            RenewalSource.LOCK,
+            ExpiryAction.FENCE,
+            ProbeEffect.IGNORE,
+            ReassignmentCondition.FRESH_REPORT,
         ),
     ),
 }

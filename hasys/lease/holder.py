@@ -8,8 +8,8 @@ Every method that can extend a right first gives up whatever has expired, so a p
 what it believed before the pause. The way that lease time is counted comes from Gray and Cheriton, "Leases" (SOSP
 1989).
 
-A group is held by exactly one :class:`~hasys.lease.group_hold_rules.Right`. The table in that module says what extends
-and what ends each right.
+A group is held by exactly one :class:`~hasys.lease.group_hold_rules.HoldBasis`. The table in that module says what
+extends and what ends each right.
 """
 
 from __future__ import annotations
@@ -22,13 +22,13 @@ from hasys.lease.group_hold_rules import (
     LOCK_LIFETIME_TTLS,
     MAJORITY,
     RULES_BY_POLICY,
-    ExtendedBy,
-    OnExpiry,
-    OnProbe,
-    Right,
+    ExpiryAction,
+    HoldBasis,
+    ProbeEffect,
+    RenewalSource,
     policy_wire_name,
 )
-from hasys.lease.holder_actions import Effect, Extend, GrantIgnored, OverrideBounded, Permit, Revoke
+from hasys.lease.holder_actions import Effect, Extend, GrantIgnored, OverrideRenewalStopped, Permit, Revoke
 from hasys.lease.holder_farm_buckets import FarmInstances
 from hasys.lease.holder_state import (
     EpochTracker,
@@ -44,7 +44,7 @@ from hasys.lease.keepalive_schedule import KeepAliveSchedule
 from hasys.lease.wire import UNKNOWN_HEALTH, Grant, GuardHealth, KeepAlive
 from hasys.model.errors import Refused
 from hasys.model.text import msg
-from hasys.model.timing import Timing, format_seconds, with_drift
+from hasys.model.timing import Timing, add_clock_drift_margin, format_seconds
 
 ISOLATION_TTLS = 10
 """The number of TTLs without a leader after which a node restarts the groups whose ownership token it has.
@@ -96,7 +96,7 @@ class LeaseHolder:
         self.claim_table = ClaimTable(node, LOCK_LIFETIME_TTLS * timing.ttl)
         """This node's claims on the arbiter disk (``arbiter`` policy only)."""
         self.isolation_timeout = (
-            LOCK_LIFETIME_TTLS if self.is_extended_by(Right.TOKEN, ExtendedBy.LOCK) else ISOLATION_TTLS
+            LOCK_LIFETIME_TTLS if self.is_extended_by(HoldBasis.TOKEN, RenewalSource.LOCK) else ISOLATION_TTLS
         ) * timing.ttl
         """The seconds without a leader after which the groups that this node ran last may start again."""
         self._awake_since: float | None = None  # local clock: the start, or the last missed deadline
@@ -122,7 +122,7 @@ class LeaseHolder:
     def next_wakeup(self, now: float) -> float:
         """Return the time at which to call :meth:`expire` and then, if one is due, :meth:`make_keepalive`."""
         ends = (held.until - self.fence_budget for held in self._held.values())
-        return max(now, min(self.schedule.next_at, self._lease.next_change_at, min(ends, default=_NEVER)))
+        return max(now, min(self.schedule.next_at, self._lease.expiry_report_due_at, min(ends, default=_NEVER)))
 
     def expire(self, now: float) -> list[Effect]:
         """Give up every group whose right expires within the fence budget.
@@ -137,7 +137,7 @@ class LeaseHolder:
             if late < 0:
                 continue
             self._awake_since = now
-            if self.rules[held.right].on_expiry is OnExpiry.BLOCK:
+            if self.rules[held.right].on_expiry is ExpiryAction.BLOCK:
                 del self._held[group]
             else:
                 delay_note = (
@@ -192,14 +192,14 @@ class LeaseHolder:
         sending. A node that missed its deadline renews nothing, because :meth:`expire` has already ended its rights.
         """
         effects: list[Effect] = []
-        held = {group: h for group, h in self._held.items() if self.is_extended_by(h.right, ExtendedBy.SELF)}
+        held = {group: h for group, h in self._held.items() if self.is_extended_by(h.right, RenewalSource.SELF)}
         extended = self.extend(
             {g: now + self._renewal_ttl for g, h in held.items() if h.override is not None and h.override.self_renewing}
         )
         for group in self.overrides():
-            effects += self._permit(group, now)
+            effects += self._permit_if_planned(group, now)
         effects += extended
-        extended = self.extend({group: now + self.ttl for group, h in held.items() if h.right is Right.TOKEN})
+        extended = self.extend({group: now + self.ttl for group, h in held.items() if h.right is HoldBasis.TOKEN})
         if self.is_isolated(now):
             for group in self._tokens.owned:
                 effects += self._resume(group, now)
@@ -231,22 +231,22 @@ class LeaseHolder:
             return [*effects, GrantIgnored("unknown nonce")]
         if (grant.term, grant.version) < self._newest_grant:
             return [*effects, GrantIgnored("older")]
-        self._record_answer(grant, now)
+        self._record_received_grant(grant, now)
         closing, opening = self.instances.on_grant(grant)
         if closing:
             effects = [*closing, *effects]
             self.schedule.send_now(now)
         until = sent[0] - grant.age + grant.ttl
-        effects += self._carry_over(grant)
-        effects += self._revoke_unnamed(grant)
+        effects += self._carry_over_to_granted_epochs(grant)
+        effects += self._revoke_ungranted_groups(grant)
         if until - self.fence_budget > now:
             self._lease.until, self._lease.epoch = max(self._lease.until, until), grant.epoch
             effects += self._lease.poll(now)
             effects += self._accept_groups(grant, until, now)
         effects += opening
-        return effects if grant.probe else effects + self._drop_tokens(grant)
+        return effects if grant.probe else effects + self._drop_ungranted_tokens(grant)
 
-    def _record_answer(self, grant: Grant, now: float) -> None:
+    def _record_received_grant(self, grant: Grant, now: float) -> None:
         self._newest_grant = (grant.term, grant.version)
         self._confirmed, self.answered_at = (grant.term, grant.seq), now
         self.granted_groups = frozenset(group for group, *_ in grant.groups)
@@ -255,7 +255,7 @@ class LeaseHolder:
             self.fence_budget = grant.fence_budget
         self.ttl, self._renewal_ttl = max(self.ttl, grant.ttl), min(self._seed_ttl, grant.ttl)
 
-    def _carry_over(self, grant: Grant) -> list[Effect]:
+    def _carry_over_to_granted_epochs(self, grant: Grant) -> list[Effect]:
         """Stop self-renewal now that a leader has answered, and move running groups to their newly granted epochs.
 
         A group keeps running under the new epoch if it is held by a quorum override or if the grant continues its old
@@ -267,10 +267,10 @@ class LeaseHolder:
             if (
                 held.override is not None
                 and held.override.self_renewing
-                and self.is_extended_by(held.right, ExtendedBy.SELF)
+                and self.is_extended_by(held.right, RenewalSource.SELF)
             ):
                 self._held[group] = replace(held, override=replace(held.override, self_renewing=False))
-                effects.append(OverrideBounded(group, held.epoch))
+                effects.append(OverrideRenewalStopped(group, held.epoch))
                 # A follower that knows of the override would wait for this node forever if it became the leader. Tell
                 # every store that the override has ended, but only after the last self-renewal has expired.
                 self.schedule.broadcast_at = held.until
@@ -281,7 +281,7 @@ class LeaseHolder:
                 self._held[group] = HeldGroup(named[group], held.version, held.until, running)
         return effects
 
-    def _revoke_unnamed(self, grant: Grant) -> list[Effect]:
+    def _revoke_ungranted_groups(self, grant: Grant) -> list[Effect]:
         """Give up the groups that the newest grant does not name, withhold or continue.
 
         A grant that continues a quorum override and withholds the epoch that replaces it may arrive after the grant
@@ -301,7 +301,7 @@ class LeaseHolder:
             )
             for group, held in list(self._held.items())
             if (group, held.epoch) not in own
-            and not (grant.probe and self.rules[held.right].on_probe is OnProbe.IGNORE)
+            and not (grant.probe and self.rules[held.right].on_probe is ProbeEffect.IGNORE)
         ]
 
     def _accept_groups(self, grant: Grant, until: float, now: float) -> list[Effect]:
@@ -309,7 +309,7 @@ class LeaseHolder:
         effects: list[Effect] = []
         extended: dict[str, float] = {}
         for group, epoch, version in grant.groups:
-            if epoch <= self.epochs.highest_closed(group):
+            if epoch <= self.epochs.highest_stale_epoch(group):
                 continue
             held = self._held.get(group)
             if held is None or held.epoch != epoch:
@@ -320,14 +320,14 @@ class LeaseHolder:
             if held.permitted_version is not None:
                 extended[group] = until
             self._held[group] = replace(held, version=version, until=max(until, held.until))
-            effects += self._permit(group, now)
+            effects += self._permit_if_planned(group, now)
         for group, epoch in grant.continued:
             held = self._held.get(group)
-            if held is not None and held.epoch == epoch and self.is_extended_by(held.right, ExtendedBy.GRANTS):
+            if held is not None and held.epoch == epoch and self.is_extended_by(held.right, RenewalSource.GRANTS):
                 extended[group] = until
         return effects + self.extend(extended)
 
-    def _drop_tokens(self, grant: Grant) -> list[Effect]:
+    def _drop_ungranted_tokens(self, grant: Grant) -> list[Effect]:
         """Drop the ownership tokens of groups that this leader does not name, withhold or continue.
 
         A group that may still be running is fenced first.
@@ -358,7 +358,7 @@ class LeaseHolder:
                 effects.append(self._tokens.drop(group))
         return effects
 
-    def _permit(self, group: str, now: float) -> list[Effect]:
+    def _permit_if_planned(self, group: str, now: float) -> list[Effect]:
         """Permit the group if its plan has arrived.
 
         A quorum override permits any version that the agent planned, because there is no leader to name one.
@@ -375,8 +375,8 @@ class LeaseHolder:
             return []
         if not (plan.version == held.version if held.override is None else now >= held.override.not_before):
             return []
-        uses_tokens = Right.TOKEN in self.rules and held.right is not Right.OVERRIDE
-        right = Right.TOKEN if uses_tokens and held.right is Right.GRANT else held.right
+        uses_tokens = HoldBasis.TOKEN in self.rules and held.right is not HoldBasis.OVERRIDE
+        right = HoldBasis.TOKEN if uses_tokens and held.right is HoldBasis.GRANT else held.right
         self._held[group] = replace(held, version=plan.version, permitted_version=plan.version, right=right)
         acquired = self._tokens.acquire(group, held.epoch) if uses_tokens else []
         return [*acquired, Permit(group, held.epoch, plan.version, held.until)]
@@ -400,8 +400,8 @@ class LeaseHolder:
         effects = self.expire(now)
         self.epochs.plans[group] = PlannedGroup(epoch, version)
         if group in self._held:
-            effects += self._permit(group, now)
-        return self._current_state(group, epoch, now), effects
+            effects += self._permit_if_planned(group, now)
+        return self._current_permit_state(group, epoch, now), effects
 
     def permit_state(self, group: str, epoch: int, now: float) -> str:
         """Return ``permitted`` or ``pending`` for an action that is about to start.
@@ -409,9 +409,9 @@ class LeaseHolder:
         May raise :class:`StaleEpoch`.
         """
         self.epochs.check(group, epoch)
-        return self._current_state(group, epoch, now)
+        return self._current_permit_state(group, epoch, now)
 
-    def _current_state(self, group: str, epoch: int, now: float) -> str:
+    def _current_permit_state(self, group: str, epoch: int, now: float) -> str:
         held, plan = self._held.get(group), self.epochs.plans.get(group)
         if held is None or plan is None or held.epoch != epoch or now >= held.until - self.fence_budget:
             return "pending"
@@ -437,7 +437,7 @@ class LeaseHolder:
         if group in self._held and self._held[group].epoch <= epoch:
             del self._held[group]
         self.schedule.broadcast_now(now)
-        return self._permit(group, now) if group in self._held else []
+        return self._permit_if_planned(group, now) if group in self._held else []
 
     # ------------------------------------------------------------------ Operation without a majority
     def start_override(self, group: str, epoch: int, now: float) -> QuorumOverride:
@@ -448,7 +448,11 @@ class LeaseHolder:
         :class:`StaleEpoch` for a stale epoch.
         """
         return self._begin_override(
-            group, QuorumOverride(epoch, now + with_drift(self.ttl)), Right.OVERRIDE, now + self.ttl, now
+            group,
+            QuorumOverride(epoch, now + add_clock_drift_margin(self.ttl)),
+            HoldBasis.OVERRIDE,
+            now + self.ttl,
+            now,
         )
 
     def take_over(self, group: str, epoch: int, now: float) -> QuorumOverride:
@@ -456,9 +460,13 @@ class LeaseHolder:
 
         Raise the same errors as :meth:`start_override`.
         """
-        if not self.is_extended_by(Right.TAKEOVER, ExtendedBy.LOCK):
+        if not self.is_extended_by(HoldBasis.TAKEOVER, RenewalSource.LOCK):
             return self._begin_override(
-                group, QuorumOverride(epoch, now + with_drift(self.ttl)), Right.TAKEOVER, now + self.ttl, now
+                group,
+                QuorumOverride(epoch, now + add_clock_drift_margin(self.ttl)),
+                HoldBasis.TAKEOVER,
+                now + self.ttl,
+                now,
             )
         until = self.claim_table.valid_until(group)
         if until - self.fence_budget <= now:
@@ -470,10 +478,10 @@ class LeaseHolder:
                 )
             )
         # Winning the lock already included the wait for all of the peer's rights to expire.
-        return self._begin_override(group, QuorumOverride(epoch, now), Right.TAKEOVER, until, now)
+        return self._begin_override(group, QuorumOverride(epoch, now), HoldBasis.TAKEOVER, until, now)
 
     def _begin_override(
-        self, group: str, override: QuorumOverride, right: Right, until: float, now: float
+        self, group: str, override: QuorumOverride, right: HoldBasis, until: float, now: float
     ) -> QuorumOverride:
         if self._lease.until > now or now - self.answered_at < self.ttl:
             reason = msg(
@@ -503,7 +511,9 @@ class LeaseHolder:
         """Restart a group whose ownership token this node has."""
         plan = self.epochs.plans.get(group)
         until = (
-            self.claim_table.valid_until(group) if self.is_extended_by(Right.TOKEN, ExtendedBy.LOCK) else now + self.ttl
+            self.claim_table.valid_until(group)
+            if self.is_extended_by(HoldBasis.TOKEN, RenewalSource.LOCK)
+            else now + self.ttl
         )
         if (
             self.is_busy(group)
@@ -515,20 +525,20 @@ class LeaseHolder:
         if group in self.contested or group in self.unprobed:
             return []
         self._held[group] = HeldGroup(plan.epoch, plan.version, until)
-        return self._permit(group, now)
+        return self._permit_if_planned(group, now)
 
     def on_token_removed(self, group: str, epoch: int, now: float) -> None:
         """Record that the token of this epoch has been durably deleted, and notify every store immediately."""
         if self._tokens.on_removed(group, epoch):
             self.schedule.broadcast_now(now)
             held = self._held.get(group)
-            if held is not None and held.right is Right.TOKEN:  # a leader granted the group again meanwhile
-                self._held[group] = replace(held, right=Right.GRANT)
+            if held is not None and held.right is HoldBasis.TOKEN:  # a leader granted the group again meanwhile
+                self._held[group] = replace(held, right=HoldBasis.GRANT)
         if group not in self._tokens.owned:
             self.claim_table.drop(group)
 
     # ------------------------------------------------------------------ Queries
-    def is_extended_by(self, right: Right, source: ExtendedBy) -> bool:
+    def is_extended_by(self, right: HoldBasis, source: RenewalSource) -> bool:
         """Return whether ``source`` extends ``right`` under this node's policy."""
         return right in self.rules and source in self.rules[right].extended_by
 
@@ -540,7 +550,7 @@ class LeaseHolder:
         """Return the ownership tokens that must be on disk."""
         return dict(self._tokens.owned)
 
-    def waiting_tokens(self) -> list[str]:
+    def idle_groups_with_token(self) -> list[str]:
         """Return the groups whose ownership token is here and that are neither running nor being given up."""
         running = {group for group, h in self._held.items() if h.permitted_version is not None}
         return sorted(self._tokens.owned.keys() - running - self.epochs.fencing.keys() - self._tokens.dropping.keys())
@@ -560,7 +570,7 @@ class LeaseHolder:
         held = self._held.get(group)
         return held is not None and held.permitted_version == _CARRIED_OVER
 
-    def last_right_end(self, group: str) -> float:
+    def revoked_rights_expire_at(self, group: str) -> float:
         """Return the time on the local clock by which every right to run a group that was given up has expired.
 
         Other nodes count their wait from that moment.

@@ -42,7 +42,7 @@ class Revoke:
 
 
 @dataclass(frozen=True, slots=True)
-class LeaseChanged:
+class LeaseValidityChanged:
     """The node's lease became valid or expired. A node can have a lease that names no group."""
 
     valid: bool
@@ -56,7 +56,7 @@ class GrantIgnored:
 
 
 @dataclass(frozen=True, slots=True)
-class OverrideBounded:
+class OverrideRenewalStopped:
     """A leader's grant arrived, so the quorum override no longer renews itself.
 
     Persist this before the next keep-alive is sent.
@@ -103,5 +103,13 @@ class SetBuckets:
 
 
 Effect = (
-    SetBuckets | Permit | Extend | Revoke | LeaseChanged | GrantIgnored | OverrideBounded | TokenAcquired | TokenDropped
+    SetBuckets
+    | Permit
+    | Extend
+    | Revoke
+    | LeaseValidityChanged
+    | GrantIgnored
+    | OverrideRenewalStopped
+    | TokenAcquired
+    | TokenDropped
 )

@@ -81,7 +81,7 @@ class FarmInstances:
         self._granted.pop(instance, None)
         return [SetBuckets(instance, 0, 0)] if self._open.get(instance) else []
 
-    def take_all(self, instance: str) -> list[SetBuckets]:
+    def open_all_buckets(self, instance: str) -> list[SetBuckets]:
         """Open every bucket, because no other node serves the farm and there is no leader to grant them."""
         if not self.is_ready(instance) or self._granted.get(instance) == _ALL_BUCKETS:
             return []
@@ -107,7 +107,7 @@ class FarmInstances:
         """Return the buckets that may be open now, and the exclusive ones among them."""
         return self._granted.get(instance, _NO_BUCKETS)
 
-    def record_open(self, instance: str, owned: int, draining: int) -> None:
+    def record_open_buckets(self, instance: str, owned: int, draining: int) -> None:
         """Record the buckets that are open in the kernel.
 
         ``draining`` holds the buckets that were given away while clients still had connections on this node.

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 
-from hasys.lease.group_hold_rules import Right
-from hasys.lease.holder_actions import Effect, LeaseChanged, StaleEpoch, TokenAcquired, TokenDropped
+from hasys.lease.group_hold_rules import HoldBasis
+from hasys.lease.holder_actions import Effect, LeaseValidityChanged, StaleEpoch, TokenAcquired, TokenDropped
 from hasys.model.text import msg
 
 _DISTANT_PAST = float("-inf")
@@ -49,7 +49,7 @@ class HeldGroup:
     """The time on the local clock at which the kernel blocks the group's addresses."""
     permitted_version: int | None = None
     """The version of the plan that was permitted, or None while the permit is pending."""
-    right: Right = Right.GRANT
+    right: HoldBasis = HoldBasis.GRANT
     override: QuorumOverride | None = None
     """Set if the group is held by a quorum override or a takeover."""
 
@@ -74,9 +74,9 @@ def restore_held_groups(
     held = {}
     for group, plan in state.plans.items():
         override = state.overrides.get(group) if group in remaining else None
-        right = Right.TAKEOVER if group in taken_over else Right.OVERRIDE
+        right = HoldBasis.TAKEOVER if group in taken_over else HoldBasis.OVERRIDE
         if override is None:
-            right = Right.TOKEN if tokens.get(group) == plan.epoch else Right.GRANT
+            right = HoldBasis.TOKEN if tokens.get(group) == plan.epoch else HoldBasis.GRANT
         held[group] = HeldGroup(
             plan.epoch, plan.version, remaining.get(group, _DISTANT_PAST), plan.version, right, override
         )
@@ -104,7 +104,7 @@ class EpochTracker:
         self.fencing: dict[str, int] = {}
         """The epoch of each group that has been given up but not yet released."""
 
-    def highest_closed(self, group: str) -> int:
+    def highest_stale_epoch(self, group: str) -> int:
         """Return the epoch at and below which nothing of the group may start on this node."""
         return max(self.released_epochs.get(group, -1), self.fencing.get(group, -1))
 
@@ -211,14 +211,14 @@ class NodeLease:
         self._reported_valid = False
 
     @property
-    def next_change_at(self) -> float:
+    def expiry_report_due_at(self) -> float:
         """The time at which the expiry of the lease must be reported, or infinity if it has been reported already."""
         return self.until if self._reported_valid else -_DISTANT_PAST
 
     def poll(self, now: float) -> list[Effect]:
-        """Return a ``LeaseChanged`` effect if the lease became valid or expired since the last call."""
+        """Return a ``LeaseValidityChanged`` effect if the lease became valid or expired since the last call."""
         valid = self.until > now
         if valid == self._reported_valid:
             return []
         self._reported_valid = valid
-        return [LeaseChanged(valid)]
+        return [LeaseValidityChanged(valid)]

@@ -317,11 +317,11 @@ def _encode_body(message: LeaseMessage) -> tuple[int, list[Any]]:
         )
         health: list[Any] = [
             h.armed,
-            _sanitize(h.watchdog),
+            _sanitize_text(h.watchdog),
             _ceil_micros(h.lag),
             h.agent_connected,
-            _sanitize(h.version),
-            _sanitize(h.message),
+            _sanitize_text(h.version),
+            _sanitize_text(h.message),
         ]
         if h.networks or h.disk_failed:  # omitted if empty, so that older stores understand the rest
             health.append([_encode_fault(fault) for fault in h.networks[:_MAX_NETWORKS]])
@@ -380,13 +380,13 @@ def _encode_body(message: LeaseMessage) -> tuple[int, list[Any]]:
     return _HINT, [message.leader]
 
 
-def _sanitize(text: str) -> str:
+def _sanitize_text(text: str) -> str:
     """Return free text in the form that a receiver accepts: one printable line of bounded length."""
     return "".join(c if c.isprintable() else " " for c in text[:MAX_TEXT_CHARS])
 
 
 def _encode_fault(fault: InterfaceFault) -> list[Any]:
-    return [_sanitize(fault.interface), int(fault.fault), _sanitize(fault.text), fault.unheard, fault.gateway]
+    return [_sanitize_text(fault.interface), int(fault.fault), _sanitize_text(fault.text), fault.unheard, fault.gateway]
 
 
 def _ceil_micros(seconds: float) -> int:
@@ -408,7 +408,7 @@ class JsonDecoder:
     def refuse(self, detail: str) -> NoReturn:
         raise DatagramRefused("malformed", detail)
 
-    def fixed_list(self, value: object, count: int, *defaults: object) -> list[Any]:
+    def fixed_length_list(self, value: object, count: int, *defaults: object) -> list[Any]:
         """Return a list of exactly ``count`` values. ``defaults`` supplies the trailing values that may be omitted."""
         omitted = count - len(value) if isinstance(value, list) else -1
         if not isinstance(value, list) or not 0 <= omitted <= len(defaults):
@@ -424,14 +424,14 @@ class JsonDecoder:
         """Decode a list of rows, each of which has a group name followed by one value per decoder in ``columns``."""
         rows = []
         for entry in self.bounded_list(value):
-            group, *values = self.fixed_list(entry, 1 + len(columns))
+            group, *values = self.fixed_length_list(entry, 1 + len(columns))
             rows.append((self.text(group), *(decode(cell) for decode, cell in zip(columns, values, strict=True))))
         return tuple(rows)
 
     def interface_faults(self, value: object) -> tuple[InterfaceFault, ...]:
         faults = []
         for entry in self.bounded_list(value):
-            interface, level, text, unreachable, gateway = self.fixed_list(entry, 5)
+            interface, level, text, unreachable, gateway = self.fixed_length_list(entry, 5)
             if type(level) is not int or level not in tuple(FaultLevel):
                 self.refuse("expected a fault")
             names = tuple(self.text(name) for name in self.bounded_list(unreachable))
@@ -477,18 +477,20 @@ class _BodyDecoder(JsonDecoder):
         if kind == _GRANT:
             return self.grant()
         if kind == _HINT:
-            (leader,) = self.fixed_list(self.body, 1)
+            (leader,) = self.fixed_length_list(self.body, 1)
             return LeaderHint(self.cluster, self.node, self.seq, self.nonce, self.text(leader))
         return self.refuse("kind")
 
     def keepalive(self) -> KeepAlive:
         """Decode a keep-alive. Trailing fields that older versions omit get the values that those versions imply."""
         boot, confirmed, held, released, health, overrides, retained, policy, lingering, cannot_self_fence, farms = (
-            self.fixed_list(self.body, 11, None, "", [], False, _NO_FARMS)
+            self.fixed_length_list(self.body, 11, None, "", [], False, _NO_FARMS)
         )
-        share_seq, instances = self.fixed_list(farms, 2)
-        armed, watchdog, lag, agent, version, message, networks, disk_failed = self.fixed_list(health, 8, [], False)
-        term, seq, micros = (0, 0, 0) if confirmed is None else map(self.number, self.fixed_list(confirmed, 3))
+        share_seq, instances = self.fixed_length_list(farms, 2)
+        armed, watchdog, lag, agent, version, message, networks, disk_failed = self.fixed_length_list(
+            health, 8, [], False
+        )
+        term, seq, micros = (0, 0, 0) if confirmed is None else map(self.number, self.fixed_length_list(confirmed, 3))
         return KeepAlive(
             self.cluster, self.node, self.text(boot), self.seq, self.nonce,
             None if confirmed is None else (term, seq), None if confirmed is None else micros / MICROS_PER_SECOND,
@@ -504,11 +506,11 @@ class _BodyDecoder(JsonDecoder):
         )  # fmt: skip
 
     def grant(self) -> Grant:
-        leader, term, version, times, groups, withheld, probe, continued, farms = self.fixed_list(
+        leader, term, version, times, groups, withheld, probe, continued, farms = self.fixed_length_list(
             self.body, 9, _NO_FARMS
         )
-        share_seq, shares = self.fixed_list(farms, 2)
-        age, ttl, keepalive, fence_budget = (self.seconds(t) for t in self.fixed_list(times, 4))
+        share_seq, shares = self.fixed_length_list(farms, 2)
+        age, ttl, keepalive, fence_budget = (self.seconds(t) for t in self.fixed_length_list(times, 4))
         return Grant(
             self.cluster, self.text(leader), self.number(term), self.node, self.seq, self.nonce, self.number(version),
             age, ttl, self.rows(groups, self.number, self.number), self.rows(withheld, self.number), self.flag(probe),

@@ -37,7 +37,7 @@ def node_path(root: Path, instance: str) -> Path:
     return root / f"hasys.{instance}"
 
 
-def expand(path: str | Path) -> list[str]:
+def expand_wildcards(path: str | Path) -> list[str]:
     """Return the cgroups that currently match a path with wildcards, or the path itself if it has none."""
     text = str(path)
     return glob(text) if "*" in text or "?" in text else [text]
@@ -45,7 +45,7 @@ def expand(path: str | Path) -> list[str]:
 
 def is_populated(path: str | Path) -> bool:
     """Return whether any process is in the matching cgroups or below them. A cgroup that does not exist is empty."""
-    return any(map(_is_populated, expand(path)))
+    return any(map(_is_populated, expand_wildcards(path)))
 
 
 def _is_populated(path: str) -> bool:
@@ -66,14 +66,14 @@ def has_live_processes(path: str | Path, always_live: str = "") -> bool:
     if not is_populated(path):
         return False
     return any(
-        not process_holders.is_hung(pid) or procfs.read_value(f"/proc/{pid}/comm") == always_live
+        not process_holders.is_hung_after_kill(pid) or procfs.read_value(f"/proc/{pid}/comm") == always_live
         for pid in _read_pids(path)
     )
 
 
 def kill(path: str | Path) -> None:
     """Send SIGKILL to every process in the matching cgroups and below them, without waiting. May raise ``OSError``."""
-    for match in expand(path):
+    for match in expand_wildcards(path):
         _kill(match)
 
 
@@ -98,7 +98,7 @@ def processes(path: str | Path) -> list[int]:
 
 def _read_pids(path: str | Path) -> list[int]:
     pids: list[int] = []
-    for directory in (directory for match in expand(path) for directory, _, _ in os.walk(match)):
+    for directory in (directory for match in expand_wildcards(path) for directory, _, _ in os.walk(match)):
         try:
             pids += [int(line) for line in Path(directory, "cgroup.procs").read_text().split()]
         except OSError:

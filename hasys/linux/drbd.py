@@ -81,11 +81,11 @@ async def read_volume(resource: str, device: str, run: RunCommand, paths: DrbdPa
     if minor is None:
         raise down
     if drbd_status.major_version(text) < 9:
-        volume = drbd_status.from_proc(text, minor, _size_kib(paths.blocks / f"{paths.major}:{minor}" / "size"))
+        volume = drbd_status.parse_proc_drbd(text, minor, _size_kib(paths.blocks / f"{paths.major}:{minor}" / "size"))
     else:
         volume = drbd_status.from_json(await _drbdsetup(run, paths, "status", resource, "--json"), resource, minor)
         if volume is not None and any(peer.is_in_sync for peer in volume.peers):  # otherwise the protocol is irrelevant
-            volume = drbd_status.with_protocols(volume, await _drbdsetup(run, paths, "show", resource))
+            volume = drbd_status.with_peer_protocols(volume, await _drbdsetup(run, paths, "show", resource))
     if volume is None:
         raise down
     return volume

@@ -37,7 +37,7 @@ def lock(*, on_fault: bool = False) -> None:
 
 
 @contextmanager
-def freeze_survivors(is_busy: Callable[[], bool]) -> Iterator[None]:
+def freeze_gc_survivors(is_busy: Callable[[], bool]) -> Iterator[None]:
     """Within the block, exclude the survivors of a full collection from later ones (``gc.freeze``) while busy.
 
     A full collection visits every tracked object. With 100,000 stored objects that takes a third of a second, during
@@ -62,7 +62,7 @@ def freeze_survivors(is_busy: Callable[[], bool]) -> Iterator[None]:
         gc.unfreeze()
 
 
-def tune_collector() -> None:
+def tune_garbage_collector() -> None:
     """Exclude everything loaded so far from later collections, since it is never freed, and collect less often."""
     gc.collect()
     gc.freeze()

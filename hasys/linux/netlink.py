@@ -136,7 +136,7 @@ class Netlink:
         """Apply the changes in order, each regardless of the others. Return the error number of each, or 0."""
         errors: list[int] = []
         for start in range(0, len(requests), MAX_BATCH_REQUESTS):
-            errors += self._change(requests[start : start + MAX_BATCH_REQUESTS])
+            errors += self._send_change_requests(requests[start : start + MAX_BATCH_REQUESTS])
         return errors
 
     def _dump(self, kind: int, body: bytes) -> tuple[list[bytes], bool]:
@@ -152,7 +152,7 @@ class Netlink:
             bodies.append(content)
         return bodies, consistent
 
-    def _change(self, requests: Sequence[Request]) -> list[int]:
+    def _send_change_requests(self, requests: Sequence[Request]) -> list[int]:
         first = self._sequence + 1
         self._send([*requests[:-1], requests[-1]._replace(flags=requests[-1].flags | NLM_F_ACK)])
         errors = [0] * len(requests)
@@ -215,7 +215,7 @@ class RouteNetlink(Netlink):
     def delete_addresses(self, addresses: Iterable[InterfaceAddress]) -> None:
         """Delete exactly these addresses from their interfaces. An address that is already gone is not an error."""
         to_delete = list(addresses)
-        promote = promote_requests(a.index for a in to_delete if ":" not in a.address)
+        promote = promote_secondaries_requests(a.index for a in to_delete if ":" not in a.address)
         codes = self.change([*promote, *(delete_address_request(a.index, a.address, a.prefix) for a in to_delete)])
         for code in codes[len(codes) - len(to_delete) :]:
             if code:
@@ -228,7 +228,7 @@ def add_address_request(index: int, address: str, prefix: int, *, deprecated: bo
     The kernel uses a ``deprecated`` IPv6 address as the source of this machine's own connections only if there is no
     other (RFC 6724, rule 3).
     """
-    family, packed = _packed(address)
+    family, packed = _family_and_packed_address(address)
     attrs = attribute(IFA_LOCAL, packed) + attribute(IFA_ADDRESS, packed) + attribute(IFA_PROTO, bytes([IFAPROT_HASYS]))
     if family == socket.AF_INET6:
         attrs += attribute(
@@ -244,13 +244,13 @@ def link_up_request(index: int) -> Request:
 
 
 def delete_address_request(index: int, address: str, prefix: int) -> Request:
-    """Return a request that deletes an address. For IPv4, send :func:`promote_requests` first."""
-    family, packed = _packed(address)
+    """Return a request that deletes an address. For IPv4, send :func:`promote_secondaries_requests` first."""
+    family, packed = _family_and_packed_address(address)
     body = _IFADDR.pack(family, prefix, 0, 0, index) + attribute(IFA_LOCAL, packed)
     return Request(RTM_DELADDR, 0, body, (errno.EADDRNOTAVAIL, errno.ENODEV))
 
 
-def promote_requests(interfaces: Iterable[int]) -> list[Request]:
+def promote_secondaries_requests(interfaces: Iterable[int]) -> list[Request]:
     """Return the requests that enable ``promote_secondaries`` (see ip-sysctl) on these interfaces.
 
     Without it, deleting the first IPv4 address of a subnet deletes all other addresses of that subnet, whoever added
@@ -262,7 +262,7 @@ def promote_requests(interfaces: Iterable[int]) -> list[Request]:
     return [Request(RTM_SETLINK, 0, header + spec) for header in headers]
 
 
-def _packed(address: str) -> tuple[int, bytes]:
+def _family_and_packed_address(address: str) -> tuple[int, bytes]:
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
     return family, socket.inet_pton(family, address)
 

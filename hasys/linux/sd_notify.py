@@ -72,7 +72,7 @@ class Notifier:
         else:
             self._ready_pending &= message != READY
 
-    async def run_pings(self, sleep: Callable[[float], Awaitable[None]]) -> None:
+    async def run_watchdog_pings(self, sleep: Callable[[float], Awaitable[None]]) -> None:
         """Report readiness and then ping periodically. Return immediately if no pings are expected."""
         self.send(READY)
         while self.period:

@@ -22,7 +22,7 @@ def pidfd_open(pid: int) -> int:
     """Return a descriptor for the process, which never refers to another process even if the PID is reused."""
     if hasattr(os, "pidfd_open"):
         return os.pidfd_open(pid)
-    return _call("syscall", _PIDFD_OPEN, pid, 0)
+    return _call_libc("syscall", _PIDFD_OPEN, pid, 0)
 
 
 def pidfd_send_signal(pidfd: int, signum: int) -> None:
@@ -30,14 +30,14 @@ def pidfd_send_signal(pidfd: int, signum: int) -> None:
     if hasattr(signal, "pidfd_send_signal"):
         signal.pidfd_send_signal(pidfd, signum)
     else:
-        _call("syscall", _PIDFD_SEND_SIGNAL, pidfd, signum, 0, 0)
+        _call_libc("syscall", _PIDFD_SEND_SIGNAL, pidfd, signum, 0, 0)
 
 
 def memfd_create(name: str) -> int:
     """Create an in-memory file that is freed when its last descriptor is closed."""
     if hasattr(os, "memfd_create"):
         return os.memfd_create(name)
-    return _call("memfd_create", name.encode(), _MFD_CLOEXEC)
+    return _call_libc("memfd_create", name.encode(), _MFD_CLOEXEC)
 
 
 def spawn(program: str, command: Sequence[str], environment: Mapping[str, str], **options: Any) -> int:
@@ -48,7 +48,7 @@ def spawn(program: str, command: Sequence[str], environment: Mapping[str, str], 
         return os.posix_spawn(_SETSID, [_SETSID, program, *command[1:]], environment, **options)
 
 
-def _call(function: str, *arguments: int | bytes) -> int:
+def _call_libc(function: str, *arguments: int | bytes) -> int:
     import ctypes  # imported lazily because it costs memory
 
     libc = ctypes.CDLL(None, use_errno=True)

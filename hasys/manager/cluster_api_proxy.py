@@ -35,7 +35,7 @@ class Gateway:
         return self._message_types[path][0]
 
     async def forward(self, cluster: str, path: str, request: Message, requester: Requester) -> Message:
-        client = self._clusters.find(cluster).client_for(requester.current_user)
+        client = self._clusters.find(cluster).client_for_user(requester.current_user)
         is_mutation = path.rpartition("/")[2] not in READ_ONLY_METHODS
         timeout = INVENTORY_TIMEOUT if ".Nodes/" in path else TIMEOUT  # these RPCs inspect machines
         return await client.call(f"/{path}", request, self._message_types[path][1], timeout, changes=is_mutation)

@@ -92,16 +92,16 @@ class WatchedCluster:
         """Return the permissions of a user in this cluster."""
         return self.state.rights(user.name, user.groups)
 
-    def client_for(self, user: User) -> Client:
+    def client_for_user(self, user: User) -> Client:
         """Return a client whose requests run with the permissions of ``user``."""
-        return self.client.on_behalf(user.name, self.state.relevant_groups(user.groups))
+        return self.client.on_behalf(user.name, self.state.user_groups_with_permissions(user.groups))
 
     async def follow(self) -> None:
         """Follow the cluster until cancelled. The task keeps reconnecting even if the cluster is down for days."""
         async with self.client, asyncio.TaskGroup() as tasks:
             tasks.create_task(self._run_with_retry(self._follow_status))
             tasks.create_task(self._run_with_retry(self._follow_objects))
-            tasks.create_task(self._refresh_servers())
+            tasks.create_task(self._refresh_server_addresses())
             tasks.create_task(probe_servers(self.client, self._needs_probe, self._on_status))
             tasks.create_task(self._track_outages())
 
@@ -113,7 +113,7 @@ class WatchedCluster:
             self.outages.tick(time.monotonic())
             await asyncio.sleep(TICK_SECONDS)
 
-    async def _refresh_servers(self) -> None:
+    async def _refresh_server_addresses(self) -> None:
         """Keep the stored server addresses up to date as members join and leave."""
         while True:
             with suppress(HasysError, OSError):
@@ -138,9 +138,11 @@ class WatchedCluster:
             )
         self.outages.observe(status, self.last_contact)
         if status.cluster.quorum:
-            self.state.apply_status(status, self.outages.change_times())
+            self.state.apply_status(status, self.outages.serving_change_times())
         elif self.outages.reachability is not Reachability.MAJORITY:  # otherwise only this member is partitioned
-            self.state.apply_status(merge_responses(self.outages.recent_responses()), self.outages.change_times())
+            self.state.apply_status(
+                merge_responses(self.outages.recent_responses()), self.outages.serving_change_times()
+            )
         self._on_change()
 
     async def _follow_objects(self) -> None:
@@ -157,7 +159,7 @@ class WatchedCluster:
 
     async def _watch_objects(self, kinds: Sequence[str]) -> None:
         if not self.state.has_objects and self.outages.reachability is Reachability.NO_MAJORITY:
-            await self._load_stale_objects(kinds)
+            await self._load_objects_without_quorum(kinds)
         first = True
         async for response in self.client.watch(kinds):
             if first:
@@ -169,7 +171,7 @@ class WatchedCluster:
             for listener in self._on_events if events else ():
                 await listener(self, events)
 
-    async def _load_stale_objects(self, kinds: Sequence[str]) -> None:
+    async def _load_objects_without_quorum(self, kinds: Sequence[str]) -> None:
         """Read the objects that one member has stored locally.
 
         A watch needs a majority. Without the Access objects, a manager that starts during an outage could not show the
@@ -244,22 +246,22 @@ class ClusterRegistry:
 
     async def load(self) -> None:
         """Start following the clusters that have already been joined."""
-        await self._follow_new(at_start=True)
+        await self._follow_new_clusters(at_start=True)
 
     async def run(self) -> None:
         """Follow every cluster that has a directory, including those joined later from the command line."""
         await self.load()
         while True:
             await asyncio.sleep(SCAN_INTERVAL_SECONDS)
-            await self._follow_new(at_start=False)
+            await self._follow_new_clusters(at_start=False)
 
-    async def _follow_new(self, *, at_start: bool) -> None:
+    async def _follow_new_clusters(self, *, at_start: bool) -> None:
         async with self._add_lock:
             for directory, mtime in (await asyncio.to_thread(self._scan_directories)).items():
                 if directory.name in self._clusters or self._invalid.get(directory) == mtime:
                     continue
                 try:
-                    self.follow(directory) if at_start else await self._add_or_replace(directory)
+                    self.follow(directory) if at_start else await self._follow_joined_cluster(directory)
                 except HasysError as error:
                     self._invalid[directory] = mtime
                     log.error("%s", error)
@@ -308,9 +310,9 @@ class ClusterRegistry:
     async def join(self, token: str) -> WatchedCluster:
         """Join a cluster with the token that ``hasys manager invite`` printed. Raises ``HasysError`` with one line."""
         async with self._add_lock:
-            return await self._add_or_replace(await join_manager(token, self._new_directory))
+            return await self._follow_joined_cluster(await join_manager(token, self._unused_directory_path))
 
-    async def _add_or_replace(self, directory: Path) -> WatchedCluster:
+    async def _follow_joined_cluster(self, directory: Path) -> WatchedCluster:
         """Start following a newly joined cluster.
 
         If a cluster with the same CA is already followed, the new credentials replace the old ones. The cluster keeps
@@ -328,7 +330,7 @@ class ClusterRegistry:
         await asyncio.to_thread(_replace_directory, self._directory / existing.id, directory)
         return self.follow(self._directory / existing.id)
 
-    def _new_directory(self, name: str) -> Path:
+    def _unused_directory_path(self, name: str) -> Path:
         """Return an unused directory for a cluster with this name."""
         slug = re.sub(r"[^a-z0-9]+", "-", name.lower()).strip("-")[:50] or "cluster"
         candidates = (f"{slug}-{n}" if n > 1 else slug for n in range(1, 1000))

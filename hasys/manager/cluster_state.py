@@ -12,10 +12,10 @@ from itertools import count
 from typing import TypeVar
 
 from hasys.api.client.resumable_watch import event_position
-from hasys.api.schema.kinds import KINDS, Ref, ref_of, resource_in
+from hasys.api.schema.kinds import KINDS, Ref, ref_of, unwrap_resource
 from hasys.api.schema.prose_fields import get_prose, set_prose
 from hasys.api.schema.protobuf_conversion import format_duration
-from hasys.api.schema.user_roles import Permissions, Role, applies_to, compute_permissions
+from hasys.api.schema.user_roles import Permissions, Role, access_applies_to_user, compute_permissions
 from hasys.manager.history.search_terms import PUBLIC_REASONS, visibility_scope
 from hasys.manager.redaction import Redactor
 from hasys.manager.v1 import manager_pb2 as pb
@@ -32,7 +32,7 @@ INITIAL_EVENTS = 20
 
 
 @dataclass(slots=True)
-class SentState:
+class SentRevisions:
     """The revisions of a cluster's parts that one browser has received."""
 
     revision: int = -1
@@ -54,7 +54,7 @@ class GroupAcknowledgement:
     """The highest :func:`problem_level` that is covered. A higher one ends the acknowledgement."""
     acknowledgement: pb.Acknowledgement
 
-    def updated_for(self, view: api.GroupView) -> GroupAcknowledgement | None:
+    def carry_over_to_state(self, view: api.GroupView) -> GroupAcknowledgement | None:
         """Return the acknowledgement for the group's new state, or None if the group has recovered or got worse."""
         level = problem_level(view)
         if level is None:
@@ -153,14 +153,14 @@ class ClusterState:
         for node in status.nodes:
             node.lease.ClearField("remaining")  # changes constantly; the node's page queries it
             node.guard.ClearField("lag")
-            if self._is_unobserved(node):
+            if self._has_stale_reports(node):
                 node.ClearField("figures")  # the stream repeats the node's last metrics
             if self._nodes.get(node.name, (0, None))[1] != node:
                 self._nodes[node.name] = (self._next_revision(), node)
-        self._remove_missing(self._nodes, {node.name for node in status.nodes})
+        self._remove_missing_parts(self._nodes, {node.name for node in status.nodes})
         for group in status.groups:
             self._update_group(group)
-        self._remove_missing(self._groups, {group.name for group in status.groups})
+        self._remove_missing_parts(self._groups, {group.name for group in status.groups})
         for removed in self.acknowledgements.keys() - self._groups.keys():
             del self.acknowledgements[removed]
 
@@ -199,15 +199,15 @@ class ClusterState:
         self._objects.clear()
 
     def _update_group(self, view: api.GroupView) -> None:
-        update = self._build_group(view)
+        update = self._build_group_update(view)
         if self._groups.get(view.name, (0, None))[1] != update:
             self._groups[view.name] = (self._next_revision(), update)
 
-    def _build_group(self, view: api.GroupView) -> pb.GroupNews:
+    def _build_group_update(self, view: api.GroupView) -> pb.GroupNews:
         """Combine a group's view with its stored objects, and update or end its acknowledgement."""
         update = pb.GroupNews(view=view)
         if (previous := self.acknowledgements.pop(view.name, None)) and (
-            current := previous.updated_for(view)
+            current := previous.carry_over_to_state(view)
         ) is not None:
             self.acknowledgements[view.name] = current
             update.acknowledged.CopyFrom(current.acknowledgement)
@@ -216,7 +216,7 @@ class ClusterState:
             update.labels.update(stored.group.metadata.labels)
             set_prose(update, cause=get_prose(stored.group.status.assignment, "cause"))
             update.version = stored.group.status.resources_version
-        if (since := self._changed_since(view, stored)) is not None:
+        if (since := self._serving_changed_at(view, stored)) is not None:
             update.since.FromMicroseconds(since)
         replication: dict[str, str] = {}
         for member in view.resources:
@@ -225,7 +225,7 @@ class ClusterState:
                 continue
             if member.kind == "VirtualIP":
                 update.addresses.append(obj.virtual_ip.spec.address.partition("/")[0])
-            body = resource_in(obj)
+            body = unwrap_resource(obj)
             for node, replica in body.status.copies.items() if body is not None else ():
                 replication[f"{member.name}/{node}"] = self._replica_state(node, replica.state, member)
             for reported in member.copies:  # for a directory, the primary knows more than each replica
@@ -234,7 +234,7 @@ class ClusterState:
             set_prose(update, replication=replication)
         return update
 
-    def _is_unobserved(self, node: api.NodeView) -> bool:
+    def _has_stale_reports(self, node: api.NodeView) -> bool:
         """Return whether the node's last reports may be outdated: it is lost, or no leader receives its reports."""
         cluster = self._view[1]
         return node.state == NodeState.LOST or (cluster.voters > 0 and not cluster.quorum)
@@ -243,16 +243,16 @@ class ClusterState:
         """Return the state of a node's replica. The store keeps the last report, however old it is."""
         node = self._nodes[name][1] if name in self._nodes else api.NodeView()
         deposed = reported == "Primary" and name != resource_view.node and node.state == NodeState.NOT_READY
-        return "Unknown" if deposed or self._is_unobserved(node) else reported
+        return "Unknown" if deposed or self._has_stale_reports(node) else reported
 
-    def _changed_since(self, view: api.GroupView, stored: objects.Object | None) -> int | None:
+    def _serving_changed_at(self, view: api.GroupView, stored: objects.Object | None) -> int | None:
         """Return when the group stopped serving, or began to serve without a majority. None means not applicable."""
         times = [self._changed_at[view.name]] if view.name in self._changed_at else []
         if not view.active and stored is not None and stored.group.status.phase not in ("Running", "Degraded"):
             times.append(stored.group.status.phase_since.ToMicroseconds())
         return min(filter(None, times), default=None)
 
-    def _remove_missing(self, parts: dict[str, tuple[int, _Part]], present: set[str]) -> None:
+    def _remove_missing_parts(self, parts: dict[str, tuple[int, _Part]], present: set[str]) -> None:
         for name in parts.keys() - present:
             del parts[name]
             self._next_revision()
@@ -263,26 +263,30 @@ class ClusterState:
 
     # ------------------------------------------------------------ authorization
     @property
-    def is_legacy(self) -> bool:
+    def lacks_per_user_permissions(self) -> bool:
         """Whether some member of the cluster does not support per-user permissions yet."""
         levels = [obj.cluster.status.level for ref, obj in self._objects.items() if ref.kind == "Cluster"]
         return not self.supports_users or any(current < KINDS["Access"].level for current in levels)
 
     def rights(self, user_name: str, directory_groups: tuple[str, ...] = ()) -> Permissions:
         """Return a user's permissions as the cluster computes them. In a legacy cluster, every user is a viewer."""
-        if self.is_legacy:
+        if self.lacks_per_user_permissions:
             return Permissions(Role.VIEWER)
         key = (user_name, directory_groups)
         if key not in self._rights_cache:
             accesses = [obj.access for ref, obj in self._objects.items() if ref.kind == "Access"]
             groups = [obj.group for ref, obj in self._objects.items() if ref.kind == "Group"]
-            self._rights_cache[key] = compute_permissions((obj for obj in accesses if applies_to(obj, *key)), groups)
+            self._rights_cache[key] = compute_permissions(
+                (obj for obj in accesses if access_applies_to_user(obj, *key)), groups
+            )
         return self._rights_cache[key]
 
-    def relevant_groups(self, directory_groups: Iterable[str]) -> list[str]:
+    def user_groups_with_permissions(self, directory_groups: Iterable[str]) -> list[str]:
         """Return the directory groups that have permissions in this cluster. A user may be in hundreds of others."""
         accesses = [item.access for ref, item in self._objects.items() if ref.kind == "Access"]
-        return [item for item in directory_groups if any(applies_to(access, "", (item,)) for access in accesses)]
+        return [
+            item for item in directory_groups if any(access_applies_to_user(access, "", (item,)) for access in accesses)
+        ]
 
     def unused_name(self, kind: str, base: str) -> str:
         """Return a name for a new cluster-wide object of this kind: ``base``, with a number appended if it is taken."""
@@ -290,7 +294,9 @@ class ClusterState:
         return next(name for name in candidates if Ref(kind, "", name) not in self._objects)
 
     # ------------------------------------------------------------ updates for a browser
-    def changes_since(self, sent: SentState, can_see: Callable[[pb.GroupNews], bool]) -> pb.ClusterNews | None:
+    def take_unsent_changes(
+        self, sent: SentRevisions, can_see: Callable[[pb.GroupNews], bool]
+    ) -> pb.ClusterNews | None:
         """Return the changes that a browser has not received, and record them in ``sent``.
 
         ``can_see`` selects the groups that the user may see. The result is None if the revision is unchanged.

@@ -9,7 +9,7 @@ from functools import partial
 from hasys.api.schema.prose_fields import set_prose
 from hasys.api.schema.user_roles import Role
 from hasys.manager.cluster_registry import ClusterRegistry, WatchedCluster
-from hasys.manager.cluster_state import SentState
+from hasys.manager.cluster_state import SentRevisions
 from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.services.login import timestamp_from_seconds
 from hasys.manager.v1 import manager_pb2 as pb
@@ -24,7 +24,7 @@ STALE_SECONDS = 3.0
 GroupFilter = Callable[[WatchedCluster, pb.GroupNews], bool]
 
 
-def group_filter(requester: Requester) -> GroupFilter:
+def visible_groups_predicate(requester: Requester) -> GroupFilter:
     """Return a predicate for the groups that the requester may see, according to each cluster's permissions."""
     user = requester.current_user
     return lambda cluster, group: cluster.rights(user).can_view(group.view.name)
@@ -40,7 +40,7 @@ async def stream_updates(
     changed = asyncio.Event()
     changed.set()
     unsubscribe = clusters.subscribe(changed)
-    sent: dict[str, SentState] = {}
+    sent: dict[str, SentRevisions] = {}
     try:
         while True:
             changed.clear()
@@ -57,17 +57,19 @@ async def stream_updates(
         unsubscribe()
 
 
-def _build_update(clusters: ClusterRegistry, requester: Requester, sent: dict[str, SentState], now: float) -> pb.Live:
+def _build_update(
+    clusters: ClusterRegistry, requester: Requester, sent: dict[str, SentRevisions], now: float
+) -> pb.Live:
     """Build the next message and record its content in ``sent``. Clusters without changes are omitted."""
-    message, can_see = pb.Live(time=timestamp_from_seconds(now)), group_filter(requester)
+    message, can_see = pb.Live(time=timestamp_from_seconds(now)), visible_groups_predicate(requester)
     cluster_ids = set()
     for cluster in clusters:
         cluster_ids.add(cluster.id)
         summary = _cluster_summary(cluster, requester, now)
         previous = sent.get(cluster.id)
         if previous is None or (previous.summary.role and not summary.role):
-            previous = sent[cluster.id] = SentState()
-        update = cluster.state.changes_since(previous, partial(can_see, cluster)) if summary.role else None
+            previous = sent[cluster.id] = SentRevisions()
+        update = cluster.state.take_unsent_changes(previous, partial(can_see, cluster)) if summary.role else None
         if update is not None or summary != previous.summary:
             previous.summary = summary
             update = update or pb.ClusterNews()
@@ -81,7 +83,7 @@ def _build_update(clusters: ClusterRegistry, requester: Requester, sent: dict[st
 
 def _cluster_summary(cluster: WatchedCluster, requester: Requester, now: float) -> pb.ClusterNews:
     """Return the fields of a cluster that every user receives, even one without a role in that cluster."""
-    summary = pb.ClusterNews(id=cluster.id, name=cluster.name, older=cluster.state.is_legacy)
+    summary = pb.ClusterNews(id=cluster.id, name=cluster.name, older=cluster.state.lacks_per_user_permissions)
     set_prose(summary, trouble=cluster.error)
     role = cluster.rights(requester.current_user).highest_role
     if role >= Role.VIEWER:

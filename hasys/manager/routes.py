@@ -30,7 +30,7 @@ from hasys.manager.cluster_registry import ClusterRegistry
 from hasys.manager.live_updates import stream_updates
 from hasys.manager.rpc_dispatch import AccessLevel, Requester, RpcMethod
 from hasys.manager.services.login import csrf_token
-from hasys.manager.translation import LANGUAGE_HEADER, LANGUAGE_PARAMETER, translate_response, without_codes
+from hasys.manager.translation import LANGUAGE_HEADER, LANGUAGE_PARAMETER, translate_response, without_message_codes
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Conflict, HasysError, NotFound, Refused, Unavailable
 from hasys.model.text import encode_codes, msg
@@ -115,8 +115,8 @@ class Routes:
             routes=[
                 Route("/api/clusters/{cluster}/{service}/{method}", call_cluster, methods=["POST"]),
                 Route("/api/{service}/{method}", call_manager, methods=["POST"]),
-                WebSocketRoute("/api/live", self._serve_live),
-                Route("/{path:path}", self._serve_file, methods=["GET"]),
+                WebSocketRoute("/api/live", self._serve_live_updates),
+                Route("/{path:path}", self._serve_static_file, methods=["GET"]),
             ]
         )
 
@@ -136,10 +136,10 @@ class Routes:
             text = msg("manager_api.internal_error", "internal error in the web manager; see its log for details")
             message, status = pb.Refusal(code="unknown", message=text, codes=encode_codes(text)), 500
         message = translate_response(message, request.headers.get(LANGUAGE_HEADER, ""))
-        body = MessageToJson(without_codes(message), indent=None) if as_json else message.SerializeToString()
+        body = MessageToJson(without_message_codes(message), indent=None) if as_json else message.SerializeToString()
         response = Response(body, status, SECURITY_HEADERS, JSON if as_json else PROTOBUF)
         if requester is not None and requester.cookie_secret is not None:
-            _set_session_cookie(response, requester.cookie_secret, f"{_path_prefix(request.headers)}/")
+            _set_session_cookie(response, requester.cookie_secret, f"{_reverse_proxy_prefix(request.headers)}/")
         return response
 
     async def _authenticate(self, connection: HTTPConnection) -> Requester:
@@ -155,7 +155,7 @@ class Routes:
         return requester
 
     # ------------------------------------------------------------ live stream
-    async def _serve_live(self, socket: WebSocket) -> None:
+    async def _serve_live_updates(self, socket: WebSocket) -> None:
         try:
             _check_origin(socket.headers)
             requester = await self._authenticate(socket)
@@ -182,7 +182,7 @@ class Routes:
                 raise
 
     # ------------------------------------------------------------ static files
-    async def _serve_file(self, request: Request) -> Response:
+    async def _serve_static_file(self, request: Request) -> Response:
         """Serve a file of the build, or index.html for any other path.
 
         Assets can be cached indefinitely, because their names change with their content.
@@ -206,7 +206,7 @@ class Routes:
         index = self.static_dir / "index.html"
         if not index.exists():
             return PlainTextResponse("the web interface has not been built; run 'make web'\n", 503, SECURITY_HEADERS)
-        prefix = _path_prefix(request.headers)
+        prefix = _reverse_proxy_prefix(request.headers)
         text = (
             index.read_text("utf-8")
             .replace('="./', f'="{prefix}/')
@@ -301,7 +301,7 @@ def _set_session_cookie(response: Response, secret: str, path: str) -> None:
         response.delete_cookie(SESSION_COOKIE, path, secure=True, httponly=True, samesite="strict")
 
 
-def _path_prefix(headers: Headers) -> str:
+def _reverse_proxy_prefix(headers: Headers) -> str:
     """Return the path below which a reverse proxy serves the web interface, such as /hasys, or "" if there is none."""
     prefix = headers.get("X-Forwarded-Prefix", "").rstrip("/")
     return prefix if _SAFE_PREFIX.fullmatch(prefix) else ""

@@ -31,13 +31,13 @@ from hasys.manager.history.event_store import EventStore
 from hasys.manager.history.node_metrics import NodeMetricsStore
 from hasys.manager.history.recorder import EventRecorder
 from hasys.manager.history.retention import RetentionPolicy
-from hasys.manager.live_updates import group_filter
-from hasys.manager.notifications.contacts import Vault
+from hasys.manager.live_updates import visible_groups_predicate
+from hasys.manager.notifications.contacts import SecretCipher
 from hasys.manager.notifications.dispatcher import Dispatcher
 from hasys.manager.notifications.state import NotificationState
 from hasys.manager.notifier.manager_endpoint import Notifiers
 from hasys.manager.notifier.registry import NotifierRegistry
-from hasys.manager.notifier.sender_selection import MANAGER_SENDER, Coordinator
+from hasys.manager.notifier.sender_selection import MANAGER_SENDER, SenderCoordinator
 from hasys.manager.outages.outage_store import OutageLog
 from hasys.manager.routes import Routes
 from hasys.manager.rpc_dispatch import AccessLevel, Requester, build_method_table, service_methods
@@ -86,7 +86,7 @@ class Manager:
     """Creates the components of the manager and connects them."""
 
     def __init__(
-        self, settings: ManagerSettings, database: Database, vault: Vault, descriptors: Mapping[str, int]
+        self, settings: ManagerSettings, database: Database, vault: SecretCipher, descriptors: Mapping[str, int]
     ) -> None:
         sign_on = SingleSignOn(settings.data_dir.sign_on_file)
         self.accounts = AccountStore(database, time.time, time.monotonic, sign_on.authenticate)
@@ -100,7 +100,7 @@ class Manager:
         self._notifications = NotificationState(database, vault)
         self._dispatcher = Dispatcher(self._notifications, self.clusters)
         self.clusters.on_events += [self._recorder.on_events, self._dispatcher.on_events]
-        coordinator = Coordinator(MANAGER_SENDER, self._dispatcher, self.clusters, time.monotonic)
+        coordinator = SenderCoordinator(MANAGER_SENDER, self._dispatcher, self.clusters, time.monotonic)
         self._acknowledgements = AcknowledgementStore(database, self.clusters, time.time)
         self._demo = Demo(descriptors["demo"], self.clusters.notify_change) if "demo" in descriptors else None
         guest = (GUEST_USER, os.environ.get("HASYS_DEMO", "")) if self._demo is not None else ("", "")
@@ -119,22 +119,32 @@ class Manager:
             service_methods(Modules(), AccessLevel.USER),
             service_methods(
                 Past(
-                    events, retention, clusters, accounts, group_filter, self._acknowledgements.get, self._outages,
+                    events,
+                    retention,
+                    clusters,
+                    accounts,
+                    visible_groups_predicate,
+                    self._acknowledgements.get,
+                    self._outages,
                     self._recorder.is_behind,
                 ),
-                AccessLevel.USER, keep=AccessLevel.ADMINISTRATOR,
+                AccessLevel.USER,
+                keep=AccessLevel.ADMINISTRATOR,
             ),
             service_methods(Acknowledgements(self._acknowledgements, events, clusters, accounts), AccessLevel.USER),
             service_methods(
-                Figures(self._metrics, events, clusters, time.time, group_filter, self._outages), AccessLevel.USER
+                Figures(self._metrics, events, clusters, time.time, visible_groups_predicate, self._outages),
+                AccessLevel.USER,
             ),
             service_methods(
-                Notifications(self._dispatcher, clusters, accounts, group_filter, can_operate),
+                Notifications(self._dispatcher, clusters, accounts, visible_groups_predicate, can_operate),
                 AccessLevel.ADMINISTRATOR,
-                silences=AccessLevel.USER, silence=AccessLevel.USER, end_silence=AccessLevel.USER,
+                silences=AccessLevel.USER,
+                silence=AccessLevel.USER,
+                end_silence=AccessLevel.USER,
             ),
             service_methods(self._demo, AccessLevel.USER) if self._demo is not None else (),
-        )  # fmt: skip
+        )
 
     def annotate_live(self, message: pb.Live) -> None:
         """Add the recorder's error and the state of the demo to a live message."""
@@ -179,7 +189,7 @@ async def serve(settings: ManagerSettings, announce: Callable[[str], None]) -> N
     descriptors = inherited_fds()
     listener = socket.socket(fileno=descriptors["page"]) if "page" in descriptors else _listen(settings)
     database = await asyncio.to_thread(Database, settings.database or settings.data_dir.database_url)
-    vault = await asyncio.to_thread(Vault, settings.data_dir.path / "notifications.key")
+    vault = await asyncio.to_thread(SecretCipher, settings.data_dir.path / "notifications.key")
     manager = Manager(settings, database, vault, descriptors)
     static_dir = Path(str(files("hasys.manager") / "page"))
     routes = Routes(
@@ -225,7 +235,7 @@ async def _can_operate(clusters: ClusterRegistry, requester: Requester, cluster:
 
     A cluster without per-user permissions reports no role. Every user then has the permissions of the manager.
     """
-    status = await clusters.find(cluster).client_for(requester.current_user).status(group)
+    status = await clusters.find(cluster).client_for_user(requester.current_user).status(group)
     return any(view.name == group and view.role in ("", *OPERATOR_ROLES) for view in status.groups)
 
 

@@ -34,7 +34,7 @@ def translate_response(response: _Message, language: str) -> _Message:
     return _copy_with_prose(response, korean_catalog().translate) if language == "ko" else response
 
 
-def without_codes(message: _Message) -> _Message:
+def without_message_codes(message: _Message) -> _Message:
     """Return a copy without the codes of its prose, which are not part of any JSON output."""
     return _copy_with_prose(message, str.__str__)  # Unlike ``str``, this returns a plain string.
 

@@ -52,7 +52,7 @@ class BucketCounter:
         for position, digit in enumerate(self._digits):
             self._digits[position], buckets = digit ^ buckets, ~digit & buckets
 
-    def in_other_sets(self, own: int) -> int:
+    def buckets_in_other_sets(self, own: int) -> int:
         """Return the buckets that belong to any set other than ``own``, which must have been added."""
         at_least_once = more_than_once = 0
         for position, digit in enumerate(self._digits):

@@ -59,12 +59,12 @@ HIGHEST_FEATURE_LEVEL = DEGRADED_RESOURCES
 """The highest level of a feature or an operation type in this module."""
 
 
-def operation_level(operation_type: str) -> int:
+def required_level_for_operation(operation_type: str) -> int:
     """Return the level required to request operations of this type."""
     return _OPERATION_LEVELS.get(operation_type, BASE_LEVEL)
 
 
-def unsupported_message(feature: str, level: int) -> str:
+def upgrade_required_message(feature: str, level: int) -> str:
     """Return the message that tells a user that a feature is unavailable until the upgrade is complete."""
     return msg(
         "cluster_level.unsupported",

@@ -11,8 +11,8 @@ from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
 from hasys.model.in_sync_set import ReplicaMetadata
-from hasys.model.monitor_failures import Finding, MonitorAction
-from hasys.model.network_faults import InterfaceFault, LostNetworks
+from hasys.model.monitor_failures import MonitorAction, MonitorFailure
+from hasys.model.network_faults import InterfaceFault, InterfaceLossPolicy
 from hasys.model.operation_requests import Operation as Operation
 from hasys.model.operation_requests import OperationType as OperationType
 from hasys.model.placement_records import Assignment, FencingRecord, GroupRecord, NodeRecord, Phase
@@ -301,12 +301,12 @@ class Group:
     """Whether a node is rebooted after the group has failed over from it."""
     interfaces: Mapping[str, frozenset[str]] = field(default_factory=dict)
     """The interfaces that the group's addresses use, by node."""
-    lost_networks: LostNetworks = LostNetworks.ANY
+    lost_networks: InterfaceLossPolicy = InterfaceLossPolicy.ANY
     needs_gateway: bool = True
     """Whether a node that cannot reach its gateway ranks below one that can."""
     deleting: bool = False
     resources: tuple[Resource, ...] = ()
-    findings: tuple[Finding, ...] = ()
+    findings: tuple[MonitorFailure, ...] = ()
     """The monitors that have failed."""
     unmet_preconditions: Mapping[str, str] = field(default_factory=dict)
     """The unmet preconditions on each node. A node without an entry meets all preconditions."""
@@ -354,13 +354,19 @@ class Group:
                 seen = replace(
                     seen, turned_away={node: t for node, t in emptied.items() if not record.shares.get(node)}
                 )
-        if self.owner and self.is_faulted is not previous.is_faulted:
-            fault_times = (*seen.fault_times[1 - MAX_FAULT_TIMES :], now) if self.is_faulted else seen.fault_times
-            seen = replace(seen, fault_times=fault_times, healthy_since=None if self.is_faulted else now)
+        if self.owner and self.has_failed_instance_monitor is not previous.has_failed_instance_monitor:
+            fault_times = (
+                (*seen.fault_times[1 - MAX_FAULT_TIMES :], now)
+                if self.has_failed_instance_monitor
+                else seen.fault_times
+            )
+            seen = replace(
+                seen, fault_times=fault_times, healthy_since=None if self.has_failed_instance_monitor else now
+            )
         return replace(self, seen=seen)
 
     @property
-    def ranked_nodes(self) -> list[str]:
+    def nodes_by_priority(self) -> list[str]:
         """The group's nodes in order of preference: the highest priority comes first, and the name breaks ties."""
         ranked = sorted(self.candidates, key=lambda candidate: (-candidate.priority, candidate.node))
         return [candidate.node for candidate in ranked]
@@ -374,7 +380,7 @@ class Group:
         return self.record.phase
 
     @property
-    def is_faulted(self) -> bool:
+    def has_failed_instance_monitor(self) -> bool:
         """For a farm instance, whether a monitor with the action Failover or Stop has failed on its node."""
         return any(f.action in (MonitorAction.FAILOVER, MonitorAction.STOP) for f in self.findings)
 
@@ -390,7 +396,7 @@ class Group:
         )
 
     @property
-    def override_holder(self) -> str:
+    def quorum_override_holder(self) -> str:
         """The node that holds the group under a quorum override, or "" if there is none.
 
         The group is assigned to that node once all nodes have been heard from. Until then, the assignment is the one
@@ -406,7 +412,7 @@ class Group:
         return "" if self.candidate(node) is None or self.deleting else node
 
     @property
-    def disk_in_use(self) -> str:
+    def disk_busy_reason(self) -> str:
         """The reason why a disk would stay busy even after processes are killed, which prevents a graceful move.
 
         Empty if there is no such reason.
@@ -427,11 +433,11 @@ class Group:
                     monitor=f.monitor,
                     message=f.message or msg("placement.monitor_failed_no_detail", "failed"),
                 )
-                for f in self.findings_against(node, action)
+                for f in self.monitor_failures_on(node, action)
             ),
         )
 
-    def findings_against(self, node: str, action: MonitorAction = MonitorAction.FAILOVER) -> list[Finding]:
+    def monitor_failures_on(self, node: str, action: MonitorAction = MonitorAction.FAILOVER) -> list[MonitorFailure]:
         """Return the findings with this action that currently count against the node."""
         assignment = self.assignment
         epoch = assignment.epoch if node == assignment.node else 0

@@ -36,7 +36,7 @@ def parse_move_blocker(message: str) -> str:
     return message.partition(MOVE_BLOCKED)[2]
 
 
-def is_probing(message: str) -> bool:
+def parse_probing_flag(message: str) -> bool:
     """Return the ``probing`` flag of a resource status that has only a message."""
     return message.startswith(NO_MULTICAST)
 
@@ -46,12 +46,12 @@ def has_processes(blocker: str) -> bool:
     return PROCESS in blocker
 
 
-def is_adopted(cause: str) -> bool:
+def parse_adopted_flag(cause: str) -> bool:
     """Return the ``adopted`` flag of an override report that has only a cause."""
     return cause.startswith(ADOPTED)
 
 
-def parse_verdict(text: str) -> tuple[str, str]:
+def parse_replica_verdict(text: str) -> tuple[str, str]:
     """Return the replica and the verdict of a directory worker's event that has only a text. Both may be empty."""
     match = _VERDICT.match(text)
     return (match[1], SAME if match[2] == REPLICA_SAME else DIFFERENT) if match else ("", "")
@@ -67,7 +67,7 @@ def is_link_fault(interface: str, text: str) -> bool:
     return text.startswith(format_link_fault(interface, ""))
 
 
-def parse_node_code(message: str) -> str:
+def parse_node_message_code(message: str) -> str:
     """Return the ``message_code`` of a node's status that has only a message."""
     if message.startswith(CERTIFICATE):
         return Code.CERTIFICATE_EXPIRING
@@ -75,11 +75,11 @@ def parse_node_code(message: str) -> str:
 
 
 def format_unknown_kind(kind: str) -> str:
-    """Return the phrase that :func:`parse_reason` recognizes in the refusal of an unknown kind."""
+    """Return the phrase that :func:`parse_grpc_error_reason` recognizes in the refusal of an unknown kind."""
     return f"kind {kind!r} is unknown"
 
 
-def parse_reason(text: str) -> str:
+def parse_grpc_error_reason(text: str) -> str:
     """Return the trailer ``hasys-reason`` of a gRPC status that has only a text."""
     if match := _UNKNOWN_KIND.search(text):
         return f"{Code.UNKNOWN_KIND}/{match[1]}"
@@ -91,6 +91,6 @@ def parse_fault_code(message: str) -> str:
     return Code.ADMINISTRATOR_ONLY if message.endswith(ADMINISTRATOR_ONLY) else ""
 
 
-def strip_no_majority(text: str) -> str:
+def strip_quorum_loss_prefix(text: str) -> str:
     """Return the details of an error that reports the loss of quorum, so that the caller can word it differently."""
     return text.removeprefix(NO_MAJORITY)

@@ -72,7 +72,7 @@ class Peer:
     protocol: str = "C"
     """The replication protocol. A and B acknowledge a write before the peer's disk has it.
 
-    For DRBD 9, see :func:`with_protocols`.
+    For DRBD 9, see :func:`with_peer_protocols`.
     """
     seconds_left: int | None = field(default=None, compare=False)
     """DRBD's estimate of the time until the resync or verification ends. None if neither is in progress."""
@@ -200,7 +200,7 @@ def major_version(text: str) -> int:
     return int(match[1])
 
 
-def from_proc(text: str, minor: int, size: int) -> Volume | None:
+def parse_proc_drbd(text: str, minor: int, size: int) -> Volume | None:
     """Parse one device from the ``/proc/drbd`` of DRBD 8.4. Return None if the device is not up.
 
     ``size`` is the device's size in KiB, or 0 if it is unknown. Raise :class:`StatusParseError` on unexpected input.
@@ -246,14 +246,18 @@ def from_json(text: str, resource: str, minor: int) -> Volume | None:
             msg("drbd_status.not_json", "drbdsetup status {resource}: the output is not JSON", resource=resource)
         ) from None
     try:
-        entry = next((r for r in _as_list(status) if r["name"] == resource), None)
+        entry = next((r for r in _require_dict_list(status) if r["name"] == resource), None)
         device = (
-            next((d for d in _as_list(entry["devices"]) if _get_number(d, "minor") == minor), None) if entry else None
+            next((d for d in _require_dict_list(entry["devices"]) if _get_number(d, "minor") == minor), None)
+            if entry
+            else None
         )
         if entry is None or device is None:
             return None
         volume = _get_number(device, "volume")
-        peers = tuple(_parse_peer(c, p) for c in _as_list(entry["connections"]) for p in _peer_devices(c, volume))
+        peers = tuple(
+            _parse_peer(c, p) for c in _require_dict_list(entry["connections"]) for p in _peer_devices(c, volume)
+        )
         blocked = _NO_QUORUM if device.get("quorum") is False else _SUSPENDED if entry.get("suspended") is True else ""
         return Volume(
             _get_state(entry, "role"), _get_state(device, "disk-state"), _get_number(device, "size", 0), peers, blocked
@@ -266,7 +270,7 @@ def from_json(text: str, resource: str, minor: int) -> Volume | None:
         ) from None
 
 
-def with_protocols(volume: Volume, show_output: str) -> Volume:
+def with_peer_protocols(volume: Volume, show_output: str) -> Volume:
     """Return the volume with each peer's protocol, which DRBD 9 prints only in ``drbdsetup show RESOURCE``.
 
     That output omits the default, protocol C. A peer that the output does not list cannot be assumed to be synchronous.
@@ -282,7 +286,9 @@ def with_protocols(volume: Volume, show_output: str) -> Volume:
 
 def _peer_devices(connection: Mapping[str, Any], volume: int) -> list[Mapping[str, Any]]:
     """Return a connection's entries for a volume. A connection that was never established gets one empty entry."""
-    devices = [device for device in _as_list(connection["peer_devices"]) if _get_number(device, "volume") == volume]
+    devices = [
+        device for device in _require_dict_list(connection["peer_devices"]) if _get_number(device, "volume") == volume
+    ]
     return devices or [{}]
 
 
@@ -306,7 +312,7 @@ def _parse_peer(connection: Mapping[str, Any], device: Mapping[str, Any]) -> Pee
     )
 
 
-def _as_list(value: Any) -> list[Mapping[str, Any]]:
+def _require_dict_list(value: Any) -> list[Mapping[str, Any]]:
     if not isinstance(value, list) or not all(isinstance(item, dict) for item in value):
         raise TypeError
     return value

@@ -98,7 +98,7 @@ def loop_device(minor: int) -> str:
     return f"/dev/loop{FIRST_LOOP_NUMBER + minor}"
 
 
-def allocate_numbers(minors: Collection[int], ports: Collection[int]) -> tuple[int, int]:
+def allocate_minor_and_port(minors: Collection[int], ports: Collection[int]) -> tuple[int, int]:
     """Return a minor number and a port that are not among those in use. Raises :class:`Refused`."""
     minor = next((n for n in range(MINOR_LIMIT) if n not in minors), None)
     port = next((n for n in range(FIRST_PORT, LAST_PORT) if n not in ports), None)
@@ -116,7 +116,7 @@ def allocate_numbers(minors: Collection[int], ports: Collection[int]) -> tuple[i
     return minor, port
 
 
-def find_conflicts(requested: VolumePlan, existing: VolumePlan) -> Iterable[str]:
+def find_plan_mismatches(requested: VolumePlan, existing: VolumePlan) -> Iterable[str]:
     """Yield the ways in which a partly created volume differs from the one that is requested now."""
     if existing.fs != requested.fs:
         yield msg("volume_plan.other_file_system", "its file system is {fs}", fs=existing.fs)

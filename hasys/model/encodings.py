@@ -34,7 +34,7 @@ def decode(name: str, data: bytes, on_inferred: Callable[[str], object] | None =
 
 def _detect_and_decode(name: str, data: bytes) -> tuple[str, str]:
     """Return the text and the name of the code page, which is empty unless it had to be inferred."""
-    codec = _detect_wide_codec(data)
+    codec = _detect_utf16_or_utf32(data)
     if codec:
         try:
             return data.decode(codec), ""
@@ -68,7 +68,7 @@ def _detect_and_decode(name: str, data: bytes) -> tuple[str, str]:
     return korean, "CP949"
 
 
-def _detect_wide_codec(data: bytes) -> str:
+def _detect_utf16_or_utf32(data: bytes) -> str:
     """Return the codec name if the data is UTF-16 or UTF-32, and "" otherwise.
 
     Without a byte order mark, ASCII characters reveal UTF-16: each has a zero byte, always on the same side.

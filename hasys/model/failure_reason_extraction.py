@@ -25,9 +25,9 @@ _ERROR_KEYWORDS = re.compile(
 def best_error_line(output: str) -> str:
     """Return the most informative of the last few lines, or "" if there is no output. Later lines win ties."""
     lines = [line for line in (item.strip() for item in output.splitlines()) if line][-TAIL_LINES:]
-    best = max(enumerate(lines), key=lambda item: (_score(item[1]), item[0]), default=(0, ""))
+    best = max(enumerate(lines), key=lambda item: (_score_error_line(item[1]), item[0]), default=(0, ""))
     return program_output(best[1][:MAX_LINE_CHARS])
 
 
-def _score(line: str) -> int:
+def _score_error_line(line: str) -> int:
     return 2 if _OS_ERROR.search(line) else 1 if _ERROR_KEYWORDS.search(line) else 0

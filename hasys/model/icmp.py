@@ -10,10 +10,10 @@ _ECHO = struct.Struct("!BBHHHQ")
 def checksum(data: bytes) -> int:
     """Return the Internet checksum of the data (RFC 1071)."""
     data += bytes(len(data) % 2)
-    return _complement(sum(struct.unpack(f"!{len(data) // 2}H", data)))
+    return _finalize_checksum(sum(struct.unpack(f"!{len(data) // 2}H", data)))
 
 
-def _complement(total: int) -> int:
+def _finalize_checksum(total: int) -> int:
     """Fold the carries of a sum of 16-bit words, and return its one's complement."""
     while total >> 16:
         total = (total & 0xFFFF) + (total >> 16)
@@ -30,4 +30,4 @@ def build_echo_request(icmp_type: int, identifier: int, sequence: int, pseudo_he
         (icmp_type << 8) + identifier + 2 * (sequence & 0xFFFF) + (sequence >> 16 & 0xFFFF) + (sequence >> 32 & 0xFFFF)
     )
     total += (sequence >> 48) + pseudo_header_sum
-    return _ECHO.pack(icmp_type, 0, _complement(total), identifier, sequence & 0xFFFF, sequence)
+    return _ECHO.pack(icmp_type, 0, _finalize_checksum(total), identifier, sequence & 0xFFFF, sequence)

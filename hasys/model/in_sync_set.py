@@ -83,11 +83,11 @@ class CopySet:
         """Return whether the group may start on ``node``, whose replica has this incarnation."""
         return node in self.members and node in (*self.in_sync_nodes({node: incarnation}), self.permitted)
 
-    def is_chosen(self, node: str) -> bool:
+    def is_forced_by_user(self, node: str) -> bool:
         """Return whether a user has declared that the replica on this node counts, whatever its state."""
         return self.permitted == node and self.members == {node: ""}
 
-    def permit_primary(self, node: str, incarnations: Mapping[str, str]) -> CopySet:
+    def permit_out_of_sync_primary(self, node: str, incarnations: Mapping[str, str]) -> CopySet:
         """Return a record that allows a member to become primary although it is not in sync.
 
         Call this only after no in-sync replica has been reachable for one failover bound.
@@ -158,7 +158,7 @@ class ReplicaMetadata:
     released: bool = False
     """Whether the group was deleted or the node left it, so that the directories have been ordinary ones since."""
 
-    def newest_set(self, record: CopySet) -> CopySet:
+    def newest_in_sync_set(self, record: CopySet) -> CopySet:
         """Return the newer of this replica's in-sync set and the store's ``record``.
 
         A set decided without the store is void once the store's record has superseded it. If two nodes diverged, the
@@ -169,7 +169,7 @@ class ReplicaMetadata:
 
     def is_in_sync(self, node: str, incarnation: str, record: CopySet) -> bool:
         """Return whether the group may start from this replica without consulting another node."""
-        return node in self.newest_set(record).in_sync_nodes({node: incarnation}) and not self.joining
+        return node in self.newest_in_sync_set(record).in_sync_nodes({node: incarnation}) and not self.joining
 
 
 @dataclass(frozen=True, slots=True)
@@ -255,7 +255,7 @@ def apply_change(
     other. Only that node's report is then accepted. Raise ``Refused`` if the change is not allowed.
     """
     if isinstance(change, Report):
-        return _apply_report(record, change, node, assigned)
+        return _apply_reported_set(record, change, node, assigned)
     if isinstance(change, GiveBack):
         return _apply_give_back(record, change, node)
     if generation != record.generation:
@@ -268,7 +268,7 @@ def apply_change(
             )
         )
     if isinstance(change, Begin):
-        updated = _apply_begin(record, change, node, epoch)
+        updated = _apply_become_primary(record, change, node, epoch)
     elif (record.writer, record.epoch) != (node, epoch):
         raise Refused(
             msg(
@@ -280,12 +280,12 @@ def apply_change(
             )
         )
     else:
-        updated = replace(record, members=_members_after(record, change, node))
+        updated = replace(record, members=_members_after_change(record, change, node))
     above = change.above if isinstance(change, Settle) else 0
     return replace(updated, generation=max(record.generation, above) + 1)
 
 
-def apply_offline(record: CopySet, change: Change, node: str, epoch: int) -> CopySet:
+def apply_change_without_store(record: CopySet, change: Change, node: str, epoch: int) -> CopySet:
     """Apply a change on behalf of ``node``, which has the right to continue without the store.
 
     The caller saves the result in its replica metadata before it acknowledges any write under it, and reports the
@@ -326,7 +326,7 @@ def initial_set(metadata: Mapping[str, ReplicaMetadata | None], first: str = "")
     newest_sets = [meta.copies for meta in recorded.values() if meta.copies.generation == newest_generation]
     highest_generation = max(newest_generation, *(meta.floor for meta in recorded.values()))
     deleted = any(meta.released and node in newest_sets[0].members for node, meta in recorded.items())
-    if deleted and (chosen := _first_after_deletion(metadata, newest_sets[0], first)):
+    if deleted and (chosen := _choose_replica_after_recreation(metadata, newest_sets[0], first)):
         return CopySet({chosen: ""}, generation=highest_generation + 1, permitted=chosen)
     offline_since = max(meta.since for meta in recorded.values() if meta.copies.generation == newest_generation)
     other_sets = [meta.copies for meta in recorded.values() if meta.copies.begun != newest_sets[0].begun]
@@ -344,7 +344,7 @@ def initial_set(metadata: Mapping[str, ReplicaMetadata | None], first: str = "")
     return replace(newest_sets[0], generation=highest_generation + 1, permitted="", lossy=False, kept=False)
 
 
-def _first_after_deletion(metadata: Mapping[str, ReplicaMetadata | None], last: CopySet, first: str) -> str:
+def _choose_replica_after_recreation(metadata: Mapping[str, ReplicaMetadata | None], last: CopySet, first: str) -> str:
     """Choose the replica for a group that is created again, or return "" if its last set is still valid."""
     modified = {node: meta for node, meta in metadata.items() if meta is not None and meta.modified}
     if not first:
@@ -398,7 +398,7 @@ def resolve_divergence(record: CopySet, metadata: Iterable[ReplicaMetadata]) -> 
     replicas is available. If both nodes continued, the set of the primary in ``record`` wins, and the other node's
     files are quarantined.
     """
-    newer = [meta.copies for meta in metadata if meta.since and meta.newest_set(record) is meta.copies]
+    newer = [meta.copies for meta in metadata if meta.since and meta.newest_in_sync_set(record) is meta.copies]
     if not newer or not record.members or record.permitted:
         return record
     chosen = max(newer, key=lambda copies: (_is_same_primary(record, copies), copies.generation))
@@ -435,7 +435,7 @@ def _is_same_primary(record: CopySet, decided: CopySet) -> bool:
     return (record.writer, record.epoch) == (decided.writer, decided.epoch)
 
 
-def _apply_begin(record: CopySet, begin: Begin, node: str, epoch: int) -> CopySet:
+def _apply_become_primary(record: CopySet, begin: Begin, node: str, epoch: int) -> CopySet:
     if not record.members:
         raise Refused(msg("in_sync_set.unknown", "it is not known yet which replicas are in sync"))
     if record.kept and record.writer != node and not (begin.on_oath or begin.won):
@@ -469,7 +469,7 @@ def _apply_begin(record: CopySet, begin: Begin, node: str, epoch: int) -> CopySe
     )
 
 
-def _members_after(record: CopySet, change: Add | Drop | Settle, node: str) -> Mapping[str, str]:
+def _members_after_change(record: CopySet, change: Add | Drop | Settle, node: str) -> Mapping[str, str]:
     match change:
         case Add(other, incarnation):
             return {**record.members, other: incarnation}
@@ -487,7 +487,7 @@ def _members_after(record: CopySet, change: Add | Drop | Settle, node: str) -> M
             return record.members
 
 
-def _apply_report(record: CopySet, report: Report, node: str, assigned: str | None) -> CopySet:
+def _apply_reported_set(record: CopySet, report: Report, node: str, assigned: str | None) -> CopySet:
     decided = report.copies
     if decided.writer != node:
         raise Refused(

@@ -10,17 +10,17 @@ from contextvars import ContextVar
 from dataclasses import dataclass
 from datetime import UTC, datetime
 
-from hasys.model.text import map_pieces
+from hasys.model.text import transform_keeping_codes
 
 
-def one_line(text: str) -> str:
+def escape_to_one_line(text: str) -> str:
     """Return the text with line breaks, control characters and other unprintable characters escaped."""
     if text.isprintable():
         return text
-    return map_pieces(text, _escape)
+    return transform_keeping_codes(text, _escape_unprintable)
 
 
-def _escape(text: str) -> str:
+def _escape_unprintable(text: str) -> str:
     return "".join(c if c.isprintable() else c.encode("unicode_escape", "replace").decode("ascii") for c in text)
 
 
@@ -29,13 +29,13 @@ class OneLineFormatter(logging.Formatter):
 
     def format(self, record: logging.LogRecord) -> str:
         """Format the record, joining the lines of a traceback with " | "."""
-        record.message = one_line(record.getMessage())
+        record.message = escape_to_one_line(record.getMessage())
         if self.usesTime():
             record.asctime = self.formatTime(record, self.datefmt)
         parts = [self.formatMessage(record)]
         if record.exc_info:
             parts += self.formatException(record.exc_info).splitlines()
-        return " | ".join(one_line(part) for part in parts)
+        return " | ".join(escape_to_one_line(part) for part in parts)
 
 
 _LOG_CONTEXT: ContextVar[tuple[str, int]] = ContextVar("_ABOUT", default=("", 0))

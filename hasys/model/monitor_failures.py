@@ -17,7 +17,7 @@ class MonitorAction(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Finding:
+class MonitorFailure:
     """The failure of one monitor on one node."""
 
     monitor: str

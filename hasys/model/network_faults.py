@@ -28,7 +28,7 @@ SEVERE_LEVEL = FaultLevel.SILENT
 """The lowest level at which no client can be served."""
 
 
-class LostNetworks(StrEnum):
+class InterfaceLossPolicy(StrEnum):
     """The policy for how many interfaces must fail before a group leaves its node."""
 
     ANY = "Any"
@@ -72,7 +72,7 @@ LARGE_PACKETS_LOST = str(PathFault("any address", LostTraffic.LARGE_PACKETS))
 """Reported instead of an address if large packets reach none of them. The leader's messages are often large."""
 
 
-def describe_path(token: str) -> str:
+def describe_path_fault(token: str) -> str:
     """Return the string form of a path fault as a message that can be translated. Its English is the token itself."""
     fault = PathFault.parse(token)
     if token == LARGE_PACKETS_LOST:

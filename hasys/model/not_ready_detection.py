@@ -31,7 +31,7 @@ A client that cannot reach libvirt, Docker or systemd while that daemon restarts
 """
 
 
-def is_not_ready(command: Sequence[str], exit_status: int | None, output: str) -> bool:
+def is_temporarily_not_ready(command: Sequence[str], exit_status: int | None, output: str) -> bool:
     """Return whether the result of a command shows that the service will become ready by itself.
 
     ``exit_status`` is None if the command timed out.

@@ -122,12 +122,12 @@ class Assignment:
             revoked=revoke or not self.node,
             cause=cause,
             operation=operation,
-            last_node="" if node else self.latest_node,
+            last_node="" if node else self.current_or_last_node,
             earlier=tuple(earlier),
         )
 
     @property
-    def latest_node(self) -> str:
+    def current_or_last_node(self) -> str:
         """The node that has the group or last had it. Empty if the group has never run."""
         return self.node or self.last_node
 
@@ -136,7 +136,7 @@ class Assignment:
         moved = self.move_to(node, cause, revoke=True)
         return replace(moved, epoch=max(moved.epoch, override_epoch + 1))
 
-    def turn_back(self, cause: str) -> Assignment:
+    def revert_to_previous_holder(self, cause: str) -> Assignment:
         """Return an assignment back to the previous holder, which could not release the group.
 
         No other node has held the group in the meantime, so its resources keep running.
@@ -144,7 +144,7 @@ class Assignment:
         moved = self.move_to(self.previous_node, cause, revoke=True)
         return replace(moved, carried=self.previous_epoch)
 
-    def drop_released(self, may_hold: Set[str]) -> Assignment:
+    def without_released_holders(self, may_hold: Set[str]) -> Assignment:
         """Return the assignment without the earlier holders that have released the group, keeping those in
         ``may_hold``.
 
@@ -163,7 +163,7 @@ class Assignment:
             earlier=tuple(earlier),
         )
 
-    def revoke_previous(self) -> Assignment:
+    def revoke_previous_holder(self) -> Assignment:
         """Return an assignment under which the previous holder receives no more grants."""
         return replace(self, revoked=True)
 
@@ -173,7 +173,7 @@ class Assignment:
 
 
 @dataclass(frozen=True, slots=True)
-class Failure:
+class GroupFailureRecord:
     """The reason why a group could not run on a node, and the number of consecutive failures."""
 
     epoch: int
@@ -235,7 +235,7 @@ class GroupRecord:
     """The time at which the pause expires, in seconds since 1970. 0 if it does not expire."""
     starts_at: int = 0
     """The time at which a stopped group starts automatically, in seconds since 1970. 0 if it does not."""
-    failures: Mapping[str, Failure] = field(default_factory=dict)
+    failures: Mapping[str, GroupFailureRecord] = field(default_factory=dict)
     """Why the group could not run, by node."""
     failovers: tuple[int, ...] = ()
     """The epochs of the failovers that count toward the group's failover limit."""

@@ -101,7 +101,7 @@ def msg(code: str, template: str, /, **arguments: object) -> str:
     ``code`` and ``template`` must be literals, because the catalog is checked against the source.
     """
     pieces: list[Piece] = []
-    for literal, name, spec, conversion in _parse(template):
+    for literal, name, spec, conversion in _parse_template(template):
         if literal:
             pieces.append(("", literal))
         if name:
@@ -111,7 +111,7 @@ def msg(code: str, template: str, /, **arguments: object) -> str:
 
 
 @cache
-def _parse(template: str) -> tuple[tuple[str, str | None, str | None, str | None], ...]:
+def _parse_template(template: str) -> tuple[tuple[str, str | None, str | None, str | None], ...]:
     return tuple(Formatter().parse(template))
 
 
@@ -142,20 +142,20 @@ def join_texts(separator: str, texts: Iterable[object]) -> str:
     return concat(*parts[1:])
 
 
-def map_pieces(text: str, function: Callable[[str], str]) -> str:
+def transform_keeping_codes(text: str, function: Callable[[str], str]) -> str:
     """Apply a function that works character by character, such as escaping, and keep the codes."""
     if not isinstance(text, CodedText):
         return function(text)
-    return CodedText(text.code, [(name, map_pieces(piece, function)) for name, piece in text.pieces])
+    return CodedText(text.code, [(name, transform_keeping_codes(piece, function)) for name, piece in text.pieces])
 
 
-def messages_in(text: str) -> Iterator[CodedText]:
+def iter_coded_messages(text: str) -> Iterator[CodedText]:
     """Yield the coded messages that make up a text, outer messages before their arguments."""
     if isinstance(text, CodedText):
         if text.code:
             yield text
         for _, piece in text.pieces:
-            yield from messages_in(piece)
+            yield from iter_coded_messages(piece)
 
 
 def encode_codes(*texts: str) -> str:
@@ -170,7 +170,7 @@ def encode_codes(*texts: str) -> str:
     size = 0
     for text in texts:
         if isinstance(text, CodedText):
-            entry = _checksum(text) + json.dumps(_structure(text), separators=(",", ":"))
+            entry = _checksum(text) + json.dumps(_encode_structure(text), separators=(",", ":"))
             if entry not in entries and size + len(entry) <= MAX_CODES_CHARS:
                 entries.add(entry)
                 size += len(entry) + 1
@@ -181,14 +181,14 @@ def restore_codes(text: str, codes: str) -> str:
     """Return the text with the structure that ``codes`` records for it. Without a valid entry, return it unchanged."""
     if not text or not codes or len(codes) > MAX_CODES_CHARS:
         return text
-    return _restore(str.__str__(text), codes) or text
+    return _restore_coded_text(str.__str__(text), codes) or text
 
 
 @lru_cache(1024)  # The leader reads the same statuses again after every change.
-def _restore(text: str, codes: str) -> str | None:
+def _restore_coded_text(text: str, codes: str) -> str | None:
     entry = f" {codes}".partition(f" {_checksum(text)}")[2].partition(" ")[0]
     try:
-        restored = _rebuild(json.loads(entry), text, 0, 0)
+        restored = _rebuild_from_structure(json.loads(entry), text, 0, 0)
     except (ValueError, RecursionError):
         return None
     return restored if restored == text else None
@@ -198,13 +198,16 @@ def _checksum(text: str) -> str:
     return f"{zlib.crc32(text.encode('utf-8', 'surrogatepass')):08x}"
 
 
-def _structure(text: str) -> object:
+def _encode_structure(text: str) -> object:
     if not isinstance(text, CodedText):
         return len(text)
-    return [text.code, *({name: _structure(piece)} if name else _structure(piece) for name, piece in text.pieces)]
+    return [
+        text.code,
+        *({name: _encode_structure(piece)} if name else _encode_structure(piece) for name, piece in text.pieces),
+    ]
 
 
-def _rebuild(structure: object, text: str, start: int, depth: int) -> str:
+def _rebuild_from_structure(structure: object, text: str, start: int, depth: int) -> str:
     """Return the part of ``text`` that begins at ``start`` and has this structure, or raise ``ValueError``."""
     match structure:
         case int(length) if 0 <= length <= len(text) - start:
@@ -213,7 +216,7 @@ def _rebuild(structure: object, text: str, start: int, depth: int) -> str:
             pieces = []
             for item in items:
                 [(name, inner)] = item.items() if isinstance(item, dict) else [("", item)]
-                pieces.append((name, _rebuild(inner, text, start, depth + 1)))
+                pieces.append((name, _rebuild_from_structure(inner, text, start, depth + 1)))
                 start += len(pieces[-1][1])
             return CodedText(code, pieces)
     raise ValueError("not the structure of a message")

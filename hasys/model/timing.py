@@ -79,27 +79,27 @@ class Timing:
                         value=format_seconds(getattr(self, f.name)),
                     )
                 )
-        _check_below("3 x heartbeat", 3 * self.heartbeat, "leader_fallback", self.leader_fallback)
-        _check_below("leader_fallback", self.leader_fallback, "election_min", self.election_min)
-        _check_below("election_min", self.election_min, "election_max", self.election_max)
-        _check_below(
+        _require_less_than("3 x heartbeat", 3 * self.heartbeat, "leader_fallback", self.leader_fallback)
+        _require_less_than("leader_fallback", self.leader_fallback, "election_min", self.election_min)
+        _require_less_than("election_min", self.election_min, "election_max", self.election_max)
+        _require_less_than(
             "heartbeat + keepalive + election_max + 2 x (rtt + fsync) + one retry (keepalive / 2)",
-            self.leader_change,
+            self.max_leader_change_gap,
             "ttl - fence_budget",
             self.ttl - self.fence_budget,
         )
         return self
 
-    def check_new(self) -> Timing:
+    def check_new_values(self) -> Timing:
         """Run :meth:`check` and the additional check that applies to newly chosen values.
 
         Values that a less strict version stored remain valid. They occasionally cost one keep-alive interval.
         """
         self.check()
-        _check_below("2 x keepalive", 2 * self.keepalive, "leader_fallback", self.leader_fallback)
+        _require_less_than("2 x keepalive", 2 * self.keepalive, "leader_fallback", self.leader_fallback)
         return self
 
-    def relaxed_for(self, ttl_max: float) -> Timing:
+    def relaxed_for_max_ttl(self, ttl_max: float) -> Timing:
         """Return the timing by which to judge guards that may still use the intervals of a TTL of up to ``ttl_max``.
 
         A guard learns new intervals from the response to its next keep-alive, and must not be considered lost before
@@ -117,7 +117,7 @@ class Timing:
         )
 
     @property
-    def leader_change(self) -> float:
+    def max_leader_change_gap(self) -> float:
         """The longest time from the last grant of a failed leader to the first grant of its successor."""
         return self.heartbeat + self.keepalive + self.election_max + 2 * (self.rtt + self.fsync) + self.retry
 
@@ -131,7 +131,7 @@ class Timing:
     @property
     def grant_expiry(self) -> float:
         """The time on another node's clock after which a grant of ``ttl`` has expired on the holder's clock."""
-        return with_drift(self.ttl)
+        return add_clock_drift_margin(self.ttl)
 
     @property
     def suspicion_timeout(self) -> float:
@@ -149,10 +149,10 @@ class Timing:
         The bound covers addresses only. It consists of the expiry of the grant, counted on the new node's side, or an
         election that started late, followed by one push and one retry.
         """
-        return max(self.grant_expiry, self.leader_change) + self.retry + 2 * (self.rtt + self.fsync)
+        return max(self.grant_expiry, self.max_leader_change_gap) + self.retry + 2 * (self.rtt + self.fsync)
 
 
-def with_drift(ttl: float) -> float:
+def add_clock_drift_margin(ttl: float) -> float:
     """Return the time that must pass on one clock to be sure that ``ttl`` has passed on any other clock.
 
     The result is ttl (1 + rho) / (1 - rho). The approximation ttl (1 + 2 rho) is 0.02% too short when both clocks are
@@ -171,7 +171,7 @@ def format_seconds(seconds: float) -> str:
     return f"{seconds:.6g}s"
 
 
-def _check_below(low_name: str, low: float, high_name: str, high: float) -> None:
+def _require_less_than(low_name: str, low: float, high_name: str, high: float) -> None:
     if not low < high:
         raise InvalidTiming(
             msg(
@@ -193,8 +193,8 @@ PROFILES: dict[str, Timing] = {
 }
 """The named timing profiles. A cluster uses ``default`` unless another one is chosen at init.
 
-Each profile passes :meth:`Timing.check_new`. Choosing a profile stores its values, because a later version may define
-the name differently.
+Each profile passes :meth:`Timing.check_new_values`. Choosing a profile stores its values, because a later version may
+define the name differently.
 """
 
 LEGACY_PROFILES: dict[str, Timing] = {

@@ -17,15 +17,15 @@ LIBRARY_DIR = Path(__file__).parent / "library"
 def builtin_modules() -> Mapping[str, Module]:
     """Return the built-in modules by name."""
     directories = sorted(path for path in LIBRARY_DIR.iterdir() if (path / "module.yaml").exists())
-    return {path.name: parse_with_parts(signed_archive.read_directory(path), path.name) for path in directories}
+    return {path.name: parse_with_parts(signed_archive.read_module_files(path), path.name) for path in directories}
 
 
 @cache
-def find_part(name: str) -> Module | None:
+def find_shared_part(name: str) -> Module | None:
     """Return the part called ``name``, or None. A part holds parameters and objects that several modules share."""
     directory = LIBRARY_DIR / "parts" / name
     return (
-        parse_module(signed_archive.read_directory(directory), name)
+        parse_module(signed_archive.read_module_files(directory), name)
         if check_label(name) == "" and directory.is_dir()
         else None
     )
@@ -33,4 +33,4 @@ def find_part(name: str) -> Module | None:
 
 def parse_with_parts(files: Mapping[str, str], source: str) -> Module:
     """Parse a module from the texts of its files, including the parts that it names. Raises ``Refused``."""
-    return parse_module(files, source, find_part)
+    return parse_module(files, source, find_shared_part)

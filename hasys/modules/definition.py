@@ -12,7 +12,7 @@ from typing import Any
 
 import yaml
 
-from hasys.api.schema.manifest_hints import suggest_name
+from hasys.api.schema.manifest_hints import did_you_mean_suffix
 from hasys.api.schema.string_formats import check_label
 from hasys.config.node_yaml_parser import read_yaml
 from hasys.model.errors import Refused
@@ -178,13 +178,13 @@ class _ModuleParser:
         names = {parameter.name for parameter in parameters}
         requirements = tuple(self.parse_requirements(fields.get("needs", []), names))
         requirements += tuple(requirement for part in included for requirement in part.requirements)
-        steps = tuple(self.parse_steps(fields.get("prepare", []), names)) + tuple(
+        steps = tuple(self.parse_prepare_steps(fields.get("prepare", []), names)) + tuple(
             s for part in included for s in part.prepare
         )
         files = {name: text for part in included for name, text in part.files.items()} | dict(files)
         files[OBJECTS_FILE] = "---\n".join([files[OBJECTS_FILE], *(part.files[OBJECTS_FILE] for part in included)])
         for parameter in parameters:
-            self.check_condition(parameter.when, f"parameters: {parameter.name}: when", names)
+            self.check_condition_parameters(parameter.when, f"parameters: {parameter.name}: when", names)
         title, about, notes = (self.parse_localized(fields, key) for key in ("title", "about", "notes"))
         proven = fields.get("proven") is True
         return Module(name, version, title, about, parameters, requirements, steps, notes, proven, files)
@@ -221,7 +221,7 @@ class _ModuleParser:
                         "{location}: unknown type {type!r}{advice}",
                         location=location,
                         type=kind[:40],
-                        advice=suggest_name(kind, (*PARSERS, "choice")),
+                        advice=did_you_mean_suffix(kind, (*PARSERS, "choice")),
                     )
                 )
                 kind = "text"
@@ -261,10 +261,10 @@ class _ModuleParser:
                     )
                 )
             when = self.parse_condition(fields, location)
-            self.check_condition(when, f"{location}: when", names)
+            self.check_condition_parameters(when, f"{location}: when", names)
             yield Requirement(test, str(fields.get("else", "")), when)
 
-    def parse_steps(self, raw: object, names: set[str]) -> Iterator[PrepareStep]:
+    def parse_prepare_steps(self, raw: object, names: set[str]) -> Iterator[PrepareStep]:
         for n, item in enumerate(self.expect_list(raw, "prepare")):
             location = f"prepare[{n}]"
             fields = self.expect_mapping(item, location, "step")
@@ -278,10 +278,10 @@ class _ModuleParser:
                     )
                 )
             when = self.parse_condition(fields, location)
-            self.check_condition(when, f"{location}: when", names)
+            self.check_condition_parameters(when, f"{location}: when", names)
             yield PrepareStep(run, when)
 
-    def check_condition(self, when: Mapping[str, str], location: str, names: set[str]) -> None:
+    def check_condition_parameters(self, when: Mapping[str, str], location: str, names: set[str]) -> None:
         self.errors += [
             msg(
                 "module_definition.unknown_parameter",
@@ -305,7 +305,7 @@ class _ModuleParser:
             return {}
         for name in raw:
             if name not in _ALLOWED_FIELDS[section]:
-                suggestion = suggest_name(str(name), _ALLOWED_FIELDS[section])
+                suggestion = did_you_mean_suffix(str(name), _ALLOWED_FIELDS[section])
                 self.errors.append(
                     msg(
                         "module_definition.unknown_field",

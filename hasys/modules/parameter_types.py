@@ -14,7 +14,7 @@ Value: TypeAlias = str | int | bool
 TRUE_WORDS, FALSE_WORDS = ("yes", "true", "on", "y", "예"), ("no", "false", "off", "n", "아니요")
 
 
-def _from_validator(validate: Callable[[str], str]) -> Callable[[str], Value]:
+def _parser_from_validator(validate: Callable[[str], str]) -> Callable[[str], Value]:
     """Return a parser that accepts any text for which ``validate`` returns no error."""
 
     def parse(text: str) -> Value:
@@ -68,12 +68,12 @@ PARSERS: Mapping[str, Callable[[str], Value]] = {
     "port": _parse_port,
     "flag": _parse_flag,
     "duration": _parse_duration,
-    "address": _from_validator(string_formats.check_ip_prefix),
-    "network": _from_validator(string_formats.check_network),
-    "directory": _from_validator(string_formats.check_mount_point),
-    "path": _from_validator(string_formats.check_absolute_path),
-    "unit": _from_validator(string_formats.check_service_unit),
-    "interface": _from_validator(string_formats.check_interface),
-    "name": _from_validator(string_formats.check_label),
+    "address": _parser_from_validator(string_formats.check_ip_prefix),
+    "network": _parser_from_validator(string_formats.check_network),
+    "directory": _parser_from_validator(string_formats.check_mount_point),
+    "path": _parser_from_validator(string_formats.check_absolute_path),
+    "unit": _parser_from_validator(string_formats.check_service_unit),
+    "interface": _parser_from_validator(string_formats.check_interface),
+    "name": _parser_from_validator(string_formats.check_label),
 }
 """The parser of each type. A parser raises ``Refused`` with the problem and the expected format."""

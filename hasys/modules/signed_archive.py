@@ -22,7 +22,7 @@ from hasys.model.encodings import decode
 from hasys.model.errors import Refused
 from hasys.model.text import msg
 from hasys.modules.definition import MODULE_FILE, OBJECTS_FILE, SCRIPTS_PREFIX, TEST_FILE
-from hasys.util.files import write_new
+from hasys.util.files import create_and_sync_file
 
 MAGIC = "hasys-module-1"
 MAX_MODULE_BYTES = 1 << 20
@@ -30,7 +30,7 @@ MAX_MODULE_BYTES = 1 << 20
 _MAX_FILES = 100
 
 
-def read_directory(directory: Path) -> dict[str, str]:
+def read_module_files(directory: Path) -> dict[str, str]:
     """Return the texts of a module's files, ignoring all other files in the directory. Raises ``Refused``."""
     paths = [
         directory / MODULE_FILE,
@@ -120,7 +120,7 @@ def load_or_create_key(file: Path) -> Ed25519PrivateKey:
             serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
         )
         file.parent.mkdir(parents=True, exist_ok=True)
-        write_new(file, pem)
+        create_and_sync_file(file, pem)
         return key
     except (ValueError, TypeError):
         pass

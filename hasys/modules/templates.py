@@ -20,7 +20,7 @@ from typing import Any, NoReturn
 
 import yaml
 
-from hasys.api.schema.manifest_hints import suggest_name
+from hasys.api.schema.manifest_hints import did_you_mean_suffix
 from hasys.model.errors import Refused
 from hasys.model.text import CodedText, msg
 from hasys.modules.definition import BUILTIN_VARIABLES, OBJECTS_FILE, SCRIPTS_PREFIX, Module, is_condition_met
@@ -44,15 +44,16 @@ def render_manifest(module: Module, answers: Mapping[str, str], group: str, node
     return "---\n".join(_render_objects(module, values, answers))
 
 
-def substitute(text: str, values: Mapping[str, str]) -> str:
+def substitute_placeholders(text: str, values: Mapping[str, str]) -> str:
     """Replace the placeholders in a message or a command argument. Unknown placeholders are left as they are."""
     return _PLACEHOLDER.sub(lambda match: values.get(match[1], match[0]), text)
 
 
-def render_notes(module: Module, answers: Mapping[str, str], group: str) -> dict[str, str]:
+def render_post_install_notes(module: Module, answers: Mapping[str, str], group: str) -> dict[str, str]:
     """Return the notes to show after the installation, by language."""
     return {
-        language: substitute(text, display_values(module, answers, group)) for language, text in module.notes.items()
+        language: substitute_placeholders(text, display_values(module, answers, group))
+        for language, text in module.notes.items()
     }
 
 
@@ -84,7 +85,7 @@ def _render_objects(module: Module, values: Mapping[str, Any], answers: Mapping[
         line += text.count("\n") + 1
         node = template.parse()
         if node is not None:
-            condition = template.remove_field(node, "when")
+            condition = template.pop_template_field(node, "when")
             if condition is None or is_condition_met(condition, answers):
                 template.substitute_values(node)
                 yield template.render()
@@ -117,7 +118,7 @@ class _ObjectTemplate:
             position = end
         return "".join([*parts, self._text[position:]])
 
-    def remove_field(self, node: yaml.MappingNode, name: str) -> dict[str, str] | None:
+    def pop_template_field(self, node: yaml.MappingNode, name: str) -> dict[str, str] | None:
         """Remove a top-level field that belongs to the template and not to the object, and return its value."""
         for key, value in node.value:
             if key.value == name:
@@ -197,7 +198,7 @@ class _ObjectTemplate:
                 "module_template.unknown_parameter",
                 "unknown parameter <{name}>{advice}",
                 name=name,
-                advice=suggest_name(name, names),
+                advice=did_you_mean_suffix(name, names),
             ),
         )
 

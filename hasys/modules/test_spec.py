@@ -11,7 +11,7 @@ from typing import Any
 
 import yaml
 
-from hasys.api.schema.manifest_hints import suggest_name
+from hasys.api.schema.manifest_hints import did_you_mean_suffix
 from hasys.model.errors import Refused
 from hasys.model.text import msg
 from hasys.modules.definition import TEST_FILE, Module, scalar_to_text
@@ -46,7 +46,7 @@ def parse_tests(module: Module) -> tuple[ModuleTest, ...]:
     """Return the tests of a module, which may have none. Raises ``Refused``."""
     source = f"{module.name}/{TEST_FILE}"
     try:
-        return tuple(_parse_test(document, module, source) for document in _documents(module))
+        return tuple(_parse_test(document, module, source) for document in _load_test_documents(module))
     except yaml.YAMLError as e:
         raise Refused(f"{source}: {' '.join(str(e).split())}") from None
 
@@ -64,7 +64,7 @@ def values_for_test(module: Module, test: ModuleTest) -> dict[str, str]:
     return blanks | dict(test.set) | {name: f"10.77.0.{host}/24" for host, name in enumerate(address_names, 100)}
 
 
-def _documents(module: Module) -> Iterator[Any]:
+def _load_test_documents(module: Module) -> Iterator[Any]:
     return filter(None, yaml.safe_load_all(module.files.get(TEST_FILE, "")))
 
 
@@ -80,7 +80,7 @@ def _parse_test(raw: object, module: Module, source: str) -> ModuleTest:
                     "{source}: unknown field {name!r}{advice}",
                     source=source,
                     name=str(name)[:40],
-                    advice=suggest_name(str(name), field_names),
+                    advice=did_you_mean_suffix(str(name), field_names),
                 )
             )
     for name in ("write", "kill"):
@@ -111,7 +111,7 @@ def _parse_test(raw: object, module: Module, source: str) -> ModuleTest:
                     "{source}: set: unknown parameter {name!r}{advice}",
                     source=source,
                     name=name,
-                    advice=suggest_name(str(name), parameters),
+                    advice=did_you_mean_suffix(str(name), parameters),
                 )
             )
     texts = {name: str(value) for name, value in raw.items() if name not in ("set", "packages")}

@@ -68,7 +68,7 @@ class CheckContext:
     """The environment variables for commands and scripts."""
 
 
-def bounds_violation(bounds: SpecWithBounds, value: float, below_word: str = "less", unit: str = "") -> str:
+def describe_bounds_violation(bounds: SpecWithBounds, value: float, below_word: str = "less", unit: str = "") -> str:
     """Return a phrase such as ``more than 5`` if ``value`` is out of bounds, or "" otherwise."""
     if bounds.HasField("minimum") and value < bounds.minimum:
         return msg(

@@ -12,7 +12,7 @@ from collections.abc import Iterable
 import anyio
 from google.protobuf.duration_pb2 import Duration
 
-from hasys.api.schema.kinds import Resource, resource_in
+from hasys.api.schema.kinds import Resource, unwrap_resource
 from hasys.api.schema.prose_fields import set_prose
 from hasys.api.schema.protobuf_conversion import duration, seconds
 from hasys.config import NodeConfig
@@ -117,7 +117,7 @@ def _build_agent_state(objects: Iterable[pb.Object], snapshot: InterfaceSnapshot
     for obj in objects:
         if obj.HasField("group"):
             groups[obj.group.metadata.name] = obj.group
-        elif (member := resource_in(obj)) is not None:
+        elif (member := unwrap_resource(obj)) is not None:
             resources.setdefault(member.metadata.group, {})[member.metadata.name] = member
     return AgentState(
         groups,

@@ -32,7 +32,7 @@ from hasys.monitors.monitor_state_machine import EvaluationPolicy, FailureAction
 from hasys.monitors.name_resolution import HostResolver
 from hasys.monitors.process_table import ProcessTable
 from hasys.monitors.task import CheckSchedule
-from hasys.monitors.threads import MAX_THREADS, ThreadRunner
+from hasys.monitors.threads import MAX_THREADS, SerialThreadRunner
 from hasys.v1 import monitors_pb2 as mpb
 
 
@@ -52,7 +52,7 @@ class CheckFactory:
 
         def create_resolver(host: str) -> HostResolver:
             """Return a resolver that may use half of the timeout. The other half is left for the server."""
-            return HostResolver(host, ThreadRunner(self._limiter), timeout / 2)
+            return HostResolver(host, SerialThreadRunner(self._limiter), timeout / 2)
 
         factories: dict[str, Callable[[Any], Check]] = {
             "process": lambda s: process.ProcessCheck(s, self.process_table),
@@ -61,21 +61,21 @@ class CheckFactory:
             "ping": ping.PingCheck,
             "cpu": cpu_memory_check.CpuCheck,
             "memory": cpu_memory_check.MemoryCheck,
-            "mount": lambda s: mount.MountCheck(s, ThreadRunner(self._limiter)),
-            "volume": lambda s: disk_health_check.VolumeCheck(s, runner, ThreadRunner(self._limiter)),
+            "mount": lambda s: mount.MountCheck(s, SerialThreadRunner(self._limiter)),
+            "volume": lambda s: disk_health_check.VolumeCheck(s, runner, SerialThreadRunner(self._limiter)),
             "virtual_ip": lambda s: network_interface_check.VirtualIPCheck(s, agent, context.group),
             "traffic": traffic.TrafficCheck,
             "tcp": lambda s: tcp.TcpCheck(s, create_resolver(s.host or "127.0.0.1")),
             "http": lambda s: http.HttpCheck(
-                s, create_resolver(http.url_host(s.url)), ThreadRunner(self._limiter), timeout
+                s, create_resolver(http.url_host(s.url)), SerialThreadRunner(self._limiter), timeout
             ),
-            "ip": lambda s: network_interface_check.IpCheck(s, agent),
+            "ip": lambda s: network_interface_check.AddressAssignedCheck(s, agent),
             "script": lambda s: script.ScriptCheck(s, runner, context.environment),
             "group": lambda s: group_phase_check.GroupCheck(s, agent, context.node),
             "service": lambda s: systemd_unit.ServiceCheck(s, runner),
-            "hasys": lambda s: hasys_processes.HasysCheck(s, agent),
+            "hasys": lambda s: hasys_processes.StoreAndGuardCheck(s, agent),
             "replication": lambda s: volume_replication.ReplicationCheck(s, runner, agent, context.group),
-            "copy": lambda s: database_replica.ReplicaCheck(s, agent),
+            "copy": lambda s: database_replica.ReplicaLagCheck(s, agent),
         }
         for kind, factory in factories.items():
             if spec.HasField(kind):  # type: ignore[arg-type]  # every key is a field

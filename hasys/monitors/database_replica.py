@@ -10,7 +10,7 @@ from hasys.resources.postgresql.interfaces import ReplicaState
 from hasys.v1 import monitors_pb2 as mpb
 
 
-class ReplicaCheck(Check):
+class ReplicaLagCheck(Check):
     """Passes if the local replica follows the primary within the lag limit.
 
     The primary passes only while it has no synchronous standby, because readers take capacity from writers.

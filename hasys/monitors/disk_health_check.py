@@ -11,8 +11,8 @@ from hasys.model.mount_table import MOUNTINFO_PATH
 from hasys.model.text import msg
 from hasys.monitors.base import Check, CheckResult
 from hasys.monitors.command_runner import MonitorCommandRunner
-from hasys.monitors.mount import find_mount, read_mounts, write_error
-from hasys.monitors.threads import ThreadRunner
+from hasys.monitors.mount import explain_unwritable_mount, find_mount, read_mounts
+from hasys.monitors.threads import SerialThreadRunner
 from hasys.v1 import monitors_pb2 as mpb
 
 PROBE_FILE = ".hasys-probe"
@@ -23,7 +23,11 @@ class VolumeCheck(Check):
     """Checks either a block device or a mounted file system, depending on the spec."""
 
     def __init__(
-        self, spec: mpb.VolumeMonitor, runner: MonitorCommandRunner, thread: ThreadRunner, table: str = MOUNTINFO_PATH
+        self,
+        spec: mpb.VolumeMonitor,
+        runner: MonitorCommandRunner,
+        thread: SerialThreadRunner,
+        table: str = MOUNTINFO_PATH,
     ) -> None:
         self._spec = spec
         self._runner = runner
@@ -52,9 +56,9 @@ class VolumeCheck(Check):
         mount = await find_mount(path, read_mounts(self._table), self._thread)
         if mount is None:
             return CheckResult(msg("check.not_mounted", "nothing is mounted at {path}", path=path))
-        if error := write_error(mount):
+        if error := explain_unwritable_mount(mount):
             return CheckResult(error)
-        used = await self._used_percent(path)
+        used = await self._space_or_inode_usage_percent(path)
         if self._spec.write:
             probe = f"{path if path != '/' else ''}/{PROBE_FILE}"
             argv = ("dd", "if=/dev/zero", f"of={probe}", "bs=512", "count=1", "conv=notrunc,fsync")
@@ -77,7 +81,7 @@ class VolumeCheck(Check):
             "%",
         )
 
-    async def _used_percent(self, path: str) -> float:
+    async def _space_or_inode_usage_percent(self, path: str) -> float:
         """Return the percentage of space or of inodes, whichever is higher, that is unavailable to ordinary users."""
         result = await self._runner.run(("stat", "--file-system", "--format", "%b %f %a %c %d", path))
         try:

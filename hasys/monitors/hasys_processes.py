@@ -20,7 +20,7 @@ _TICKS_PER_SECOND = os.sysconf("SC_CLK_TCK")
 _PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 
 
-class HasysCheck(Check):
+class StoreAndGuardCheck(Check):
     """Checks that this node's store and guard respond."""
 
     def __init__(self, spec: mpb.HasysMonitor, agent: AgentState) -> None:

@@ -14,7 +14,7 @@ from hasys.model.text import msg
 from hasys.monitors.base import Check, CheckResult
 from hasys.monitors.name_resolution import HostResolver, ResolutionError
 from hasys.monitors.tcp_self_connect_detection import reject_self_connection
-from hasys.monitors.threads import ThreadRunner
+from hasys.monitors.threads import SerialThreadRunner
 from hasys.v1 import monitors_pb2 as mpb
 
 MAX_BODY_BYTES = 1024 * 1024
@@ -24,7 +24,9 @@ MAX_BODY_BYTES = 1024 * 1024
 class HttpCheck(Check):
     """Requests a URL in a thread, because the standard library's client blocks. Redirects are not followed."""
 
-    def __init__(self, spec: mpb.HttpMonitor, resolver: HostResolver, thread: ThreadRunner, timeout: float) -> None:
+    def __init__(
+        self, spec: mpb.HttpMonitor, resolver: HostResolver, thread: SerialThreadRunner, timeout: float
+    ) -> None:
         self._spec = spec
         self._resolver = resolver
         self._thread = thread

@@ -72,7 +72,7 @@ class InterfaceHealth:
         """Record that a probe was sent to ``neighbor``."""
         self._unanswered[neighbor] = self._unanswered.get(neighbor, 0) + 1
 
-    def record_reply(self, address: str) -> None:
+    def record_packet_from(self, address: str) -> None:
         """Record a packet from ``address``, whether it was a reply or unsolicited."""
         self._unanswered |= {n: 0 for n in self._unanswered if n.address == address}
 

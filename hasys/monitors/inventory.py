@@ -66,7 +66,7 @@ def collect_inventory(node: str, paths: Iterable[str] = (), run: RunCommand = ru
         _list_file_systems(mount_table.parse_mountinfo(Path(mount_table.MOUNTINFO_PATH).read_text("utf-8", "replace")))
     )
     response.users.extend(sorted({user.pw_name for user in pwd.getpwall()}))
-    response.paths.extend(map(inspect_path, paths))
+    response.paths.extend(map(detect_file_type, paths))
     missing: list[str] = []
     for field, read in (("disks", list_disks), ("units", lambda _: list_units()), ("drbd", _list_drbd_resources)):
         try:
@@ -92,11 +92,11 @@ def _list_interfaces() -> Iterator[api.InterfaceFacts]:
             if address.family == psutil.AF_LINK:
                 facts.mac = address.address
             elif address.family in (socket.AF_INET, socket.AF_INET6):
-                facts.addresses.append(_with_prefix(address.address, address.netmask))
+                facts.addresses.append(_with_prefix_length(address.address, address.netmask))
         yield facts
 
 
-def _with_prefix(address: str, netmask: str | None) -> str:
+def _with_prefix_length(address: str, netmask: str | None) -> str:
     unscoped = address.partition("%")[0]
     if netmask is None:
         return unscoped
@@ -171,7 +171,7 @@ def _measure_space(facts: api.FileSystemFacts) -> None:
     facts.size, facts.free = stats.f_blocks * stats.f_frsize, stats.f_bavail * stats.f_frsize
 
 
-def inspect_path(path: str) -> api.PathFacts:
+def detect_file_type(path: str) -> api.PathFacts:
     """Return the kind of file at ``path``, following symbolic links."""
     try:
         mode = os.stat(path).st_mode

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 import anyio
 
 from hasys.api.schema.field_rules import fill_defaults
-from hasys.api.schema.protobuf_conversion import seconds_of
+from hasys.api.schema.protobuf_conversion import duration_field_seconds
 from hasys.config import endpoint
 from hasys.monitors.base import Check
 from hasys.monitors.command_runner import MonitorCommandRunner
@@ -17,14 +17,14 @@ from hasys.monitors.ping import PingCheck
 from hasys.monitors.script import ScriptCheck
 from hasys.monitors.task import run_check
 from hasys.monitors.tcp import TcpCheck
-from hasys.monitors.threads import MAX_THREADS, ThreadRunner
+from hasys.monitors.threads import MAX_THREADS, SerialThreadRunner
 from hasys.monitors.udp import UdpCheck
 from hasys.resources.application.cgroup import AGENT_DIR, Cgroup
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 
 
-class BackendChecker:
+class BackendCheckFactory:
     """Creates health checks for load balancer backends. Each agent has one instance."""
 
     def __init__(
@@ -46,7 +46,7 @@ class BackendChecker:
         check_spec = pb.ServerCheck()
         check_spec.CopyFrom(server.check if server.HasField("check") else balancer.spec.check)
         fill_defaults(check_spec)
-        timeout = seconds_of(check_spec, "timeout")
+        timeout = duration_field_seconds(check_spec, "timeout")
         check = self._create_check(balancer, server, check_spec, timeout)
 
         async def probe() -> str:
@@ -61,14 +61,14 @@ class BackendChecker:
         """Create the HTTP, script, UDP, ping or TCP check that ``check_spec`` and the balancer's protocol require."""
         spec, address = balancer.spec, server.address
         port = check_spec.port or server.port or spec.port
-        resolver = HostResolver(address, ThreadRunner(self._limiter), timeout)
+        resolver = HostResolver(address, SerialThreadRunner(self._limiter), timeout)
         if check_spec.HasField("http"):
             http_spec = check_spec.http
             url = f"{'https' if http_spec.tls else 'http'}://{endpoint(address, port)}{http_spec.path}"
             http_monitor = mpb.HttpMonitor(
                 url=url, statuses=http_spec.statuses, contains=http_spec.contains, insecure=True
             )
-            return HttpCheck(http_monitor, resolver, ThreadRunner(self._limiter), timeout)
+            return HttpCheck(http_monitor, resolver, SerialThreadRunner(self._limiter), timeout)
         if check_spec.HasField("script"):
             metadata = balancer.metadata
             cgroup = Cgroup(

@@ -94,7 +94,7 @@ class Verdict:
     """The number of seconds after which the caller must restart, or None if no restart is requested."""
 
 
-class Evaluator:
+class CheckResultEvaluator:
     """Evaluates the check results of one monitor. All times must come from the same monotonic clock."""
 
     def __init__(self, policy: EvaluationPolicy, now: float) -> None:
@@ -159,7 +159,7 @@ class Evaluator:
         if previous.state is MonitorState.FAILED and (
             action is not FailureAction.RESTART or now < self._failed_at + RETRY_RESTARTS_SECONDS
         ):
-            return Verdict(MonitorState.FAILED, result.error, self._final_action(action), self._restart_count)
+            return Verdict(MonitorState.FAILED, result.error, self._failed_state_action(action), self._restart_count)
         if previous.state is MonitorState.RESTARTING and now < self._grace_until:
             return previous
         self._failure_count += 1
@@ -180,9 +180,9 @@ class Evaluator:
             self._grace_until = now + delay + self._policy.restart_policy.start_time
             return Verdict(MonitorState.RESTARTING, message, None, self._restart_count, delay)
         self._failed_at = now
-        return Verdict(MonitorState.FAILED, message, self._final_action(action), self._restart_count)
+        return Verdict(MonitorState.FAILED, message, self._failed_state_action(action), self._restart_count)
 
-    def _final_action(self, action: FailureAction) -> FailureAction:
+    def _failed_state_action(self, action: FailureAction) -> FailureAction:
         """Return the action for state ``FAILED``, in which a restart is replaced by its fallback."""
         return self._policy.restart_policy.fallback if action is FailureAction.RESTART else action
 

@@ -13,7 +13,7 @@ from hasys.linux.disks.device import is_removed
 from hasys.model.mount_table import MOUNTINFO_PATH, SHUTDOWN_OPTIONS, Mount, parse_mountinfo
 from hasys.model.text import msg
 from hasys.monitors.base import Check, CheckResult, combine_errors
-from hasys.monitors.threads import ThreadRunner
+from hasys.monitors.threads import SerialThreadRunner
 from hasys.v1 import monitors_pb2 as mpb
 
 
@@ -22,7 +22,7 @@ def read_mounts(table: str = MOUNTINFO_PATH) -> Mapping[str, Mount]:
     return {mount.point: mount for mount in parse_mountinfo(Path(table).read_text(errors="surrogateescape"))}
 
 
-async def find_mount(path: str, mounts: Mapping[str, Mount], thread: ThreadRunner) -> Mount | None:
+async def find_mount(path: str, mounts: Mapping[str, Mount], thread: SerialThreadRunner) -> Mount | None:
     """Return the mount at ``path``, or None if nothing is mounted there.
 
     Symbolic links are resolved only if ``path`` is not itself a mount point, because resolving can block on another
@@ -32,7 +32,7 @@ async def find_mount(path: str, mounts: Mapping[str, Mount], thread: ThreadRunne
     return mounts.get(point) or mounts.get(await thread.call(lambda: os.path.realpath(point), path))
 
 
-def mount_error(mount: Mount) -> str:
+def explain_unusable_mount(mount: Mount) -> str:
     """Return the reason why an existing mount is unusable, or "" if none is known."""
     if is_removed(mount.device):
         return msg("check.mount_disk_gone", "the disk behind {path} is gone", path=mount.point)
@@ -43,9 +43,9 @@ def mount_error(mount: Mount) -> str:
     )
 
 
-def write_error(mount: Mount) -> str:
+def explain_unwritable_mount(mount: Mount) -> str:
     """Return the reason why a mount cannot be written to, or "" if none is known."""
-    return mount_error(mount) or (
+    return explain_unusable_mount(mount) or (
         "" if mount.writable else msg("check.mount_read_only", "{path} is read-only", path=mount.point)
     )
 
@@ -53,7 +53,7 @@ def write_error(mount: Mount) -> str:
 class MountCheck(Check):
     """Checks that the given paths are mounted and usable or, with ``unmounted``, that nothing is mounted there."""
 
-    def __init__(self, spec: mpb.MountMonitor, thread: ThreadRunner, table: str = MOUNTINFO_PATH) -> None:
+    def __init__(self, spec: mpb.MountMonitor, thread: SerialThreadRunner, table: str = MOUNTINFO_PATH) -> None:
         self._spec = spec
         self._thread = thread
         self._table = table
@@ -69,4 +69,4 @@ class MountCheck(Check):
             return msg("check.unexpectedly_mounted", "a file system is mounted at {path}", path=point) if mount else ""
         if mount is None:
             return msg("check.not_mounted", "nothing is mounted at {path}", path=point)
-        return mount_error(mount) if self._spec.read_only_allowed else write_error(mount)
+        return explain_unusable_mount(mount) if self._spec.read_only_allowed else explain_unwritable_mount(mount)

@@ -11,7 +11,7 @@ import anyio
 
 from hasys.model.text import msg
 from hasys.monitors.base import CheckResult
-from hasys.monitors.threads import PreviousCallHung, ThreadRunner
+from hasys.monitors.threads import PreviousCallHung, SerialThreadRunner
 
 
 class ResolutionError(Exception):
@@ -29,7 +29,7 @@ class ResolutionError(Exception):
 class HostResolver:
     """Resolves one host, given by name or by address."""
 
-    def __init__(self, host: str, thread: ThreadRunner, timeout: float) -> None:
+    def __init__(self, host: str, thread: SerialThreadRunner, timeout: float) -> None:
         """Create a resolver that waits at most ``timeout`` seconds for the name service."""
         self.host = host
         self._thread = thread

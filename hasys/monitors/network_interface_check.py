@@ -23,11 +23,13 @@ class NetworkCheck(Check):
         for text in self._spec.addresses:
             address = str(ipaddress.ip_address(text))
             interface = self._agent.interface_of(address)
-            errors[address] = _interface_error(interface, self._agent) if interface else _missing_message(address)
+            errors[address] = (
+                _interface_error(interface, self._agent) if interface else _address_missing_message(address)
+            )
         return combine_errors(self._spec.need, errors)
 
 
-class IpCheck(Check):
+class AddressAssignedCheck(Check):
     """Checks that the given addresses are assigned to this node."""
 
     def __init__(self, spec: mpb.IpMonitor, agent: AgentState) -> None:
@@ -69,13 +71,13 @@ def _address_error(address: str, agent: AgentState, *, needs_carrier: bool = Fal
     """
     interface = agent.interface_of(address)
     if not interface:
-        return _missing_message(address)
+        return _address_missing_message(address)
     link = agent.link(interface)
     error = _interface_error(interface, agent) if needs_carrier or link is None or not link.up else ""
     return concat(address, ": ", error) if error else ""
 
 
-def _missing_message(address: str) -> str:
+def _address_missing_message(address: str) -> str:
     return msg("check.address_missing", "address {address} is not on this node", address=address)
 
 

@@ -116,13 +116,13 @@ class NetworkMonitor:
         self._defended[key] = on_conflict
         self._synced_inputs = None
         try:
-            yield lambda: self._probe_conflict(interface, address)
+            yield lambda: self._probe_address_conflict(interface, address)
         finally:
             if self._defended.get(key) is on_conflict:
                 del self._defended[key]
                 self._synced_inputs = None
 
-    async def _probe_conflict(self, interface: str, address: str) -> None:
+    async def _probe_address_conflict(self, interface: str, address: str) -> None:
         await checkpoint()  # lets addresses that start together share one refresh
         if self._synced_inputs is None:
             self._refresh(anyio.current_time())
@@ -140,7 +140,7 @@ class NetworkMonitor:
         """Monitor the interfaces until cancelled."""
         self._gateways = await to_thread.run_sync(default_gateways.read_gateways)
         async with anyio.create_task_group() as tasks:
-            for loop in (self._watch_links, self._watch_routes, self._refresh_loop, self._report_loop):
+            for loop in (self._watch_links, self._watch_routes, self._refresh_loop, self._fault_report_loop):
                 tasks.start_soon(loop)
             try:
                 await self._probe_loop()
@@ -201,7 +201,7 @@ class NetworkMonitor:
             revision = self._links.revision
             self.request_refresh()
 
-    async def _report_loop(self) -> None:
+    async def _fault_report_loop(self) -> None:
         while True:
             await self._report_requested.wait()
             self._report_requested = anyio.Event()
@@ -269,7 +269,7 @@ class NetworkMonitor:
             for listener in state.listeners.values():
                 try:
                     for claim in listener.receive():
-                        self._handle_claim(name, state, claim)
+                        self._handle_address_claim(name, state, claim)
                 except OSError as e:  # the link went down; reading resumes once it is up
                     log.debug("%s: cannot receive: %s", name, e)
 
@@ -286,8 +286,8 @@ class NetworkMonitor:
                 if interface == name:
                     _send_probe(state, address, link.mac, anonymous=True)
 
-    def _handle_claim(self, name: str, state: _MonitoredInterface, claim: ArpClaim) -> None:
-        state.health.record_reply(claim.address)
+    def _handle_address_claim(self, name: str, state: _MonitoredInterface, claim: ArpClaim) -> None:
+        state.health.record_packet_from(claim.address)
         on_conflict = self._defended.get((name, claim.address))
         if on_conflict is not None and bytes.fromhex(claim.mac.replace(":", "")) not in self._local_macs:
             on_conflict(claim.mac or msg("network_check.unidentified_host", "an unidentified host"))

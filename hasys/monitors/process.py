@@ -6,7 +6,7 @@ import fnmatch
 import re
 
 from hasys.model.text import msg
-from hasys.monitors.base import Check, CheckResult, bounds_violation, combine_errors
+from hasys.monitors.base import Check, CheckResult, combine_errors, describe_bounds_violation
 from hasys.monitors.process_table import ProcessInfo, ProcessTable
 from hasys.v1 import monitors_pb2 as mpb
 
@@ -63,7 +63,7 @@ class ProcessCountCheck(Check):
 
     async def run(self) -> CheckResult:
         count = sum(map(self._matcher.matches, await self._table.read()))
-        violation = bounds_violation(self._spec, count, "fewer")
+        violation = describe_bounds_violation(self._spec, count, "fewer")
         return CheckResult(
             msg("check.process_count", "{bound} processes match {pattern}", bound=violation, pattern=self._matcher.text)
             if violation

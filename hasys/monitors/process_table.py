@@ -9,7 +9,7 @@ from dataclasses import dataclass
 import anyio
 
 from hasys.model.text import msg
-from hasys.monitors.threads import ThreadRunner
+from hasys.monitors.threads import SerialThreadRunner
 
 CACHE_SECONDS = 0.15
 """How long the result of a scan is reused."""
@@ -38,7 +38,7 @@ class ProcessTable:
 
     def __init__(self, limiter: anyio.CapacityLimiter, procfs: str = "/proc") -> None:
         self._procfs = procfs
-        self._thread = ThreadRunner(limiter)
+        self._thread = SerialThreadRunner(limiter)
         self._processes: tuple[ProcessInfo, ...] = ()
         self._scanned_at = float("-inf")
         self._lock = anyio.Lock()
@@ -53,11 +53,11 @@ class ProcessTable:
         """Return the processes as of at most :data:`CACHE_SECONDS` ago. Zombies are omitted."""
         async with self._lock:
             if anyio.current_time() >= self._scanned_at + CACHE_SECONDS:
-                self._processes = await self._thread.call(self._scan, msg("check.process_list", "process list"))
+                self._processes = await self._thread.call(self._scan_procfs, msg("check.process_list", "process list"))
                 self._scanned_at = anyio.current_time()
             return self._processes
 
-    def _scan(self) -> tuple[ProcessInfo, ...]:
+    def _scan_procfs(self) -> tuple[ProcessInfo, ...]:
         cache: dict[int, tuple[bytes, ProcessInfo]] = {}
         settled_before = int((time.clock_gettime(time.CLOCK_BOOTTIME) - TITLE_CHANGE_SECONDS) * TICKS_PER_SECOND)
         for entry in os.listdir(self._procfs):

@@ -10,9 +10,9 @@ import re
 from collections.abc import Mapping
 
 from hasys.model.failure_reason_extraction import best_error_line
-from hasys.model.not_ready_detection import is_not_ready
+from hasys.model.not_ready_detection import is_temporarily_not_ready
 from hasys.model.text import concat, msg
-from hasys.monitors.base import Check, CheckResult, bounds_violation
+from hasys.monitors.base import Check, CheckResult, describe_bounds_violation
 from hasys.monitors.command_runner import MonitorCommandRunner
 from hasys.v1 import monitors_pb2 as mpb
 
@@ -43,7 +43,7 @@ class ScriptCheck(Check):
             if result.exit_code is not None and result.exit_code >= 0
             else msg("check.killed", "killed")
         )
-        is_starting = is_not_ready(spec.command, result.exit_code, result.output)
+        is_starting = is_temporarily_not_ready(spec.command, result.exit_code, result.output)
         error = concat(
             spec.command[0],
             ": ",
@@ -69,6 +69,6 @@ class ScriptCheck(Check):
                 last_line[:200],
             )
         value, unit = float(match[1]), "%" if match[2] else ""
-        if violation := bounds_violation(spec, value, unit=unit):
+        if violation := describe_bounds_violation(spec, value, unit=unit):
             return CheckResult(concat(spec.command[0], ": ", violation), last_line[:200], value=value, unit=unit)
         return CheckResult(value=value, unit=unit)

@@ -40,7 +40,7 @@ class ServiceCheck(Check):
                 # A unit without a process of its own represents other units, as Debian's postgresql.service does.
                 subunits = [name for name in properties.get("ConsistsOf", "").split() if name.endswith(".service")]
                 if result.ok and properties.get("SubState") == "exited" and subunits:
-                    failures = map(self._detect_failure, subunits, await self._read_properties(*subunits))
+                    failures = map(self._detect_unexpected_exit, subunits, await self._read_properties(*subunits))
                     return next((failure for failure in failures if failure is not None and not failure.ok), result)
                 return result
             except HasysError as e:  # for example, while systemd re-executes itself
@@ -64,7 +64,7 @@ class ServiceCheck(Check):
         blocks = result.output.split("\n\n")
         return [dict(line.split("=", 1) for line in block.splitlines() if "=" in line) for block in blocks]
 
-    def _detect_failure(self, unit: str, properties: dict[str, str]) -> CheckResult | None:
+    def _detect_unexpected_exit(self, unit: str, properties: dict[str, str]) -> CheckResult | None:
         """Return the result for a service that exited without being stopped, or None if it did not."""
         active_state, sub_state, result = (
             properties.get("ActiveState", ""),
@@ -95,7 +95,7 @@ class ServiceCheck(Check):
             )
         if properties.get("LoadState") == "masked" and active_state == "inactive":
             return self._failure_result(msg("check.unit_masked", "{unit} is masked", unit=unit), self._spec.not_started)
-        if (failure := self._detect_failure(unit, properties)) is not None:
+        if (failure := self._detect_unexpected_exit(unit, properties)) is not None:
             return failure
         if active_state in RUNNING_STATES:
             return CheckResult()

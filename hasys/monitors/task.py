@@ -15,7 +15,13 @@ import anyio
 from hasys.model.errors import HasysError
 from hasys.model.text import concat, msg
 from hasys.monitors.base import Check, CheckResult
-from hasys.monitors.monitor_state_machine import EvaluationPolicy, Evaluator, FailureAction, MonitorState, Verdict
+from hasys.monitors.monitor_state_machine import (
+    CheckResultEvaluator,
+    EvaluationPolicy,
+    FailureAction,
+    MonitorState,
+    Verdict,
+)
 
 log = logging.getLogger(__name__)
 
@@ -88,7 +94,7 @@ class MonitorTask:
 
     async def run(self) -> None:
         """Wait for the start delay, then run the check at its interval until cancelled."""
-        evaluator = Evaluator(self._policy, anyio.current_time())
+        evaluator = CheckResultEvaluator(self._policy, anyio.current_time())
         self._report_verdict(evaluator.verdict)
         await anyio.sleep(evaluator.remaining_start_delay(anyio.current_time()))
         while True:
@@ -113,7 +119,7 @@ class MonitorTask:
             self._callbacks.on_value(result.value, result.unit)
         return result
 
-    async def _restart(self, evaluator: Evaluator, verdict: Verdict) -> None:
+    async def _restart(self, evaluator: CheckResultEvaluator, verdict: Verdict) -> None:
         """Make one restart attempt and record its outcome as an event."""
         await anyio.sleep(verdict.restart_delay or 0.0)
         attempt = msg(

@@ -73,7 +73,7 @@ class TcpCheck(Check):
 
 async def _open_stream(addresses: Sequence[str], port: int) -> anyio.abc.SocketStream:
     """Connect to a listener on ``port``, rejecting a self-connection. Raises ``OSError``."""
-    stream = await _connect_any(addresses, port)
+    stream = await _connect_first_reachable(addresses, port)
     try:
         reject_self_connection(stream.extra_attributes[SocketAttribute.raw_socket]())
     except OSError:
@@ -82,7 +82,7 @@ async def _open_stream(addresses: Sequence[str], port: int) -> anyio.abc.SocketS
     return stream
 
 
-async def _connect_any(addresses: Sequence[str], port: int) -> anyio.abc.SocketStream:
+async def _connect_first_reachable(addresses: Sequence[str], port: int) -> anyio.abc.SocketStream:
     """Connect to the first address that accepts. If none does, raise the error of the last one."""
     for address in addresses[:-1]:
         with anyio.move_on_after(NEXT_ADDRESS_SECONDS), contextlib.suppress(OSError):

@@ -25,7 +25,7 @@ class PreviousCallHung(HasysError):
     """The previous call has not returned yet."""
 
 
-class ThreadRunner:
+class SerialThreadRunner:
     """Runs the blocking calls of one caller in a thread, one at a time."""
 
     def __init__(self, limiter: anyio.CapacityLimiter) -> None:

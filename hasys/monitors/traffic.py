@@ -8,7 +8,7 @@ import anyio
 import psutil
 
 from hasys.model.text import msg
-from hasys.monitors.base import Check, CheckResult, bounds_violation
+from hasys.monitors.base import Check, CheckResult, describe_bounds_violation
 from hasys.v1 import monitors_pb2 as mpb
 
 
@@ -62,7 +62,7 @@ class TrafficCheck(Check):
         if rates is None:
             return CheckResult(msg("check.interface_missing", "interface {name} does not exist", name=name))
         rate = sum(rates)
-        violation = bounds_violation(self._spec, rate, unit=" B/s")
+        violation = describe_bounds_violation(self._spec, rate, unit=" B/s")
         return CheckResult(
             msg("check.traffic", "{bound} through {name}", bound=violation, name=name) if violation else "",
             f"{rate:.0f} B/s",

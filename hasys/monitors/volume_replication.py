@@ -50,7 +50,7 @@ class ReplicationCheck(Check):
             "{percent:.2f} % in sync, {kib} KiB out of sync; {states}",
             percent=volume.percent_in_sync,
             kib=volume.out_of_sync,
-            states=_describe_states(volume),
+            states=_describe_drbd_states(volume),
         )
         return CheckResult(join_texts("; ", self._find_errors(volume)), detail, volume.percent_in_sync, "%")
 
@@ -90,7 +90,7 @@ class ReplicationCheck(Check):
         return result.exit_code, result.output
 
 
-def _describe_states(volume: Volume) -> str:
+def _describe_drbd_states(volume: Volume) -> str:
     peers = ", ".join(f"{peer}: {peer.state}, {peer.role}, {peer.disk}" for peer in volume.peers)
     return msg(
         "check.volume_local_state", "this node: {drbd_role}, {disk}", drbd_role=volume.role, disk=volume.disk

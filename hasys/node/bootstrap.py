@@ -14,7 +14,7 @@ from hasys.node.init_validation import ClusterPlan
 from hasys.node.installer import install_service
 from hasys.node.join_server_launcher import invite_members
 from hasys.node.machine_identity import filter_local_addresses
-from hasys.node.member_directories import start_command
+from hasys.node.member_directories import start_command_without_systemd
 from hasys.workflows.progress import ProgressCallback
 
 
@@ -61,7 +61,7 @@ def check_ports_free(local_member: Member, join_port: int) -> None:
         )
 
 
-def start_and_invite(
+def start_service_and_invite_members(
     plan: ClusterPlan,
     out: Path,
     local_member: Member,
@@ -80,7 +80,7 @@ def start_and_invite(
                     "init.start_manually",
                     "this machine is {node}; start it with: {command}",
                     node=local_member.name,
-                    command=start_command(local_member, out),
+                    command=start_command_without_systemd(local_member, out),
                 )
             )
         return invite_members(out, others, join_port) if others else []

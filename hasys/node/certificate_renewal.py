@@ -56,12 +56,12 @@ def effective_validity(config: NodeConfig) -> Validity:
     return Validity(node_period.not_before, min(node_period.not_after, ca_period.not_after))
 
 
-def warning_stage(expires_at: float, now: float) -> int:
+def expiry_warning_stage(expires_at: float, now: float) -> int:
     """Return how many stages in :data:`WARNING_DAYS` have begun at ``now``."""
     return sum(expires_at - now <= days * SECONDS_PER_DAY for days in WARNING_DAYS)
 
 
-def is_action_due(period: Validity, report: ExpiryReport | None, now: float) -> bool:
+def is_renewal_or_report_due(period: Validity, report: ExpiryReport | None, now: float) -> bool:
     """Return whether a renewal or a report is due.
 
     Nothing is due while the clock is before the start of the validity period, because such a clock is wrong.
@@ -69,8 +69,8 @@ def is_action_due(period: Validity, report: ExpiryReport | None, now: float) -> 
     if now < period.not_before:
         return False
     if report is None or report.ends != period.not_after:
-        return report is not None or warning_stage(period.not_after, now) > 0
-    return warning_stage(period.not_after, now) > report.stage
+        return report is not None or expiry_warning_stage(period.not_after, now) > 0
+    return expiry_warning_stage(period.not_after, now) > report.stage
 
 
 def find_local_ca(config: NodeConfig) -> Path | None:
@@ -79,7 +79,7 @@ def find_local_ca(config: NodeConfig) -> Path | None:
     return directory if (directory / "ca.key").is_file() else None
 
 
-def read_report(config: NodeConfig) -> ExpiryReport | None:
+def read_expiry_report(config: NodeConfig) -> ExpiryReport | None:
     """Return the last expiry report, or None if its file is missing or unreadable."""
     try:
         data = json.loads(_report_path(config).read_text("utf-8"))
@@ -88,7 +88,7 @@ def read_report(config: NodeConfig) -> ExpiryReport | None:
         return None
 
 
-def write_report(config: NodeConfig, report: ExpiryReport) -> None:
+def write_expiry_report(config: NodeConfig, report: ExpiryReport) -> None:
     """Save the expiry report in the data directory. Raises ``OSError``."""
     config.data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)  # A non-voter may not have one yet.
     replace_file(_report_path(config), json.dumps(asdict(report)).encode())
@@ -105,11 +105,11 @@ def renew_and_report(
     receives the expiry time, the remaining days, and whether the certificate was renewed. If either callback raises an
     error, the work remains due.
     """
-    now, report, period = time.time(), read_report(config), effective_validity(config)
+    now, report, period = time.time(), read_expiry_report(config), effective_validity(config)
     can_extend = read_validity(config.ca).not_after > max(now, period.not_after)  # No certificate outlives its CA.
-    if warning_stage(period.not_after, now) and can_extend and (ca_dir := find_local_ca(config)) is not None:
-        report = ExpiryReport(period.not_after, warning_stage(period.not_after, now))
-        write_report(config, report)  # If reporting fails now, the renewal is reported later.
+    if expiry_warning_stage(period.not_after, now) and can_extend and (ca_dir := find_local_ca(config)) is not None:
+        report = ExpiryReport(period.not_after, expiry_warning_stage(period.not_after, now))
+        write_expiry_report(config, report)  # If reporting fails now, the renewal is reported later.
         renew(config.certificate, config.key, config.ca, ca_dir)
         client_dir = ca_dir.parent / "client"
         if (client_dir / "client.crt").is_file():  # It is as old as the member's certificate.
@@ -125,7 +125,7 @@ def renew_and_report(
             f"the certificate of {config.name} {problem} ({expires_at:%Y-%m-%d}): {advice}", file=sys.stderr, flush=True
         )
     send_report(expires_at, days, renewed)
-    write_report(config, ExpiryReport(period.not_after, warning_stage(period.not_after, now)))
+    write_expiry_report(config, ExpiryReport(period.not_after, expiry_warning_stage(period.not_after, now)))
 
 
 def _report_path(config: NodeConfig) -> Path:
@@ -141,6 +141,6 @@ def _watch_loop(config: NodeConfig, command: Sequence[str]) -> None:
     while True:
         time.sleep(CHECK_INTERVAL_SECONDS)
         with suppress(ConfigRefused, OSError):
-            if is_action_due(effective_validity(config), read_report(config), time.time()):
+            if is_renewal_or_report_due(effective_validity(config), read_expiry_report(config), time.time()):
                 result = subprocess.run(command, stdin=subprocess.DEVNULL, stdout=sys.stderr, check=False)
                 time.sleep(0 if result.returncode == 0 else RETRY_SECONDS)

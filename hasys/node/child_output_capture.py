@@ -97,14 +97,14 @@ class LogTail:
         with self.path.open("rb") as file:
             while self._output.is_writable:
                 file.seek(self._offset)
-                consumed, text = _next_chunk(file.read(_CHUNK_BYTES), self._prefix)
+                consumed, text = _prefix_complete_lines(file.read(_CHUNK_BYTES), self._prefix)
                 if not consumed:
                     return
                 self._output.print(text)
                 self._offset += consumed
 
 
-def _next_chunk(block: bytes, prefix: bytes) -> tuple[int, bytes]:
+def _prefix_complete_lines(block: bytes, prefix: bytes) -> tuple[int, bytes]:
     """Return how many bytes of ``block`` are consumed, and their complete lines with the prefix added.
 
     The text is at most one chunk long. An overlong line is split.

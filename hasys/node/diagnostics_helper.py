@@ -28,7 +28,7 @@ _ROLES = ("store", "guard", "agent", "telemetry", "health")
 _TIMESTAMP = re.compile(rb"\d{4}-\d\d-\d\d[ T][\d:.,]+")
 
 
-def write_inventory(config: Path, paths: Sequence[str]) -> None:
+def print_inventory(config: Path, paths: Sequence[str]) -> None:
     """Write this machine's inventory to standard output as a protobuf message."""
     from hasys.monitors.inventory import collect_inventory
 
@@ -40,7 +40,7 @@ def write_inventory(config: Path, paths: Sequence[str]) -> None:
     os._exit(0)  # A thread may be stuck on a hung file system.
 
 
-def write_monitor_result(config: Path) -> None:
+def run_monitor_and_print_result(config: Path) -> None:
     """Run a monitor once and write the result to standard output.
 
     The monitor is the first object on standard input. The other objects are those that it may refer to.
@@ -57,7 +57,7 @@ def write_monitor_result(config: Path) -> None:
     os._exit(0)  # A thread may be stuck on a hung file system.
 
 
-def write_log(config: Path, lines: int, follow: bool) -> None:
+def print_log_tail(config: Path, lines: int, follow: bool) -> None:
     """Print the newest log lines of hasys's own processes. With --follow, print new lines until killed."""
     os.setpriority(os.PRIO_PROCESS, 0, NICENESS)
     node = load(config)
@@ -73,13 +73,13 @@ def write_log(config: Path, lines: int, follow: bool) -> None:
         ]
         os.execvp(argv[0], [*argv, *(["--follow"] if follow else [])])  # noqa: S606
     files = [_RoleLog(node, role) for role in _ROLES]
-    _write_lines([line for _, line in sorted(entry for file in files for entry in file.read_last(lines))][-lines:])
+    _print_lines([line for _, line in sorted(entry for file in files for entry in file.read_last(lines))][-lines:])
     while follow:
         time.sleep(POLL_SECONDS)
-        _write_lines(line for file in files for line in file.read_new())
+        _print_lines(line for file in files for line in file.read_new())
 
 
-def _write_lines(lines: Iterable[bytes]) -> None:
+def _print_lines(lines: Iterable[bytes]) -> None:
     for line in lines:
         sys.stdout.buffer.write(line)
     sys.stdout.buffer.flush()
@@ -151,13 +151,13 @@ def main() -> None:
     log.add_argument("--follow", action="store_true")
     args = parser.parse_args()
     if args.command == "inventory":
-        write_inventory(args.config, args.paths)
+        print_inventory(args.config, args.paths)
     elif args.command == "monitor":
-        write_monitor_result(args.config)
+        run_monitor_and_print_result(args.config)
     elif args.lines < 1:
         log.error("lines must be at least 1")
     else:
-        write_log(args.config, args.lines, args.follow)
+        print_log_tail(args.config, args.lines, args.follow)
 
 
 if __name__ == "__main__":

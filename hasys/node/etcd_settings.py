@@ -17,7 +17,7 @@ from hasys.config.node_yaml_parser import HOST_PORT
 from hasys.model.errors import ConfigRefused, Refused
 from hasys.model.text import msg
 from hasys.node.pki import read_certificate
-from hasys.util.files import PUBLIC_MODE, write_new
+from hasys.util.files import PUBLIC_MODE, create_and_sync_file
 
 FILE_NAMES = {"ca": "etcd-ca.crt", "certificate": "etcd-client.crt", "key": "etcd-client.key"}
 """The file name for each field of node.yaml. The files lie next to node.yaml, so that ``hasys join`` transfers them."""
@@ -41,7 +41,7 @@ class EtcdAccess:
     def write(self, directory: Path) -> dict[str, Any]:
         """Write the TLS files into a member directory, and return the ``etcd`` section for its node.yaml."""
         for field, text in self.files.items():
-            write_new(directory / FILE_NAMES[field], text, 0o600 if field == "key" else PUBLIC_MODE)
+            create_and_sync_file(directory / FILE_NAMES[field], text, 0o600 if field == "key" else PUBLIC_MODE)
         return {"servers": list(self.servers), **FILE_NAMES, **({"space": self.key_prefix} if self.key_prefix else {})}
 
 

@@ -61,7 +61,7 @@ def plan_cluster(
     Two voters without a third get the policy ``safe`` unless another one is given. Raises :class:`ConfigRefused` with a
     one-line message that includes the fix.
     """
-    check_label("--cluster", cluster)
+    check_dns_label("--cluster", cluster)
     if profile not in PROFILES:
         raise ConfigRefused(
             msg(
@@ -74,14 +74,14 @@ def plan_cluster(
     check_members(members)
     if etcd is not None:  # Only the majority of etcd counts.
         return ClusterPlan(cluster, str(uuid.uuid4()), tuple(members), profile, etcd=etcd)
-    _check_voters(members)
+    _check_voter_topology(members)
     return ClusterPlan(
         cluster,
         str(uuid.uuid4()),
         tuple(members),
         profile,
-        _resolve_policy(members, policy),
-        check_arbiter(policy, arbiter),
+        _resolve_two_node_policy(members, policy),
+        check_arbiter_path(policy, arbiter),
     )
 
 
@@ -101,7 +101,7 @@ def parse_member(text: str, role: str, site: str = "") -> Member:
                 text=text,
             )
         )
-    check_label(option, name)
+    check_dns_label(option, name)
     addresses, ports = [], set()
     for part in rest.split(","):
         address, port = _parse_address(f"{option} {name}", part.strip())
@@ -156,7 +156,7 @@ def assign_sites(members: Sequence[Member], sites: Sequence[str]) -> list[Member
                     text=text,
                 )
             )
-        site_by_name[name] = check_label(f"--site {name}", site)
+        site_by_name[name] = check_dns_label(f"--site {name}", site)
     return [
         replace(m, site=site_by_name[m.name], copies=m.role == "Observer") if m.name in site_by_name else m
         for m in members
@@ -215,7 +215,7 @@ def _parse_port(option: str, text: str) -> int:
     return int(text)
 
 
-def check_label(option: str, name: str) -> str:
+def check_dns_label(option: str, name: str) -> str:
     """Return ``name`` if it is a DNS label. Otherwise raise :class:`ConfigRefused`, naming ``option`` as its source."""
     if not DNS_LABEL.match(name):
         raise ConfigRefused(
@@ -242,7 +242,7 @@ def check_members(members: Sequence[Member]) -> None:
             )
         )
     _check_names(members)
-    _check_endpoints(members)
+    _check_endpoints_unique(members)
 
 
 def _check_names(members: Sequence[Member]) -> None:
@@ -263,7 +263,7 @@ def _check_names(members: Sequence[Member]) -> None:
         seen.add(member.name)
 
 
-def _check_endpoints(members: Sequence[Member]) -> None:
+def _check_endpoints_unique(members: Sequence[Member]) -> None:
     seen: dict[tuple[str, int], str] = {}
     for member in members:
         for address in member.addresses:
@@ -282,7 +282,7 @@ def _check_endpoints(members: Sequence[Member]) -> None:
                     )
 
 
-def _resolve_policy(members: Sequence[Member], policy: str) -> str:
+def _resolve_two_node_policy(members: Sequence[Member], policy: str) -> str:
     """Validate the two-node policy and return it. The default is ``safe`` for two voters, and "" otherwise."""
     has_two_voters = sum(m.is_voter for m in members) == 2
     if policy and policy not in POLICIES:
@@ -312,7 +312,7 @@ def _resolve_policy(members: Sequence[Member], policy: str) -> str:
     return (policy or "safe") if has_two_voters else ""
 
 
-def check_arbiter(policy: str, arbiter: str) -> str:
+def check_arbiter_path(policy: str, arbiter: str) -> str:
     """Return the arbiter path after checking that it is absolute and is given exactly for the ``arbiter`` policy.
 
     Raises :class:`ConfigRefused`.
@@ -343,7 +343,7 @@ def check_arbiter(policy: str, arbiter: str) -> str:
     return arbiter
 
 
-def _check_voters(members: Sequence[Member]) -> None:
+def _check_voter_topology(members: Sequence[Member]) -> None:
     """Raise :class:`ConfigRefused` unless the number and placement of the voters make a useful quorum."""
     voters = [m.name for m in members if m.is_voter]
     remote_votes = Counter(m.site for m in members if m.is_voter and m.site)

@@ -35,7 +35,7 @@ _ROLE_DESCRIPTIONS = {
 
 
 @dataclass(frozen=True, slots=True)
-class CommandFiles:
+class CommandFileWatchConfig:
     """A directory to watch for command files, and the client settings with which they are executed."""
 
     directory: Path
@@ -46,7 +46,7 @@ def install_service(
     path: Path,
     *,
     start: bool,
-    command_files: CommandFiles | None = None,
+    command_files: CommandFileWatchConfig | None = None,
     unit_dir: Path | None = None,
     on_progress: ProgressCallback,
     on_warning: ProgressCallback,
@@ -177,7 +177,7 @@ def render_units(config: NodeConfig, command_files_unit: str = "") -> dict[str, 
     units[node_unit_name(config)] = _render_node_unit(
         config, [*roles, *([_COMMAND_FILES_ROLE] if command_files_unit else [])]
     )
-    return {name: unit_files.with_header(name, text) for name, text in units.items()}
+    return {name: unit_files.with_checksum_header(name, text) for name, text in units.items()}
 
 
 def _role_unit_name(config: NodeConfig, role: str) -> str:
@@ -269,11 +269,11 @@ def _watchdog_seconds(config: NodeConfig, role: str) -> float:
     the addresses long before this timeout, and the new guard fences whatever is left. A store may be waiting for a slow
     disk.
     """
-    agent_timeout = config.seed_timing().agent_grace / 2
+    agent_timeout = config.initial_cluster_timing().agent_grace / 2
     return {"agent": agent_timeout, "guard": 10.0, "store": 30.0, "telemetry": 30.0, "health": 10.0}[role]
 
 
-def render_command_files_unit(config: NodeConfig, command_files: CommandFiles) -> str:
+def render_command_files_unit(config: NodeConfig, command_files: CommandFileWatchConfig) -> str:
     """Return the content of the unit that watches a directory for command files. Raises ``Refused``."""
     if not config.me.runs_groups:
         raise Refused(

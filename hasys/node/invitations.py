@@ -61,7 +61,7 @@ class InvitationList:
         new = Invitation(member, secret, uptime() + TOKEN_LIFETIME_SECONDS, boot_id())
         return replace(self, all=(*earlier, new)[-_MAX_INVITATIONS:])
 
-    def with_used(self, secret: str, client_id: str) -> InvitationList:
+    def with_invitation_used(self, secret: str, client_id: str) -> InvitationList:
         """Return a list in which the invitation with ``secret`` is marked as used by the client ``client_id``."""
         return replace(
             self,

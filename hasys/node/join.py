@@ -25,7 +25,7 @@ from hasys.node import paths as node_paths
 from hasys.node.doctor.host_checks import is_port_in_use
 from hasys.node.init_validation import api_endpoints
 from hasys.node.machine_identity import filter_local_addresses
-from hasys.util.files import PUBLIC_MODE, exclusive_lock, replace_file, sync_directory, write_new
+from hasys.util.files import PUBLIC_MODE, create_and_sync_file, exclusive_lock, replace_file, sync_directory
 from hasys.workflows.progress import ProgressCallback
 
 MAX_CLOCK_SKEW_SECONDS, WARN_CLOCK_SKEW_SECONDS = 3600.0, 30.0
@@ -68,17 +68,19 @@ class JoinAttempt:
                         return load(directory)
             try:
                 asyncio.run(
-                    fetch_files(self._token, JoinHandler(self._client_id, self._check_machine, self._save_files))
+                    fetch_files(
+                        self._token, JoinHandler(self._client_id, self._check_machine_can_join, self._save_files)
+                    )
                 )
             except TokenUsed:
-                self._discard_files()
+                self._discard_unconfirmed_files()
                 raise
             assert self._member_dir is not None, "the join server knows the client ID only after the files were saved"
             JoinMarker(self._token_id, self._client_id, confirmed=True).write(self._member_dir)
             (self._member_dir.parent / "client" / MARKER_FILE).unlink(missing_ok=True)
             return load(self._member_dir)
 
-    def _check_machine(self, introduction: JoinOffer) -> None:
+    def _check_machine_can_join(self, introduction: JoinOffer) -> None:
         """Raise :class:`Refused` unless this is the right machine and it is ready to become the member."""
         if introduction.manager:
             raise Refused(
@@ -104,7 +106,7 @@ class JoinAttempt:
                     "join.clock_skew",
                     "the clocks differ by {skew}: {local_time} on this machine, {remote_time} at {address}; "
                     "correct the wrong one (timedatectl), because certificate validity depends on it",
-                    skew=_format_skew(skew),
+                    skew=_format_clock_skew(skew),
                     local_time=_format_utc(time.time()),
                     remote_time=_format_utc(introduction.time),
                     address=self._token.address,
@@ -115,12 +117,12 @@ class JoinAttempt:
                 msg(
                     "join.clock_skew_warning",
                     "warning: the clocks differ by {skew}; run an NTP client on both machines",
-                    skew=_format_skew(skew),
+                    skew=_format_clock_skew(skew),
                 )
             )
         cluster_dir = self._cluster_dir_for(introduction)
         for directory in (cluster_dir / introduction.member, cluster_dir / "client"):
-            if directory.exists() and not _is_replaceable(directory):
+            if directory.exists() and not _is_from_unfinished_attempt(directory):
                 raise Refused(
                     msg(
                         "join.already_configured",
@@ -178,25 +180,27 @@ class JoinAttempt:
             (staging_dir / name).mkdir(mode=0o755)
             JoinMarker(self._token_id, self._client_id, confirmed=False).write(staging_dir / name)
         for name, text in files.items():
-            write_new(staging_dir / name, text, 0o600 if name.endswith((".key", ".secret")) else PUBLIC_MODE)
+            create_and_sync_file(staging_dir / name, text, 0o600 if name.endswith((".key", ".secret")) else PUBLIC_MODE)
         config = load(staging_dir / introduction.member)
         if "client/client.yaml" not in files:
-            write_new(staging_dir / "client" / "client.yaml", _render_read_only_settings(config), PUBLIC_MODE)
+            create_and_sync_file(
+                staging_dir / "client" / "client.yaml", _render_read_only_client_config(config), PUBLIC_MODE
+            )
         for name in (introduction.member, "client"):
             sync_directory(staging_dir / name)
 
-    def _discard_files(self) -> None:
+    def _discard_unconfirmed_files(self) -> None:
         """Remove the unconfirmed local files, because another machine has received the member directory."""
         if self._member_dir is not None:
             cluster_dir = self._member_dir.parent
             for directory in (self._member_dir, cluster_dir / "client"):
-                if _is_replaceable(directory):
+                if _is_from_unfinished_attempt(directory):
                     shutil.rmtree(directory, ignore_errors=True)
             with suppress(OSError):
                 cluster_dir.rmdir()
 
 
-def _render_read_only_settings(config: NodeConfig) -> str:
+def _render_read_only_client_config(config: NodeConfig) -> str:
     """Return a client.yaml that uses the member's node certificate, which allows reading but no changes."""
     member_dir = f"../{config.name}"
     settings = {
@@ -236,13 +240,13 @@ class JoinMarker:
         return cls(token_id, client_id, state == "known")
 
 
-def _is_replaceable(directory: Path) -> bool:
+def _is_from_unfinished_attempt(directory: Path) -> bool:
     """Return whether the directory is left over from an unfinished attempt, so that no process has ever used it."""
     marker = JoinMarker.read(directory)
     return marker is not None and not marker.confirmed
 
 
-def _format_skew(seconds: float) -> str:
+def _format_clock_skew(seconds: float) -> str:
     seconds = abs(seconds)
     if seconds >= 2 * 86_400:
         return msg("join.skew_days", "{count:.0f} days", count=seconds / 86_400)

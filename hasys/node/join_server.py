@@ -71,7 +71,7 @@ class JoinServer:
         loop = asyncio.get_running_loop()
         while True:
             connection, peer = await loop.sock_accept(listener)
-            if not self._can_accept(peer[0]):
+            if not self._is_within_connection_limits(peer[0]):
                 connection.close()
                 continue
             task = asyncio.create_task(self._handle_connection(connection, peer[0]))
@@ -85,7 +85,7 @@ class JoinServer:
         is_lingering = bool(self._connections) or time.monotonic() < self._last_activity + LINGER_SECONDS
         return is_lingering or any(invitation.is_usable() for invitation in self._reload_invitations().all)
 
-    def _can_accept(self, address: str) -> bool:
+    def _is_within_connection_limits(self, address: str) -> bool:
         """Return whether a new connection from ``address`` is within the connection and failure limits."""
         self._reload_invitations()
         from_address = sum(other == address for other in self._connections.values())
@@ -121,7 +121,7 @@ class JoinServer:
         writer = asyncio.StreamWriter(transport, protocol, reader, loop)
         try:
             async with asyncio.timeout(CONNECTION_TIMEOUT_SECONDS):
-                await self._run_protocol(reader, writer, address)
+                await self._authenticate_and_send_files(reader, writer, address)
         except (OSError, JoinProtocolError, HasysError) as e:  # This includes TimeoutError.
             _log(f"{address}: {str(e) or 'timed out'}")
         finally:
@@ -129,14 +129,16 @@ class JoinServer:
             with suppress(OSError):
                 await writer.wait_closed()
 
-    async def _run_protocol(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, address: str) -> None:
+    async def _authenticate_and_send_files(
+        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, address: str
+    ) -> None:
         """Authenticate the client by its token, then send its files or the reason for a refusal."""
         client_nonce = join_protocol.parse_nonce((await receive_message(reader)).get("nonce"))
         server_nonce = secrets.token_bytes(join_protocol.NONCE_BYTES)
         await send_message(writer, {"hasys": join_protocol.VERSION, "nonce": server_nonce.hex()})
         request = await receive_message(reader)
         nonces = (client_nonce, server_nonce)
-        invitation = self._find_invitation(request.get("proof"), nonces)
+        invitation = self._find_invitation_by_proof(request.get("proof"), nonces)
         if invitation is None:
             self._failures[address] += 1
             _log(f"{address}: invalid token")
@@ -162,7 +164,7 @@ class JoinServer:
             await send_message(writer, {**response, "refused": "trouble", "why": reason, "codes": encode_codes(reason)})
             raise
 
-    def _find_invitation(self, client_proof: object, nonces: tuple[bytes, bytes]) -> Invitation | None:
+    def _find_invitation_by_proof(self, client_proof: object, nonces: tuple[bytes, bytes]) -> Invitation | None:
         """Return the invitation whose secret the client has proven to know, or None."""
         for invitation in reversed(self._reload_invitations().all):
             if join_protocol.is_valid_proof(
@@ -200,7 +202,7 @@ class JoinServer:
             if not any(entry.secret == invitation.secret and entry.is_usable() for entry in current.all):
                 await send_message(writer, {"refused": "used"})  # Another client used the same token first.
                 return
-            invitations.write(self._cluster_dir, current.with_used(invitation.secret, client_id))
+            invitations.write(self._cluster_dir, current.with_invitation_used(invitation.secret, client_id))
             remove_member_dir(self._cluster_dir, invitation.member)
         self._last_activity = time.monotonic()
         _log(f"{invitation.member} received its directory; its keys were removed from this machine")
@@ -241,7 +243,7 @@ def _create_tls_context() -> tuple[ssl.SSLContext, bytes]:
 
     from hasys.node.pki import CertificateAuthority
 
-    issued = CertificateAuthority.create("door", "door").issue_node("door", [])
+    issued = CertificateAuthority.create("door", "door").issue_node_certificate("door", [])
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     tls.minimum_version = ssl.TLSVersion.TLSv1_3
     with open(syscalls.memfd_create("door"), "wb", buffering=0) as file:

@@ -103,7 +103,7 @@ def _prepare_member_dir(cluster_dir: Path, name: str) -> None:
     staging_dir = cluster_dir / name / ".client"
     shutil.rmtree(staging_dir, ignore_errors=True)
     authority = CertificateAuthority.load(ca_dir)
-    admin = authority.issue_admin(f"admin-{name}"[:63])
+    admin = authority.issue_admin_certificate(f"admin-{name}"[:63])
     write_client_dir(staging_dir, authority, admin, config.cluster, api_endpoints(config.members))
     staging_dir.rename(client_dir)
 

@@ -65,7 +65,7 @@ MemoryMax=1G
 [Install]
 WantedBy=multi-user.target
 """
-        return unit_files.with_header(self.unit, text)
+        return unit_files.with_checksum_header(self.unit, text)
 
     def start(self, text: str, on_progress: ProgressCallback, on_warning: ProgressCallback) -> None:
         """Write the unit, enable it and start it."""

@@ -17,7 +17,7 @@ from hasys.model.text import msg
 from hasys.model.timing import PROFILES, format_seconds, timing_settings
 from hasys.node.init_validation import ClusterPlan, api_endpoints
 from hasys.node.pki import CertificateAuthority, IssuedCertificate
-from hasys.util.files import PUBLIC_MODE, write_new
+from hasys.util.files import PUBLIC_MODE, create_and_sync_file
 
 _SECRET_BYTES = 32
 
@@ -38,7 +38,7 @@ def _directory_names(plan: ClusterPlan) -> list[str]:
     return ["ca", "client", *(m.name for m in plan.members)]
 
 
-def check_not_written(plan: ClusterPlan, out: Path) -> None:
+def check_directories_absent(plan: ClusterPlan, out: Path) -> None:
     """Raise :class:`ConfigRefused` if one of the cluster's directories already exists below ``out``."""
     for name in _directory_names(plan):
         if (out / name).exists():
@@ -51,12 +51,12 @@ def check_not_written(plan: ClusterPlan, out: Path) -> None:
             )
 
 
-def write_cluster(plan: ClusterPlan, out: Path) -> None:
+def write_cluster_directories(plan: ClusterPlan, out: Path) -> None:
     """Write all directories of the cluster below ``out``, or none.
 
     Raise :class:`ConfigRefused` if one already exists.
     """
-    check_not_written(plan, out)
+    check_directories_absent(plan, out)
     names = _directory_names(plan)
     out.mkdir(parents=True, exist_ok=True)
     staging_dir = Path(tempfile.mkdtemp(prefix=".init-", dir=out))
@@ -75,14 +75,16 @@ def write_cluster(plan: ClusterPlan, out: Path) -> None:
 
 def _write_ca_dir(directory: Path, authority: CertificateAuthority, plan: ClusterPlan, lease_secret: bytes) -> None:
     directory.mkdir(mode=0o700)
-    write_new(directory / "ca.crt", authority.issued.certificate_pem, PUBLIC_MODE)
-    write_new(directory / "ca.key", authority.issued.key_pem)
-    write_new(directory / "lease.secret", lease_secret.hex() + "\n")
-    write_new(directory / "README", _CA_README.format(cluster=plan.cluster), PUBLIC_MODE)
+    create_and_sync_file(directory / "ca.crt", authority.issued.certificate_pem, PUBLIC_MODE)
+    create_and_sync_file(directory / "ca.key", authority.issued.key_pem)
+    create_and_sync_file(directory / "lease.secret", lease_secret.hex() + "\n")
+    create_and_sync_file(directory / "README", _CA_README.format(cluster=plan.cluster), PUBLIC_MODE)
 
 
 def _write_admin_dir(directory: Path, authority: CertificateAuthority, plan: ClusterPlan) -> None:
-    write_client_dir(directory, authority, authority.issue_admin("admin"), plan.cluster, api_endpoints(plan.members))
+    write_client_dir(
+        directory, authority, authority.issue_admin_certificate("admin"), plan.cluster, api_endpoints(plan.members)
+    )
 
 
 def write_client_dir(
@@ -90,15 +92,15 @@ def write_client_dir(
 ) -> None:
     """Create a directory with client.yaml and the certificates and key that the file refers to."""
     directory.mkdir(mode=0o755)
-    write_new(directory / "ca.crt", authority.issued.certificate_pem, PUBLIC_MODE)
-    write_new(directory / "client.crt", issued.certificate_pem, PUBLIC_MODE)
-    write_new(directory / "client.key", issued.key_pem)
+    create_and_sync_file(directory / "ca.crt", authority.issued.certificate_pem, PUBLIC_MODE)
+    create_and_sync_file(directory / "client.crt", issued.certificate_pem, PUBLIC_MODE)
+    create_and_sync_file(directory / "client.key", issued.key_pem)
     settings = {
         "cluster": cluster,
         "servers": list(endpoints),
         "tls": {"ca": "ca.crt", "certificate": "client.crt", "key": "client.key"},
     }
-    write_new(
+    create_and_sync_file(
         directory / "client.yaml",
         _render_yaml("Client settings. Any of the listed servers can handle requests.", settings),
         PUBLIC_MODE,
@@ -110,13 +112,13 @@ def write_member_dir(
 ) -> None:
     """Create a member's directory with its node.yaml, a new certificate and its lease secrets."""
     directory.mkdir(mode=0o755)
-    issued = authority.issue_node(member.name, member.addresses)
-    write_new(directory / "ca.crt", authority.issued.certificate_pem, PUBLIC_MODE)
-    write_new(directory / "node.crt", issued.certificate_pem, PUBLIC_MODE)
-    write_new(directory / "node.key", issued.key_pem)
-    write_new(directory / "node.secret", derive_key(lease_secret, member.name).hex() + "\n")
+    issued = authority.issue_node_certificate(member.name, member.addresses)
+    create_and_sync_file(directory / "ca.crt", authority.issued.certificate_pem, PUBLIC_MODE)
+    create_and_sync_file(directory / "node.crt", issued.certificate_pem, PUBLIC_MODE)
+    create_and_sync_file(directory / "node.key", issued.key_pem)
+    create_and_sync_file(directory / "node.secret", derive_key(lease_secret, member.name).hex() + "\n")
     if member.has_store:
-        write_new(directory / "lease.secret", lease_secret.hex() + "\n")
+        create_and_sync_file(directory / "lease.secret", lease_secret.hex() + "\n")
     etcd = {"etcd": plan.etcd.write(directory)} if plan.etcd is not None and member.has_store else {}
     settings = {
         "cluster": plan.cluster,
@@ -126,7 +128,7 @@ def write_member_dir(
         "timing": {key: format_seconds(value) for key, (_, value) in timing_settings(PROFILES[plan.profile]).items()},
         **({"policy": plan.policy} if plan.policy else {}),
         **({"arbiter": plan.arbiter} if plan.arbiter else {}),
-        "members": [_member_settings(m) for m in _listed_members(member, plan)],
+        "members": [_member_settings(m) for m in _members_for_node_config(member, plan)],
         "tls": {"ca": "ca.crt", "certificate": "node.crt", "key": "node.key"},
         **({"leaseSecret": "lease.secret"} if member.has_store else {}),
         "nodeSecret": "node.secret",
@@ -135,10 +137,10 @@ def write_member_dir(
     heading = (
         "The identity of this node. Paths are relative to this file; 'profile' and 'timing' only seed a new cluster."
     )
-    write_new(directory / "node.yaml", _render_yaml(heading, settings), PUBLIC_MODE)
+    create_and_sync_file(directory / "node.yaml", _render_yaml(heading, settings), PUBLIC_MODE)
 
 
-def _listed_members(member: Member, plan: ClusterPlan) -> list[Member]:
+def _members_for_node_config(member: Member, plan: ClusterPlan) -> list[Member]:
     """Return the members to list in a member's node.yaml.
 
     In a large cluster, these are only the member itself and those that keep the log, through which it finds the others.
@@ -163,7 +165,7 @@ def _render_yaml(heading: str, content: Mapping[str, object]) -> str:
     return f"# {heading}\n" + yaml.safe_dump(content, sort_keys=False, default_flow_style=None, width=120)
 
 
-def start_command(member: Member, out: Path = Path()) -> str:
+def start_command_without_systemd(member: Member, out: Path = Path()) -> str:
     """Return the command that starts a member without systemd, given that its directory is below ``out``."""
     verb = "witness" if member.role == "Witness" else "node"
     return f"hasys {verb} run --config {out / member.name / 'node.yaml'}"

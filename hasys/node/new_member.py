@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from hasys.config import Member
-from hasys.config.member_conversion import member_from
+from hasys.config.member_conversion import member_from_proto
 from hasys.config.node_yaml_parser import load
 from hasys.lease.wire import parse_secret
 from hasys.model.errors import ConfigRefused
@@ -64,7 +64,7 @@ def create_member_dir(
                 output=e.strerror,
             )
         ) from None
-    others = [member_from(view.name, view) for view in membership.members if view.name != new.member.name]
+    others = [member_from_proto(view.name, view) for view in membership.members if view.name != new.member.name]
     config_files = sorted(cluster_dir.glob("*/node.yaml"))
     local_config = next(iter(load_local_members(config_files)), None)
     plan = ClusterPlan(cluster_name, membership.cluster_id, (*others, new.member), "default")

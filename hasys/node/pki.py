@@ -69,7 +69,7 @@ class CertificateAuthority:
         """Create the CA of a new cluster."""
         key = ec.generate_private_key(ec.SECP256R1())
         name = _make_subject(f"hasys:{cluster_id}", None, f"{cluster[:61]} CA")  # A CN has at most 64 characters.
-        builder = _make_builder(name, name, key.public_key(), CA_LIFETIME)
+        builder = _make_certificate_builder(name, name, key.public_key(), CA_LIFETIME)
         builder = builder.add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
         builder = builder.add_extension(_key_usage(is_ca=True), critical=True)
         ski = x509.SubjectKeyIdentifier.from_public_key(key.public_key())
@@ -107,35 +107,35 @@ class CertificateAuthority:
             )
         return cls(IssuedCertificate(certificate, key))
 
-    def issue_node(self, name: str, addresses: Sequence[str]) -> IssuedCertificate:
+    def issue_node_certificate(self, name: str, addresses: Sequence[str]) -> IssuedCertificate:
         """Issue a member's certificate, which is valid for both server and client authentication."""
         alt_names: list[x509.GeneralName] = [x509.DNSName(name)]
         alt_names += [x509.IPAddress(ipaddress.ip_address(a)) for a in addresses]
-        return self._issue("node", name, alt_names)
+        return self._issue_certificate("node", name, alt_names)
 
-    def issue_admin(self, name: str) -> IssuedCertificate:
+    def issue_admin_certificate(self, name: str) -> IssuedCertificate:
         """Issue a client certificate with all permissions."""
-        return self._issue("admin", name, [])
+        return self._issue_certificate("admin", name, [])
 
-    def issue_person(self, name: str) -> IssuedCertificate:
+    def issue_user_certificate(self, name: str) -> IssuedCertificate:
         """Issue a client certificate with the permissions that the ``Access`` objects grant to ``name``."""
-        return self._issue("person", name, [])
+        return self._issue_certificate("person", name, [])
 
-    def issue_manager(self, name: str) -> IssuedCertificate:
+    def issue_manager_certificate(self, name: str) -> IssuedCertificate:
         """Issue a web manager's client certificate.
 
         It lasts as long as the CA. No earlier expiry is needed, because the cluster records which managers it accepts.
         """
         ca_remaining = self.issued.certificate.not_valid_after_utc - datetime.datetime.now(datetime.UTC)
-        return self._issue("manager", name, [], max(ca_remaining, LEAF_LIFETIME))
+        return self._issue_certificate("manager", name, [], max(ca_remaining, LEAF_LIFETIME))
 
-    def _issue(
+    def _issue_certificate(
         self, unit: str, name: str, alt_names: list[x509.GeneralName], lifetime: datetime.timedelta | None = None
     ) -> IssuedCertificate:
         key = ec.generate_private_key(ec.SECP256R1())
         subject = _make_subject(self.organization, unit, name)
         not_before = self.issued.certificate.not_valid_before_utc  # A lagging clock must accept a renewed one.
-        builder = _make_builder(
+        builder = _make_certificate_builder(
             subject, self.issued.certificate.subject, key.public_key(), lifetime or LEAF_LIFETIME, not_before
         )
         builder = builder.add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
@@ -195,14 +195,14 @@ def _make_subject(organization: str, unit: str | None, name: str) -> x509.Name:
     return x509.Name(attributes)
 
 
-def _make_builder(
+def _make_certificate_builder(
     subject: x509.Name,
     issuer: x509.Name,
     key: ec.EllipticCurvePublicKey,
     lifetime: datetime.timedelta,
     not_before: datetime.datetime | None = None,
 ) -> x509.CertificateBuilder:
-    earliest = datetime.datetime.fromtimestamp(_program_mtime(), datetime.UTC)
+    earliest = datetime.datetime.fromtimestamp(_current_time_lower_bound(), datetime.UTC)
     # A lagging clock would shorten the lifetime.
     now = max(datetime.datetime.now(datetime.UTC), earliest).replace(microsecond=0)
     return (
@@ -216,7 +216,7 @@ def _make_builder(
     )
 
 
-def _program_mtime() -> float:
+def _current_time_lower_bound() -> float:
     """Return a lower bound for the current time, namely the modification time of this file.
 
     That is the date that the package gave its files, or else the time at which they were installed.

@@ -50,7 +50,7 @@ def max_restart_delay(config: NodeConfig, role: str) -> float:
     grace period, and an address is blocked if the guard stays away for one TTL. Starting takes time as well, especially
     on a busy machine.
     """
-    timing = config.seed_timing()
+    timing = config.initial_cluster_timing()
     delays = {"guard": timing.ttl / 5, "agent": timing.agent_grace / 10, "store": 2.0, "telemetry": 30.0, "health": 2.0}
     return delays[role]
 

@@ -17,7 +17,7 @@ from hasys.node.config_discovery import load_local_config
 from hasys.util.quarantine import Quarantine, QuarantineEntry, copy_tree, disk_usage, has_space
 
 
-def open_index(config: Path | None) -> Quarantine:
+def open_quarantine_index(config: Path | None) -> Quarantine:
     """Return the quarantine of the member with this node.yaml, by default the member on this machine."""
     index = load_local_config(config).quarantine_index
     try:
@@ -32,7 +32,7 @@ def open_index(config: Path | None) -> Quarantine:
 
 
 @contextmanager
-def access_data(entry: QuarantineEntry) -> Iterator[Path]:
+def expose_entry_data_path(entry: QuarantineEntry) -> Iterator[Path]:
     """Yield a path to the data of an entry that also works while a replicated directory is mounted over it.
 
     A child process unmounts the directory in a mount namespace of its own, and lives only until its working directory
@@ -79,7 +79,7 @@ def export_entry(entry: QuarantineEntry, target: Path) -> None:
                 path=target.parent,
             )
         )
-    with access_data(entry) as data:
+    with expose_entry_data_path(entry) as data:
         if not os.path.lexists(data):
             raise Refused(
                 msg(

@@ -147,7 +147,7 @@ async def merge_local_guard_status(status: api.StatusResponse) -> None:
                 set_prose(group, reason=reason)
 
 
-async def send_to_guard(
+async def send_override_request(
     request: OverrideRequest, socket_path: Path, on_progress: ProgressCallback = ignore_progress
 ) -> str:
     """Connect to the guard, start or end the override, and return the message for the user."""
@@ -172,8 +172,8 @@ async def _start_override(
         group.spec.mode == pb.GroupSpec.Farm
         and (farm_instance := instance_name(request.group, request.node)) not in permitted_groups
     ):
-        await guard.start_override(farm_instance, epoch, _format_cause(request))
-    epoch = await guard.start_override(request.group, epoch, _format_cause(request))
+        await guard.start_override(farm_instance, epoch, _format_override_cause(request))
+    epoch = await guard.start_override(request.group, epoch, _format_override_cause(request))
     if request.group in permitted_groups:  # A farm: the other nodes no longer serve it.
         return msg(
             "local_override.farm_started",
@@ -188,7 +188,7 @@ async def _start_override(
             epoch=epoch,
         )
     )
-    await _wait_for_guard(request, guard, lambda status: _is_permitted(status, request.group))
+    await _poll_guard_status_until(request, guard, lambda status: _is_permitted(status, request.group))
     return msg(
         "local_override.started",
         "{node} runs {group} under a quorum override (epoch {epoch}) until quorum returns; to end it, run: "
@@ -210,8 +210,8 @@ async def _end_override(request: OverrideRequest, guard: GuardClient) -> str:
             group=request.group,
         )
     for group in overridden:
-        await guard.submit(EndOverride(group, _format_cause(request)))
-    await _wait_for_guard(request, guard, lambda status: not _overridden_groups(status) & {*overridden})
+        await guard.submit(EndOverride(group, _format_override_cause(request)))
+    await _poll_guard_status_until(request, guard, lambda status: not _overridden_groups(status) & {*overridden})
     return msg("local_override.ended", "{node} no longer runs {group}", node=request.node, group=request.group)
 
 
@@ -242,7 +242,7 @@ def _load_cached_group(request: OverrideRequest, config: NodeConfig) -> pb.Group
     )
 
 
-def _format_cause(request: OverrideRequest) -> str:
+def _format_override_cause(request: OverrideRequest) -> str:
     """Return the text that the guard records with the override: the user, the node and the reason."""
     user = os.environ.get("SUDO_USER") or "root"
     suffix = f": {request.reason}" if request.reason else ""
@@ -269,7 +269,7 @@ def _describe_override_end(status: dict[str, Any], group: str) -> str:
     )
 
 
-async def _wait_for_guard(
+async def _poll_guard_status_until(
     request: OverrideRequest, guard: GuardClient, is_done: Callable[[dict[str, Any]], bool]
 ) -> None:
     """Poll the guard's status until ``is_done`` accepts it. Raise ``TimedOut`` after the request's timeout."""

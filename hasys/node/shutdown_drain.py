@@ -6,7 +6,7 @@ import asyncio
 import subprocess
 from typing import TYPE_CHECKING
 
-from hasys.api.schema.protobuf_conversion import seconds, seconds_of
+from hasys.api.schema.protobuf_conversion import duration_field_seconds, seconds
 from hasys.config import NodeCommand, NodeConfig
 from hasys.guard import client as guard
 from hasys.model.errors import HasysError, Unavailable
@@ -44,11 +44,15 @@ def hand_over(config: NodeConfig, on_progress: ProgressCallback) -> None:
         on_progress(msg("hand_over.failed", "hand-over failed, stopping anyway: {error}", error=error))
     if config.common_stop is not None:
         on_progress(
-            msg("hand_over.common_stop_result", "common stop: {message}", message=_run_common_stop(config.common_stop))
+            msg(
+                "hand_over.common_stop_result",
+                "common stop: {message}",
+                message=_run_common_stop_command(config.common_stop),
+            )
         )
 
 
-def _run_common_stop(stop_command: NodeCommand) -> str:
+def _run_common_stop_command(stop_command: NodeCommand) -> str:
     """Run the node's common stop command and return a description of the result."""
     try:
         result = subprocess.run(
@@ -66,7 +70,7 @@ async def _drain_node(config: NodeConfig, on_progress: ProgressCallback) -> str:
     async with _create_client(config) as cluster:
         try:
             async with asyncio.timeout(_CONNECT_TIMEOUT_SECONDS):
-                groups, stop_timeout = await _local_groups(cluster, config.name)
+                groups, stop_timeout = await _held_groups_and_stop_timeout(cluster, config.name)
         except TimeoutError:
             raise Unavailable(msg("hand_over.no_quorum", "the cluster has no quorum")) from None
         _extend_shutdown_timeout(
@@ -74,7 +78,7 @@ async def _drain_node(config: NodeConfig, on_progress: ProgressCallback) -> str:
             on_progress,
         )
         spec = pb.OperationSpec(type=pb.OperationSpec.Drain, node=config.name, reason=DRAIN_REASON)
-        operation = await _drain_while_useful(cluster, config, spec, stop_timeout + _TIMEOUT_MARGIN_SECONDS)
+        operation = await _drain_or_abort_on_quorum_loss(cluster, config, spec, stop_timeout + _TIMEOUT_MARGIN_SECONDS)
         result = restore_codes(operation.status.message, operation.status.codes) or operation.status.state
         return (
             concat(", ".join(groups), ": ", result)
@@ -83,7 +87,7 @@ async def _drain_node(config: NodeConfig, on_progress: ProgressCallback) -> str:
         )
 
 
-async def _drain_while_useful(
+async def _drain_or_abort_on_quorum_loss(
     cluster: Client, config: NodeConfig, spec: pb.OperationSpec, timeout: float
 ) -> pb.Operation:
     """Run the drain to completion.
@@ -115,7 +119,7 @@ async def _wait_until_idle_without_majority(cluster: Client, config: NodeConfig)
         await asyncio.sleep(_POLL_SECONDS)
         if await _has_majority(cluster):
             last_majority = clock()
-        elif clock() - last_majority >= _CONNECT_TIMEOUT_SECONDS and not await _may_run_groups(config):
+        elif clock() - last_majority >= _CONNECT_TIMEOUT_SECONDS and not await _guard_permits_any_group(config):
             return
 
 
@@ -126,7 +130,7 @@ async def _has_majority(cluster: Client) -> bool:
         return False
 
 
-async def _may_run_groups(config: NodeConfig) -> bool:
+async def _guard_permits_any_group(config: NodeConfig) -> bool:
     """Return whether the guard still lets a group run on this node.
 
     In a two-node cluster a lease outlives the majority, and a graceful stop that has begun must get its full time.
@@ -158,7 +162,7 @@ def _create_client(config: NodeConfig) -> Client:
     return Client(from_node_config(config))
 
 
-async def _local_groups(cluster: Client, node: str) -> tuple[list[str], float]:
+async def _held_groups_and_stop_timeout(cluster: Client, node: str) -> tuple[list[str], float]:
     """Return the groups that this node holds or is releasing, and their longest stop time in seconds."""
     response = await cluster.list("Group")
     groups = [o.group for o in response.objects]
@@ -171,4 +175,4 @@ async def _local_groups(cluster: Client, node: str) -> tuple[list[str], float]:
 
 def _connection_drain_seconds(group: pb.Group) -> float:
     """Return how long the clients of a farm instance may stay connected to this node, or 0 for any other group."""
-    return seconds_of(group.spec.farm, "drain") if group.metadata.owner else 0.0
+    return duration_field_seconds(group.spec.farm, "drain") if group.metadata.owner else 0.0

@@ -68,7 +68,7 @@ def load_recovering_member(path: Path | None) -> NodeConfig:
 def plan_takeover(context_path: Path, config: NodeConfig, *, others_are_off: bool) -> TakeoverPlan:
     """Plan the takeover without changing anything. Raises :class:`Refused` when something prevents it."""
     from hasys.store.log.file_operations import LogDirectory
-    from hasys.store.raft.competing_sites import CHECK_VALID_SECONDS, voting_sites
+    from hasys.store.raft.competing_sites import CHECK_VALID_SECONDS, voting_sites_if_three_or_more
     from hasys.store.sites.generations import replay_log
 
     status = asyncio.run(check_takeover_allowed(context_path, config))
@@ -105,7 +105,9 @@ def plan_takeover(context_path: Path, config: NodeConfig, *, others_are_off: boo
                 required=format_seconds(CHECK_VALID_SECONDS),
             )
         )
-    return TakeoverPlan(status, state, unreachable_seconds, config.me.site in voting_sites(members.current.members))
+    return TakeoverPlan(
+        status, state, unreachable_seconds, config.me.site in voting_sites_if_three_or_more(members.current.members)
+    )
 
 
 def execute_takeover(context_path: Path, config: NodeConfig, unusable_groups: set[str], timeout: float) -> None:

@@ -25,7 +25,9 @@ KILL_AFTER_SECONDS, GIVE_UP_SECONDS = 5.0, 15.0
 POLL_SECONDS = 0.02
 
 
-def hold_store(config: NodeConfig, file: Path, stop_event: threading.Event, on_held: ProgressCallback) -> None:
+def stop_store_and_hold_lock(
+    config: NodeConfig, file: Path, stop_event: threading.Event, on_held: ProgressCallback
+) -> None:
     """Stop the member's store, write its final state to ``file``, and hold its role lock until ``stop_event`` is set.
 
     ``on_held`` receives a message once the file is written. Raises ``HasysError``, after which the store is
@@ -33,7 +35,7 @@ def hold_store(config: NodeConfig, file: Path, stop_event: threading.Event, on_h
     """
     if not config.me.has_store:
         raise Refused(msg("store_hold.no_store", "{node} has no store", node=config.name))
-    _seize_role_lock(RoleLock(config.run_dir, "store"))
+    _stop_store_and_take_lock(RoleLock(config.run_dir, "store"))
     if config.etcd is None or (config.data_dir / JOURNAL_FILE).exists():  # The state has not moved to etcd yet.
         backup = read_local_state(config)
     else:
@@ -56,7 +58,7 @@ def hold_store(config: NodeConfig, file: Path, stop_event: threading.Event, on_h
     stop_event.wait()
 
 
-def _seize_role_lock(lock: RoleLock) -> None:
+def _stop_store_and_take_lock(lock: RoleLock) -> None:
     """Stop the store and take its role lock, so that the supervisor adopts this process instead of starting a store."""
     started = time.monotonic()
     signaled_pid = 0

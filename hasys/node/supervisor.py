@@ -224,7 +224,7 @@ class Supervisor:
         for child in self._children:
             if child.is_running:
                 poll.register(child.pidfd, select.POLLIN)
-        timeouts = [c.start_at - now for c in self._children if not c.is_running and self._should_restart]
+        timeouts = [c.start_at - now for c in self._children if not c.is_running and self._should_restart_children]
         timeouts += [max(self._next_keepalive - now, _POLL_SECONDS)] if self._service_manager.period else []
         poll.poll(max(0.0, min([_IDLE_POLL_SECONDS if self._is_idle else _POLL_SECONDS, *timeouts])) * 1000 + 1)
         with contextlib.suppress(BlockingIOError):
@@ -266,11 +266,11 @@ class Supervisor:
     # Children
 
     @property
-    def _should_restart(self) -> bool:
+    def _should_restart_children(self) -> bool:
         return self._phase in (_Phase.RUNNING, _Phase.HANDING_OVER)
 
     def _start_due_children(self, now: float) -> None:
-        if not self._should_restart:
+        if not self._should_restart_children:
             return
         for child in self._children:
             if not child.is_running and now >= child.start_at:
@@ -294,7 +294,8 @@ class Supervisor:
                 restart_note = f"; restarting in {delay:g} s" if delay else ""
                 self._log(
                     f"{child.role.name}: pid {pid} "
-                    f"{PROCESS_ENDED}{_describe_exit(exit_codes.get(pid))}{restart_note * self._should_restart}"
+                    f"{PROCESS_ENDED}{_describe_exit(exit_codes.get(pid))}"
+                    f"{restart_note * self._should_restart_children}"
                 )
 
     # Stopping

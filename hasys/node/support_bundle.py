@@ -73,7 +73,7 @@ async def collect_files(cluster: Client) -> tuple[ArchiveFiles, list[str]]:
         all_objects = (await cluster.list(stale=not status.cluster.quorum)).objects
         files["events.json"] = _dump_redacted([event_json(obj.event) for obj in all_objects if obj.HasField("event")])
         files["operations.json"] = _dump_redacted(
-            [_operation_json(o.operation) for o in all_objects if o.HasField("operation")]
+            [_operation_json_without_output(o.operation) for o in all_objects if o.HasField("operation")]
         )
         other_objects = [
             obj for obj in all_objects if kind_of(obj) and not (obj.HasField("event") or obj.HasField("operation"))
@@ -102,7 +102,7 @@ async def _fetch_log(cluster: Client, node: str) -> str:
     return _redact_text(data.decode("utf-8", "replace"))
 
 
-def _operation_json(operation: pb.Operation) -> Any:
+def _operation_json_without_output(operation: pb.Operation) -> Any:
     """Return an operation as JSON, without the output of its command."""
     stripped = pb.Operation()
     stripped.CopyFrom(operation)

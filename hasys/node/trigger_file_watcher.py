@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, TypeAlias
 
 from hasys.model.encodings import decode
 from hasys.model.errors import HasysError, Refused, Unknown
-from hasys.model.log_format import one_line
+from hasys.model.log_format import escape_to_one_line
 from hasys.model.text import concat, join_texts, msg, restore_codes
 from hasys.util.files import replace_file
 from hasys.v1 import api_pb2 as api
@@ -166,7 +166,7 @@ def execute_command(name: str, groups: Sequence[str], node: str, run_task: Calla
         run_task(run_operations)
     except HasysError as e:
         lines.append(msg("command_file.failed", "failed: {error}", error=e))
-    return [one_line(line) for line in lines]
+    return [escape_to_one_line(line) for line in lines]
 
 
 def _describe_result(spec: pb.OperationSpec, status: pb.OperationStatus) -> str:

@@ -14,7 +14,7 @@ from hasys.workflows.progress import ProgressCallback
 _HEADER = re.compile(r"# Written by hasys \((\w+)\).*\n")
 
 
-def with_header(name: str, text: str) -> str:
+def with_checksum_header(name: str, text: str) -> str:
     """Return a unit's text with a header line that explains how to customize it and has a checksum to detect edits."""
     text = _HEADER.sub("", text, count=1)
     return (

@@ -76,7 +76,7 @@ class InstalledMember:
     """The content of the member's unit for command files, or "" if it has none."""
 
 
-def renew_member(
+def restart_member_after_upgrade(
     member: InstalledMember,
     unit_dir: Path,
     on_progress: ProgressCallback,
@@ -95,7 +95,7 @@ def renew_member(
         node=member.config.name,
     )
     with exclusive_lock(member.config.path, busy_message):  # Two guard restarts in a row would cost the lease.
-        roles: Sequence[str] = _outdated_roles(member.config) if needed else member_roles(member.config)
+        roles: Sequence[str] = _roles_running_old_code(member.config) if needed else member_roles(member.config)
         if dry_run:
             for role in roles:
                 on_progress(
@@ -108,7 +108,7 @@ def renew_member(
     return roles
 
 
-def _outdated_roles(config: NodeConfig) -> Sequence[str]:
+def _roles_running_old_code(config: NodeConfig) -> Sequence[str]:
     """Return the running roles whose process is older than the installed files.
 
     The result may be wrong if the wall clock has been changed since the installation.
@@ -229,12 +229,12 @@ def restart_role(config: NodeConfig, role: str) -> None:
 
     In a two-node cluster the guard needs no stand-in, because the other node does not take over that quickly.
     """
-    with _guard_stand_in(config) if role == "guard" and not config.policy else nullcontext():
+    with _fallback_fencing_process(config) if role == "guard" and not config.policy else nullcontext():
         systemd.restart(f"hasys-{config.instance}-{role}.service")
 
 
 @contextmanager
-def _guard_stand_in(config: NodeConfig) -> Iterator[None]:
+def _fallback_fencing_process(config: NodeConfig) -> Iterator[None]:
     """Run a process that fences this node's groups if no guard is back before the lease expires.
 
     Other nodes may start the groups from that moment on.
@@ -272,7 +272,7 @@ def _verify_installation() -> None:
         )
 
 
-def _measure_guard_start() -> float:
+def _measure_guard_startup_time() -> float:
     """Return the worst of several measurements, in seconds, of how long the guard takes to load at its own priority."""
     durations = []
     for _ in range(_START_SAMPLES):
@@ -313,7 +313,7 @@ class RestartPreconditions:
         fetch_status: Callable[[NodeConfig], api.StatusResponse] = _fetch_status,
         sleep: Callable[[float], None] = time.sleep,
         clock: Callable[[], float] = time.time,
-        measure_start: Callable[[], float] = _measure_guard_start,
+        measure_start: Callable[[], float] = _measure_guard_startup_time,
         fetch_ttl: Callable[[NodeConfig, str], float] = _fetch_lease_ttl,
         on_progress: ProgressCallback = ignore_progress,
     ) -> None:
@@ -336,9 +336,9 @@ class RestartPreconditions:
         """
         deadline, healthy_checks, first_obstacle = self._clock() + HEALTH_TIMEOUT_SECONDS, 0, ""
         while True:
-            obstacle = self._find_obstacle(role)
+            obstacle = self._find_restart_blocker(role)
             healthy_checks = 0 if obstacle else healthy_checks + 1
-            if healthy_checks >= _REQUIRED_HEALTHY_CHECKS and not seconds_until_turn(
+            if healthy_checks >= _REQUIRED_HEALTHY_CHECKS and not seconds_until_restart_slot(
                 self._member_names, self._config.name, self._clock()
             ):
                 return
@@ -368,7 +368,7 @@ class RestartPreconditions:
             first_obstacle = first_obstacle or obstacle
             self._sleep(_POLL_SECONDS)
 
-    def _find_obstacle(self, role: str) -> str:
+    def _find_restart_blocker(self, role: str) -> str:
         """Return the reason why the process of ``role`` must not be restarted now, or "" if it may be."""
         try:
             status = self._fetch_status(self._config)
@@ -425,7 +425,7 @@ def describe_degradation(status: api.StatusResponse, redundant: Collection[str])
     return join_texts(", ", unready + not_redundant)
 
 
-def seconds_until_turn(names: Sequence[str], name: str, now: float) -> float:
+def seconds_until_restart_slot(names: Sequence[str], name: str, now: float) -> float:
     """Return the seconds until this member may begin a step, or 0 if it may begin now.
 
     Turns are derived from the wall clock, so the members need no coordination.

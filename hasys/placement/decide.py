@@ -25,18 +25,18 @@ OBJECTS_PER_STEP = 50
 
 def decide(view: ClusterView) -> Decision:
     """Return the changes to write, and the time of the next decision."""
-    return evaluate(view).build()
+    return evaluate_placement(view).build()
 
 
-def evaluate(view: ClusterView) -> DecisionBuilder:
+def evaluate_placement(view: ClusterView) -> DecisionBuilder:
     """Return a builder that holds the changes and the view as it will be once they are written."""
     builder = DecisionBuilder(view)
-    for _ in evaluate_in_steps(builder):
+    for _ in evaluate_placement_in_steps(builder):
         pass
     return builder
 
 
-def evaluate_in_steps(builder: DecisionBuilder) -> Iterator[None]:
+def evaluate_placement_in_steps(builder: DecisionBuilder) -> Iterator[None]:
     """Fill the builder, yielding periodically so that a large cluster does not block the caller's other work."""
     view, order = builder.view, group_dependencies.sort_by_dependencies(builder.groups)
     for number, name in enumerate(sorted(view.nodes), 1):

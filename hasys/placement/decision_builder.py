@@ -12,7 +12,7 @@ from hasys.model import event_catalog, placement_records
 from hasys.model.cluster_view import ClusterView, Group, Node, Operation
 from hasys.placement.decision import Change, Decision, DecisionStep, Event, FenceRequest, RecordWrite
 from hasys.placement.failover_timing_breakdown import fault_duration
-from hasys.placement.node_conditions import NodeCondition, condition_of, timeout_start
+from hasys.placement.node_conditions import NodeCondition, condition_of, node_timeout_start_time
 
 FUTURE_INDEX = 2**63
 """A log index greater than that of any report so far. Nothing can have been reported yet about a new change."""
@@ -38,17 +38,17 @@ class DecisionBuilder:
         """Return the current condition of a node. Raises ``KeyError`` if the node is not a member."""
         return condition_of(self.nodes[node], self.view)
 
-    def wait_start(self, since: float | None) -> float:
+    def wait_start_time(self, since: float | None) -> float:
         """Return the start of a wait. If this leader did not observe it (None), the wait counts from its election."""
         return self.view.leader_since if since is None else since
 
-    def check_deadline(self, deadline: float) -> bool:
+    def check_deadline_or_schedule(self, deadline: float) -> bool:
         """Return whether the deadline has passed. If it has not, schedule another decision for that time."""
         if deadline > self.now and (self._next_check is None or deadline < self._next_check):
             self._next_check = deadline
         return self.now >= deadline
 
-    def has_moved(self, group: str) -> bool:
+    def has_new_epoch(self, group: str) -> bool:
         """Return whether this decision gave the group a new epoch, so that its recorded phase refers to an older
         one.
         """
@@ -89,27 +89,27 @@ class DecisionBuilder:
         self.groups.pop(name)
         self._add("Group", name, RecordWrite("Group", name, None))
 
-    def set_node(self, name: str, record: placement_records.NodeRecord) -> None:
+    def set_node_record(self, name: str, record: placement_records.NodeRecord) -> None:
         """Replace the record of a node."""
         node = self.nodes[name]
         if record.state is not node.record.state:
             is_lost = record.state is placement_records.NodeState.LOST
-            began = timeout_start(node, self.view) if is_lost else self.wait_start(node.seen.state_since)
+            began = node_timeout_start_time(node, self.view) if is_lost else self.wait_start_time(node.seen.state_since)
             self._state_durations[name] = self.now - began
         self.nodes[name] = replace(node, record=record).with_change_times(node, self.now)
         self._add("Node", name, RecordWrite("Node", name, record))
 
     def request_fence(self, name: str, executor: str, cause: str) -> None:
         """Create an operation in which the node ``executor`` powers off the node ``name``."""
-        self._set_fencing(name, placement_records.FencingRecord("requested"))
+        self._set_fencing_record(name, placement_records.FencingRecord("requested"))
         self._add("Node", name, FenceRequest(name, executor, cause))
 
     def end_fence(self, name: str, error: str = "") -> None:
         """Record the end of a fence operation. ``error`` says why it failed, and is "" if it succeeded."""
-        self._set_fencing(name, record := placement_records.FencingRecord(failed=error))
+        self._set_fencing_record(name, record := placement_records.FencingRecord(failed=error))
         self._add("Node", name, RecordWrite("Fencing", name, record))
 
-    def _set_fencing(self, name: str, record: placement_records.FencingRecord) -> None:
+    def _set_fencing_record(self, name: str, record: placement_records.FencingRecord) -> None:
         fencing = self.nodes[name].fencing
         if fencing is not None:
             self.nodes[name] = replace(self.nodes[name], fencing=replace(fencing, record=record))
@@ -131,7 +131,7 @@ class DecisionBuilder:
 
         Every operation ends through this method.
         """
-        duration = self.now - self.wait_start(operation.since)
+        duration = self.now - self.wait_start_time(operation.since)
         state = placement_records.OperationState.SUCCEEDED if succeeded else placement_records.OperationState.FAILED
         reason = "OperationSucceeded" if succeeded else "OperationFailed"
         event = Event(
@@ -158,7 +158,7 @@ class DecisionBuilder:
         duration = (
             self._cause_durations[name]
             if name in self._cause_durations
-            else self.now - self.wait_start(group.seen.epoch_since)
+            else self.now - self.wait_start_time(group.seen.epoch_since)
         )
         event = Event(
             reason,

@@ -22,7 +22,13 @@ from hasys.model.in_sync_set import (
 from hasys.model.placement_records import Phase
 from hasys.model.text import msg
 from hasys.placement.decision_builder import DecisionBuilder
-from hasys.placement.node_conditions import condition_of, discovery_deadline, is_in_contact, is_manual, timeout_start
+from hasys.placement.node_conditions import (
+    condition_of,
+    discovery_deadline,
+    has_recent_contact,
+    is_manual_only_target,
+    node_timeout_start_time,
+)
 
 REPORT_GRACE_SECONDS = 10.0
 """The time that a node has to report its replica, for a new group or after the whole cluster has started."""
@@ -37,14 +43,14 @@ def current_incarnations(group: Group, view: ClusterView) -> Mapping[str, str]:
         node = view.nodes.get(name)
         if (
             node is not None
-            and is_in_contact(node, view)
+            and has_recent_contact(node, view)
             and (not replica.incarnation or _is_same_boot(replica.incarnation, node.seen.boot_id))
         ):
-            incarnations[name] = "" if is_modified(name, group) else replica.incarnation
+            incarnations[name] = "" if is_externally_modified(name, group) else replica.incarnation
     return incarnations
 
 
-def is_modified(node: str, group: Group) -> bool:
+def is_externally_modified(node: str, group: Group) -> bool:
     """Return whether another program changed the replica on this node, and the set has not accepted it since."""
     replica = group.directory_replicas.get(node)
     if replica is None or replica.metadata is None:
@@ -63,7 +69,7 @@ def _is_same_boot(incarnation: str, boot_id: str) -> bool:
 def find_obstacle(node: str, group: Group, view: ClusterView) -> str:
     """Return why a planned move could not start the group from the replica on this node, or "" if it could."""
     if not can_receive_final_batch(node, group, view):
-        return explain_incomplete(node, group, view)
+        return explain_missing_writes(node, group, view)
     if node in group.directory_replicas[group.record.directories.writer].lagging:
         return msg(
             "placement.directory_replica_lagging", "its directory replica lags too far behind for a planned move"
@@ -84,7 +90,7 @@ def can_receive_final_batch(node: str, group: Group, view: ClusterView) -> bool:
     return is_alive and primary_replica.is_writing and node in primary_replica.remote_followers
 
 
-def explain_incomplete(node: str, group: Group, view: ClusterView) -> str:
+def explain_missing_writes(node: str, group: Group, view: ClusterView) -> str:
     """Return why the replica on this node may lack an acknowledged write, or "" if it has all of them."""
     record = group.record.directories
     if not group.has_directories:
@@ -92,7 +98,7 @@ def explain_incomplete(node: str, group: Group, view: ClusterView) -> str:
     if not record.members:
         initial = _form_initial_set(group, view)
         return initial if isinstance(initial, str) else ""
-    if is_modified(node, group) and not record.is_chosen(node):
+    if is_externally_modified(node, group) and not record.is_forced_by_user(node):
         return msg(
             "placement.directory_replica_modified",
             "its directory replica was modified while hasys was not protecting it",
@@ -136,7 +142,7 @@ def is_inconsistent(node: str, group: Group) -> bool:
     )
 
 
-def await_first_reports(builder: DecisionBuilder, name: str) -> str:
+def explain_awaiting_first_reports(builder: DecisionBuilder, name: str) -> str:
     """Return why a new group is still waiting for its nodes to report their replicas, or "" if it is not.
 
     The wait is short and raises no alert.
@@ -146,7 +152,7 @@ def await_first_reports(builder: DecisionBuilder, name: str) -> str:
         not group.has_directories
         or group.record.directories.members
         or group.assignment.node
-        or group.assignment.latest_node
+        or group.assignment.current_or_last_node
     ):
         return ""
     if group.phase is Phase.BLOCKED:
@@ -155,7 +161,7 @@ def await_first_reports(builder: DecisionBuilder, name: str) -> str:
     return (
         ""
         if not isinstance(initial, str)
-        or builder.check_deadline(builder.wait_start(group.seen.phase_since) + REPORT_GRACE_SECONDS)
+        or builder.check_deadline_or_schedule(builder.wait_start_time(group.seen.phase_since) + REPORT_GRACE_SECONDS)
         else initial
     )
 
@@ -166,8 +172,8 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
     if not group.has_directories or group.deleting:
         return
     if group.record.directories.members:
-        if not _adopt_metadata(builder, group):
-            _permit_rebooted(builder, group)
+        if not _adopt_newer_replica_metadata(builder, group):
+            _permit_best_rebooted_replica(builder, group)
         return
     initial = _form_initial_set(group, builder.view)
     if isinstance(initial, CopySet):
@@ -175,7 +181,7 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
         builder.set_group(name, replace(group.record, directories=initial))
 
 
-def _adopt_metadata(builder: DecisionBuilder, group: Group) -> bool:
+def _adopt_newer_replica_metadata(builder: DecisionBuilder, group: Group) -> bool:
     """Update the record from newer replica metadata, and return whether to skip further decisions in this pass.
 
     A primary that continued alone may have failed before it could report. Its metadata is then newer than the record.
@@ -208,7 +214,7 @@ def _adopt_two_node_metadata(builder: DecisionBuilder, group: Group) -> bool:
         return True
     if any(candidate.node not in incarnations for candidate in group.candidates):
         return False
-    if not builder.check_deadline(max(discovery_deadline(view), view.leader_since + REPORT_DELAY_SECONDS)):
+    if not builder.check_deadline_or_schedule(max(discovery_deadline(view), view.leader_since + REPORT_DELAY_SECONDS)):
         return True
     newer = resolve_divergence(
         record, [replica.metadata for replica in group.directory_replicas.values() if replica.metadata is not None]
@@ -220,7 +226,7 @@ def _adopt_two_node_metadata(builder: DecisionBuilder, group: Group) -> bool:
 
 def _form_initial_set(group: Group, view: ClusterView) -> CopySet | str:
     """Return the in-sync set formed from the reports of all nodes, or the reason why it cannot be formed yet."""
-    nodes = group.ranked_nodes
+    nodes = group.nodes_by_priority
     missing = [
         node for node in nodes if node not in group.directory_replicas or not group.directory_replicas[node].incarnation
     ]
@@ -260,7 +266,7 @@ def _was_never_primary(node: str, group: Group, view: ClusterView) -> bool:
     return bool(reports) and all(metadata is None or metadata.copies.writer != node for metadata in reports)
 
 
-def _permit_rebooted(builder: DecisionBuilder, group: Group) -> None:
+def _permit_best_rebooted_replica(builder: DecisionBuilder, group: Group) -> None:
     """Permit the best rebooted replica to start once the unreachable members of the set have timed out."""
     record, view = group.record.directories, builder.view
     incarnations = current_incarnations(group, view)
@@ -271,22 +277,25 @@ def _permit_rebooted(builder: DecisionBuilder, group: Group) -> None:
         return
     # Other replicas must wait until the last primary gives the set back. A primary whose replica was modified does so
     # when the group moves.
-    steps_down = record.writer in incarnations and is_modified(record.writer, group)
+    steps_down = record.writer in incarnations and is_externally_modified(record.writer, group)
     allowed = {record.writer} if record.kept and not steps_down else record.members.keys()
     usable = [node for node in record.members if incarnations.get(node) and node in allowed]
     unreported = [view.nodes[node] for node in record.members if node not in incarnations and node in view.nodes]
     if not usable:
         return
     for node in unreported:
-        if is_in_contact(node, view):  # It has just booted. Continuing without it would report a false loss.
+        if has_recent_contact(node, view):  # It has just booted. Continuing without it would report a false loss.
             deadline = view.leader_since + max(REPORT_GRACE_SECONDS, view.timing.failover_bound)
         else:
-            deadline = max(timeout_start(node, view), view.leader_since) + view.timing.failover_bound
-        if not builder.check_deadline(deadline):
+            deadline = max(node_timeout_start_time(node, view), view.leader_since) + view.timing.failover_bound
+        if not builder.check_deadline_or_schedule(deadline):
             return
-    last, doubtful = group.assignment.latest_node, {node for node in usable if _is_doubtful(node, group)}
+    last, doubtful = (
+        group.assignment.current_or_last_node,
+        {node for node in usable if _has_abandoned_timeline(node, group)},
+    )
     chosen = min(usable, key=lambda node: (node in doubtful, node != last, -_priority(group, node), node))
-    updated = record.permit_primary(chosen, incarnations)
+    updated = record.permit_out_of_sync_primary(chosen, incarnations)
     # A doubtful replica starts a new timeline, so that the others quarantine whatever differs from it.
     builder.set_group(
         group.name, replace(group.record, directories=replace(updated, lossy=updated.lossy or chosen in doubtful))
@@ -312,7 +321,7 @@ def _permit_last_primary(
     """
     record, view = group.record.directories, builder.view
     primary = record.writer
-    if group.assignment.node or not incarnations.get(primary) or is_manual(primary, group, view):
+    if group.assignment.node or not incarnations.get(primary) or is_manual_only_target(primary, group, view):
         return
     if primary not in record.members or _is_same_boot(record.members[primary], incarnations[primary]):
         return  # Without a reboot, a new incarnation means a disk error.
@@ -323,13 +332,14 @@ def _permit_last_primary(
         return  # The replica predates the final batch.
     others = [view.nodes.get(node) for node in record.members if node in in_sync or node not in incarnations]
     if all(
-        node is not None and node.site != view.primary_site and is_manual(node.name, group, view) for node in others
+        node is not None and node.site != view.primary_site and is_manual_only_target(node.name, group, view)
+        for node in others
     ):
-        updated = replace(record.permit_primary(primary, incarnations), lossy=True)
+        updated = replace(record.permit_out_of_sync_primary(primary, incarnations), lossy=True)
         builder.set_group(group.name, replace(group.record, directories=updated))
 
 
-def _is_doubtful(node: str, group: Group) -> bool:
+def _has_abandoned_timeline(node: str, group: Group) -> bool:
     """Return whether the replica has abandoned its timeline because it cannot rule out changes by other programs."""
     metadata = group.directory_replicas[node].metadata
     return metadata is not None and bool(metadata.copies.line) and not metadata.line

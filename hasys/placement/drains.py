@@ -25,9 +25,9 @@ def begin(builder: DecisionBuilder, op: Operation) -> str:
                 "the guard of {node} is unreachable, so there is nothing to hand over",
                 node=op.node,
             )
-        builder.set_node(op.node, replace(node.record, shutdown_boot_id=node.seen.boot_id))
+        builder.set_node_record(op.node, replace(node.record, shutdown_boot_id=node.seen.boot_id))
     elif not node.record.drained:
-        builder.set_node(op.node, replace(node.record, drained=True))
+        builder.set_node_record(op.node, replace(node.record, drained=True))
     builder.add_node_event(op.node, "NodeDrained", actor=op.actor, cause=op.cause)
     builder.start_operation(op)
     return ""
@@ -36,7 +36,7 @@ def begin(builder: DecisionBuilder, op: Operation) -> str:
 def undrain(builder: DecisionBuilder, op: Operation) -> str:
     node = builder.nodes[op.node]
     if node.is_leaving:
-        builder.set_node(op.node, replace(node.record, drained=False, shutdown_boot_id=""))
+        builder.set_node_record(op.node, replace(node.record, drained=False, shutdown_boot_id=""))
     builder.add_node_event(op.node, "NodeUndrained", actor=op.actor, cause=op.cause)
     builder.finish_operation(op, True, msg("placement.undrained", "{node} can take groups again", node=op.node))
     return ""
@@ -47,12 +47,12 @@ def groups_on_node(builder: DecisionBuilder, node: str) -> list[Group]:
     return [group for group in builder.groups.values() if group.assignment.node == node or node in group.seen.may_hold]
 
 
-def _is_unsettled(builder: DecisionBuilder, group: Group) -> bool:
+def _is_move_undecided(builder: DecisionBuilder, group: Group) -> bool:
     """Return whether only a later pass can tell if the group can move.
 
     This is the case while a quorum override is being adopted, or if this decision has just changed the assignment.
     """
-    return bool(group.seen.override_epochs) or builder.has_moved(group.name)
+    return bool(group.seen.override_epochs) or builder.has_new_epoch(group.name)
 
 
 def check_progress(builder: DecisionBuilder, op: Operation) -> None:
@@ -70,12 +70,12 @@ def check_progress(builder: DecisionBuilder, op: Operation) -> None:
     stuck = [
         group
         for group in remaining
-        if group.assignment.node == op.node and not (group.is_moving or _is_unsettled(builder, group))
+        if group.assignment.node == op.node and not (group.is_moving or _is_move_undecided(builder, group))
     ]
     # Its clients drain.
     stuck = [group for group in stuck if not (group.owner and farms.explain_planned_stop(group, builder.view))]
     if stuck:
-        obstacles = node_selection.describe_obstacles(stuck[0], builder.view, without=[op.node])
+        obstacles = node_selection.describe_ineligible_nodes(stuck[0], builder.view, without=[op.node])
         names = ", ".join(sorted(group.name for group in stuck))
         stay, them = ("stays", "it") if len(stuck) == 1 else ("stay", "them")
         text = msg(
@@ -90,11 +90,11 @@ def check_progress(builder: DecisionBuilder, op: Operation) -> None:
         builder.finish_operation(op, False, text)
         return
     deadline = (
-        builder.wait_start(op.since)
+        builder.wait_start_time(op.since)
         + max(group.stop_timeout + (group.drain if group.owner else 0.0) for group in remaining)
         + START_TIMEOUT_SECONDS
     )
-    if builder.check_deadline(deadline):
+    if builder.check_deadline_or_schedule(deadline):
         builder.finish_operation(
             op,
             False,

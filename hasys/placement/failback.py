@@ -12,7 +12,7 @@ from hasys.model.text import msg
 from hasys.model.timing import format_seconds
 from hasys.placement import network_fault_failover, node_selection
 from hasys.placement.decision_builder import DecisionBuilder
-from hasys.placement.role_table import Policy, policy_of
+from hasys.placement.role_table import AutomationPolicy, automation_policy_of
 
 SETTLE_SECONDS = 3.0
 """The time for which a monitor must have preferred another node, in case other nodes report the same result."""
@@ -21,26 +21,33 @@ SETTLE_SECONDS = 3.0
 def reconcile(builder: DecisionBuilder, name: str) -> None:
     """Move the group, or schedule a check for when the better node will have been Ready for long enough."""
     group = builder.groups[name]
-    if group.is_moving or group.phase is not Phase.RUNNING or policy_of(group, builder.view) is not Policy.AUTO:
+    if (
+        group.is_moving
+        or group.phase is not Phase.RUNNING
+        or automation_policy_of(group, builder.view) is not AutomationPolicy.AUTO
+    ):
         return
-    preferred = node_selection.select_by_monitors(group, builder.view)
+    preferred = node_selection.select_monitor_preferred_node(group, builder.view)
     if preferred is not None:
-        since = max(builder.wait_start(finding.since) for finding in group.findings)
-        if builder.check_deadline(since + SETTLE_SECONDS):
+        since = max(builder.wait_start_time(finding.since) for finding in group.findings)
+        if builder.check_deadline_or_schedule(since + SETTLE_SECONDS):
             builder.move(
                 name, preferred, group.monitor_failures(group.assignment.node, MonitorAction.PREFER), "MoveStarted"
             )
         return
     if group.failback is None or _was_placed_by_operator(builder, name):
         return
-    target = find_target(builder, name)
+    target = find_failback_target(builder, name)
     if target is None:
         return
     due = (
-        max(builder.wait_start(group.seen.phase_since), builder.wait_start(builder.nodes[target].seen.state_since))
+        max(
+            builder.wait_start_time(group.seen.phase_since),
+            builder.wait_start_time(builder.nodes[target].seen.state_since),
+        )
         + group.failback
     )
-    if builder.check_deadline(due):
+    if builder.check_deadline_or_schedule(due):
         builder.move(
             name,
             target,
@@ -54,7 +61,7 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
         )
 
 
-def find_target(builder: DecisionBuilder, name: str) -> str | None:
+def find_failback_target(builder: DecisionBuilder, name: str) -> str | None:
     """Return the best node of higher priority that has no known problem, or None."""
     group = builder.groups[name]
     current = group.candidate(group.assignment.node)

@@ -18,13 +18,13 @@ def limit_expiry(group: Group, view: ClusterView) -> float | None:
     return _failover_time(group, max(group.record.failovers), view) + group.limit.quiet
 
 
-def is_reached(group: Group, view: ClusterView) -> bool:
+def is_limit_reached(group: Group, view: ClusterView) -> bool:
     """Return whether the limit currently prevents automatic failovers."""
     until = limit_expiry(group, view)
     return until is not None and view.now < until
 
 
-def count_failover(group: Group, view: ClusterView) -> tuple[int, ...]:
+def counted_failover_epochs(group: Group, view: ClusterView) -> tuple[int, ...]:
     """Return the epochs of the failovers that count towards the limit, including the one that just happened."""
     if group.limit is None:
         return ()

@@ -6,7 +6,7 @@ from hasys.model.cluster_view import ClusterView, Group, Node
 from hasys.model.placement_records import Assignment
 from hasys.model.text import msg
 from hasys.placement import network_fault_failover
-from hasys.placement.node_conditions import condition_of, timeout_start
+from hasys.placement.node_conditions import condition_of, node_timeout_start_time
 
 START_TIMEOUT_SECONDS = 300.0
 """The time that a start may take before the operation that requested it fails. The start itself continues."""
@@ -24,14 +24,14 @@ def fault_duration(group: Group, view: ClusterView) -> float:
     if node is None:
         return 0.0
     if condition_of(node, view).is_lost:
-        return max(0.0, view.now - timeout_start(node, view))
-    since = [finding.since for finding in group.findings_against(holder)]
-    if network_fault_failover.holder_fault(group, view) is not None:
+        return max(0.0, view.now - node_timeout_start_time(node, view))
+    since = [finding.since for finding in group.monitor_failures_on(holder)]
+    if network_fault_failover.holder_fault_requiring_move(group, view) is not None:
         since.append(node.seen.networks_since)
     return max((view.now - (view.leader_since if start is None else start) for start in since), default=0.0)
 
 
-def explain_handover(assignment: Assignment, previous: Node | None, group: str) -> str:
+def explain_takeover_allowed(assignment: Assignment, previous: Node | None, group: str) -> str:
     """Return why the assigned node may take the group now."""
     if assignment.previous_node in ("", assignment.node) or previous is None:
         return msg("placement.handover_no_holder", "no other node held the group")

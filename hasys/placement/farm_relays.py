@@ -42,8 +42,8 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
         ),
         None,
     )
-    since = max(farm.seen.turned_away.get(holder, view.leader_since), builder.wait_start(farm.seen.epoch_since))
-    if node is not None and builder.check_deadline(since + SETTLE_SECONDS):
+    since = max(farm.seen.turned_away.get(holder, view.leader_since), builder.wait_start_time(farm.seen.epoch_since))
+    if node is not None and builder.check_deadline_or_schedule(since + SETTLE_SECONDS):
         builder.move(
             name,
             node,
@@ -56,11 +56,11 @@ def phase_from_instances(builder: DecisionBuilder, name: str) -> PhaseOverride:
     """Return the phase that the instances give a farm whose relay is healthy, or None."""
     farm, view = builder.groups[name], builder.view
     instances = instances_by_node(farm, view)
-    if instances and all(group_dependencies.is_waiting(instance) for instance in instances.values()):
+    if instances and all(group_dependencies.is_waiting_for_dependency(instance) for instance in instances.values()):
         first = next(iter(instances.values()))
         return first.phase, first.record.reason
-    phase, _ = phase_of(farm, moved=builder.has_moved(name))
-    if phase is Phase.STOPPED and any(_is_present(instance) for instance in instances.values()):
+    phase, _ = phase_of(farm, moved=builder.has_new_epoch(name))
+    if phase is Phase.STOPPED and any(_is_assigned_or_held(instance) for instance in instances.values()):
         return Phase.STOPPING, msg("placement.farm_stopping", "its instances are stopping")
     idle = {
         node: reason for node, instance in sorted(instances.items()) if (reason := explain_not_serving(instance, view))
@@ -101,5 +101,5 @@ def explain_not_redundant(farm: Group, view: ClusterView) -> str:
     )
 
 
-def _is_present(instance: Group) -> bool:
+def _is_assigned_or_held(instance: Group) -> bool:
     return bool(instance.assignment.node or instance.seen.may_hold)

@@ -19,7 +19,7 @@ from hasys.placement import network_fault_failover
 from hasys.placement.backoff import backoff_delay
 from hasys.placement.bucket_distribution import distribute_buckets
 from hasys.placement.decision_builder import DecisionBuilder
-from hasys.placement.node_conditions import condition_of, is_in_contact
+from hasys.placement.node_conditions import condition_of, has_recent_contact
 from hasys.placement.phase import PhaseOverride, phase_of
 
 FLAP_WINDOW_SECONDS = 600.0
@@ -42,7 +42,9 @@ def explain_not_serving(instance: Group, view: ClusterView) -> str:
     if reason := explain_not_ready(instance, view):
         return reason
     info = view.nodes[instance.candidates[0].node]
-    is_admitting = instance.name in info.seen.serving or not is_in_contact(info, view)  # A new leader awaits the guard.
+    is_admitting = instance.name in info.seen.serving or not has_recent_contact(
+        info, view
+    )  # A new leader awaits the guard.
     return "" if is_admitting else msg("placement.instance_not_admitting", "its guard is not admitting clients yet")
 
 
@@ -66,7 +68,7 @@ def explain_not_ready(instance: Group, view: ClusterView) -> str:
                 return msg(
                     "placement.resource_state", "{resource} is {state}", resource=resource.name, state=state.value
                 ) + (concat(": ", resource.message) if resource.message else "")
-    fault = network_fault_failover.severe_fault(instance, node, view)
+    fault = network_fault_failover.fault_blocking_all_clients(instance, node, view)
     return fault.text if fault is not None else ""
 
 
@@ -75,7 +77,7 @@ def is_serving(instance: Group, view: ClusterView) -> bool:
     return not explain_not_serving(instance, view)
 
 
-def is_excused(instance: Group, view: ClusterView) -> bool:
+def is_expected_not_to_serve(instance: Group, view: ClusterView) -> bool:
     """Return whether the instance is not expected to serve, because of its node's state or an operator's command."""
     info = view.nodes.get(instance.candidates[0].node)
     is_away = info is None or info.is_leaving or condition_of(info, view).state is NodeState.LOST
@@ -116,7 +118,7 @@ def explain_no_clients(instance: Group, view: ClusterView) -> str:
     )
 
 
-def stable_at(instance: Group, view: ClusterView) -> float:
+def flap_hold_down_end(instance: Group, view: ClusterView) -> float:
     """Return the time from which an instance whose monitors were flapping is trusted again.
 
     Without this delay, its clients would move back and forth on every change.
@@ -131,7 +133,7 @@ def stable_at(instance: Group, view: ClusterView) -> float:
 def _explain_flapping(instance: Group, view: ClusterView) -> str:
     return (
         msg("placement.instance_flapping", "its monitors failed repeatedly; waiting for them to stay healthy")
-        if view.now < stable_at(instance, view)
+        if view.now < flap_hold_down_end(instance, view)
         else ""
     )
 
@@ -147,20 +149,22 @@ def reconcile(builder: DecisionBuilder) -> None:
         farm = builder.groups[name]
         before = farm.record.shares
         for instance in instances_by_node(farm, builder.view).values():
-            builder.check_deadline(stable_at(instance, builder.view))
-        desired = _desired_shares(farm, builder.view)
+            builder.check_deadline_or_schedule(flap_hold_down_end(instance, builder.view))
+        desired = _desired_bucket_distribution(farm, builder.view)
         if not farm.record.seed or desired == {node: buckets for node, buckets in before.items() if buckets}:
             continue
         has_stranded = any(buckets and node not in desired for node, buckets in before.items())
         if has_stranded or is_rebalance_complete(farm, builder.view):
             builder.set_group(name, replace(farm.record, shares=desired))
-            summary = ", ".join(f"{node} {to_percent(buckets)} %" for node, buckets in sorted(desired.items()))
+            summary = ", ".join(
+                f"{node} {bucket_mask_to_percent(buckets)} %" for node, buckets in sorted(desired.items())
+            )
             builder.add_group_event(
                 name, "ClientsShared", cause=summary or msg("placement.farm_no_node", "no node is serving")
             )
 
 
-def _desired_shares(farm: Group, view: ClusterView) -> dict[str, int]:
+def _desired_bucket_distribution(farm: Group, view: ClusterView) -> dict[str, int]:
     """Distribute the buckets by weight among the instances that can serve.
 
     If no instance is fully healthy, those with only a monitor failure are used, and after them those that are about to
@@ -196,7 +200,7 @@ def _open_buckets(instance: Group, view: ClusterView) -> int:
     return info.seen.open.get(instance.name, 0) if info is not None else 0
 
 
-def to_percent(buckets: int) -> int:
+def bucket_mask_to_percent(buckets: int) -> int:
     """Return the percentage of all clients that a bit mask of buckets represents."""
     return round(buckets.bit_count() / 2.56)
 
@@ -213,13 +217,13 @@ def explain_planned_stop(instance: Group, view: ClusterView) -> str:
         return msg("placement.node_removed_from_group", "{node} is no longer a node of the group", node=info.name)
     if info.record.shutdown_boot_id:
         return msg("placement.instance_node_shutting_down", "the node is shutting down")
-    if info.record.drained and _has_other_serving(instance, farm, view):
+    if info.record.drained and _is_other_instance_serving(instance, farm, view):
         return msg("placement.instance_node_drained", "the node is drained")
     operation = find_stop_operation(instance, view)
     return operation.cause if operation is not None else ""
 
 
-def _has_other_serving(instance: Group, farm: Group, view: ClusterView) -> bool:
+def _is_other_instance_serving(instance: Group, farm: Group, view: ClusterView) -> bool:
     """Return whether another instance serves on a node that is not leaving."""
     members = instances_by_node(farm, view).items()
     return any(
@@ -248,7 +252,7 @@ def next_to_restart(op: Operation, view: ClusterView) -> str:
     farm = view.groups[op.group]
     remaining = []
     for node, instance in sorted(instances_by_node(farm, view).items()):
-        if is_excused(instance, view):
+        if is_expected_not_to_serve(instance, view):
             continue
         if instance.assignment.operation != op.name:
             remaining.append((is_serving(instance, view), node == farm.assignment.node, instance.name))
@@ -268,7 +272,7 @@ def drain_deadline(instance: Group, view: ClusterView) -> float:
         farm is None
         or farm.assignment.stopped
         or not is_serving(instance, view)
-        or not _has_other_serving(instance, farm, view)
+        or not _is_other_instance_serving(instance, farm, view)
     ):
         return -math.inf
     if farm.record.shares.get(node) or _open_buckets(instance, view):
@@ -280,7 +284,7 @@ def drain_deadline(instance: Group, view: ClusterView) -> float:
     )
 
 
-def is_drained(instance: Group, view: ClusterView) -> bool:
+def has_drain_time_elapsed(instance: Group, view: ClusterView) -> bool:
     """Return whether the instance's drain time is over, so that it can stop."""
     return view.now >= drain_deadline(instance, view)
 
@@ -292,13 +296,13 @@ def drain_and_stop(builder: DecisionBuilder, name: str, reason: str) -> PhaseOve
         return None
     if not instance.assignment.node:
         return Phase.STOPPED, reason
-    if builder.check_deadline(drain_deadline(instance, builder.view)):
+    if builder.check_deadline_or_schedule(drain_deadline(instance, builder.view)):
         operation = find_stop_operation(instance, builder.view)
         builder.move(name, "", reason, "GroupUnassigned", operation=operation)
         if operation is not None and operation.type is OperationType.STOP:
             builder.assign(name, replace(builder.groups[name].assignment, stopped=True))
         return None
-    phase, _ = phase_of(instance, moved=builder.has_moved(name))
+    phase, _ = phase_of(instance, moved=builder.has_new_epoch(name))
     return (
         phase,
         msg(

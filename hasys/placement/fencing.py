@@ -13,7 +13,7 @@ from hasys.model.cluster_view import Node, Operation
 from hasys.model.placement_records import FencingRecord
 from hasys.model.text import concat, msg
 from hasys.placement.decision_builder import DecisionBuilder
-from hasys.placement.node_conditions import is_in_contact, lost_at
+from hasys.placement.node_conditions import has_recent_contact, node_loss_deadline
 
 MAX_ATTEMPTS = 3
 """The number of times that the fence agent is run before the fence fails (see hasys.resources.fence_agent)."""
@@ -30,22 +30,22 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
     fencing = node.fencing
     if fencing is None:
         return
-    if is_in_contact(node, builder.view):
+    if has_recent_contact(node, builder.view):
         if fencing.record.failed:
             builder.end_fence(name)
         return
     if fencing.record != FencingRecord() or not _needs_fence(builder, node):
         return
-    due = lost_at(node, builder.view) + fencing.delay
+    due = node_loss_deadline(node, builder.view) + fencing.delay
     executor = next(
         (
             candidate
             for candidate in fencing.nodes or sorted(builder.nodes)
-            if candidate != name and _can_execute(builder, candidate)
+            if candidate != name and _can_run_fence_agent(builder, candidate)
         ),
         "",
     )
-    if builder.check_deadline(due) and executor:
+    if builder.check_deadline_or_schedule(due) and executor:
         cause = msg(
             "placement.fence_executor",
             "{node} with {agent}: {reason}",
@@ -59,7 +59,7 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
 
 def begin(builder: DecisionBuilder, op: Operation) -> str:
     """Start a fence operation, which the executing agent then picks up. Return the reason if it is refused."""
-    if _is_back(builder, op):
+    if _is_target_back_or_removed(builder, op):
         builder.end_fence(op.node)
         return msg("placement.fence_target_back", "{node} is reachable again", node=op.node)
     builder.start_operation(op)
@@ -70,8 +70,10 @@ def check_progress(builder: DecisionBuilder, op: Operation) -> None:
     """Finish a fence operation when its result has arrived, it has timed out, or its executor is unavailable."""
     if op.outcome and op.succeeded:
         builder.end_fence(op.node)
-        if not _is_back(builder, op):  # Otherwise the node was rebooted and its next boot is in contact.
-            confirm_off(builder, op.node)
+        if not _is_target_back_or_removed(
+            builder, op
+        ):  # Otherwise the node was rebooted and its next boot is in contact.
+            record_powered_off(builder, op.node)
             builder.add_node_event(op.node, "NodeFenced", cause=concat(op.executor, ": ", op.outcome))
         builder.finish_operation(op, True, concat(op.executor, ": ", op.outcome))
     elif op.outcome:
@@ -79,18 +81,18 @@ def check_progress(builder: DecisionBuilder, op: Operation) -> None:
         builder.add_node_event(op.node, "FenceFailed", cause=concat(op.executor, ": ", op.outcome))
         builder.finish_operation(op, False, concat(op.executor, ": ", op.outcome))
     else:
-        deadline = builder.wait_start(op.since) + MAX_ATTEMPTS * 2 * op.timeout + REPORT_GRACE_SECONDS
-        if builder.check_deadline(deadline) or not _can_execute(builder, op.executor):
+        deadline = builder.wait_start_time(op.since) + MAX_ATTEMPTS * 2 * op.timeout + REPORT_GRACE_SECONDS
+        if builder.check_deadline_or_schedule(deadline) or not _can_run_fence_agent(builder, op.executor):
             builder.end_fence(op.node)
             builder.finish_operation(
                 op, False, msg("placement.fence_no_result", "{node} did not report a result", node=op.executor)
             )
 
 
-def confirm_off(builder: DecisionBuilder, name: str) -> None:
+def record_powered_off(builder: DecisionBuilder, name: str) -> None:
     """Record that the node is powered off, which frees everything that its last boot held."""
     node = builder.nodes[name]
-    builder.set_node(name, replace(node.record, fence_confirmed=True, fence_boot_id=node.seen.last_boot))
+    builder.set_node_record(name, replace(node.record, fence_confirmed=True, fence_boot_id=node.seen.last_boot))
 
 
 def _needs_fence(builder: DecisionBuilder, node: Node) -> bool:
@@ -103,11 +105,11 @@ def _needs_fence(builder: DecisionBuilder, node: Node) -> bool:
     )
 
 
-def _can_execute(builder: DecisionBuilder, name: str) -> bool:
+def _can_run_fence_agent(builder: DecisionBuilder, name: str) -> bool:
     node = builder.nodes.get(name)
-    return node is not None and node.runs_groups and node.seen.agent_alive and is_in_contact(node, builder.view)
+    return node is not None and node.runs_groups and node.seen.agent_alive and has_recent_contact(node, builder.view)
 
 
-def _is_back(builder: DecisionBuilder, op: Operation) -> bool:
+def _is_target_back_or_removed(builder: DecisionBuilder, op: Operation) -> bool:
     node = builder.nodes.get(op.node)
-    return node is None or is_in_contact(node, builder.view)
+    return node is None or has_recent_contact(node, builder.view)

@@ -27,9 +27,16 @@ from hasys.placement import (
     switchover_progress,
 )
 from hasys.placement.decision_builder import DecisionBuilder
-from hasys.placement.node_conditions import lost_at
+from hasys.placement.node_conditions import node_loss_deadline
 from hasys.placement.phase import PhaseOverride, has_stale_reports, phase_of
-from hasys.placement.role_table import FAULT_SITUATIONS, ROLE_TABLE, Situation, idle_deadline, policy_of, situation_of
+from hasys.placement.role_table import (
+    FAULT_SITUATIONS,
+    ROLE_TABLE,
+    GroupSituation,
+    automation_policy_of,
+    situation_of,
+    start_attempt_deadline,
+)
 
 
 def reconcile(builder: DecisionBuilder, name: str) -> None:
@@ -47,7 +54,7 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
             ),
         )
         return
-    if reason := _explain_remote_takeover(builder, name):
+    if reason := _explain_possible_site_takeover(builder, name):
         _record_phase(builder, name, (Phase.BLOCKED, reason))
         return
     if previous_holder_wait.adopt_override(builder, name):
@@ -57,29 +64,29 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
     switchover_progress.reconcile(builder, name)
     pre_switchover_sync.reconcile(builder, name)
     directory_replica_eligibility.reconcile(builder, name)
-    if wait_reason := directory_replica_eligibility.await_first_reports(builder, name):
+    if wait_reason := directory_replica_eligibility.explain_awaiting_first_reports(builder, name):
         _record_phase(builder, name, (Phase.STOPPED, wait_reason))
         return
-    if group.owner and _drain_instance(builder, name):
+    if group.owner and _try_drain_farm_instance(builder, name):
         return
     group_dependencies.reconcile(builder, name)
     group = builder.groups[name]
     situation, cause = situation_of(group, builder.view)
     before = builder.groups[name].assignment
-    outcome = ROLE_TABLE[situation, policy_of(group, builder.view)]
-    lost_record = builder.nodes[group.assignment.node].record if situation is Situation.LOST else None
+    outcome = ROLE_TABLE[situation, automation_policy_of(group, builder.view)]
+    lost_record = builder.nodes[group.assignment.node].record if situation is GroupSituation.LOST else None
     if lost_record is not None and builder.view.uses_tokens and not lost_record.fence_confirmed:
-        phase_override = previous_holder_wait.require_fence_confirm(builder, name, cause)
+        phase_override = previous_holder_wait.block_until_fence_confirmed(builder, name, cause)
     else:
         phase_override = role_table_outcomes.apply_outcome(builder, name, situation, outcome, cause)
     if name in builder.groups:
         _record_failover(builder, name, situation, before)
-        if group.farm and situation is Situation.SERVING:
+        if group.farm and situation is GroupSituation.SERVING:
             farm_relays.reconcile(builder, name)
         phase_override = (
             phase_override
-            or group_dependencies.check_waiting(builder, name)
-            or previous_holder_wait.check_blocked(builder, name)
+            or group_dependencies.dependency_wait_phase(builder, name)
+            or previous_holder_wait.blocked_phase_for_holders(builder, name)
         )
         _record_phase(
             builder,
@@ -91,7 +98,7 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
         _schedule_holder_checks(builder, name)
 
 
-def _explain_remote_takeover(builder: DecisionBuilder, name: str) -> str:
+def _explain_possible_site_takeover(builder: DecisionBuilder, name: str) -> str:
     """Return why the group may be running at another site, where an operator could have started it, or ""."""
     view, group = builder.view, builder.groups[name]
     if (
@@ -109,7 +116,7 @@ def _explain_remote_takeover(builder: DecisionBuilder, name: str) -> str:
     )
 
 
-def _drain_instance(builder: DecisionBuilder, name: str) -> bool:
+def _try_drain_farm_instance(builder: DecisionBuilder, name: str) -> bool:
     """Drain a farm instance that should stop gracefully, and return whether this is such an instance."""
     group = builder.groups[name]
     reason = "" if group.deleting or group.assignment.stopped else farms.explain_planned_stop(group, builder.view)
@@ -120,7 +127,7 @@ def _drain_instance(builder: DecisionBuilder, name: str) -> bool:
     return True
 
 
-def _record_failover(builder: DecisionBuilder, name: str, situation: Situation, before: Assignment) -> None:
+def _record_failover(builder: DecisionBuilder, name: str, situation: GroupSituation, before: Assignment) -> None:
     """Count a move that a fault caused, and request a reboot of the old node if the group is configured for it."""
     after = builder.groups[name].assignment
     if (
@@ -130,13 +137,13 @@ def _record_failover(builder: DecisionBuilder, name: str, situation: Situation, 
         and after.node not in ("", before.node)
     ):
         group = builder.groups[name]
-        failovers = failover_limits.count_failover(group, builder.view)
+        failovers = failover_limits.counted_failover_epochs(group, builder.view)
         if failovers != group.record.failovers:
             builder.set_group(name, replace(group.record, failovers=failovers))
         post_failover_reboot.request(builder, name, before)
     expiry = failover_limits.limit_expiry(builder.groups[name], builder.view)
     if expiry is not None:
-        builder.check_deadline(expiry)
+        builder.check_deadline_or_schedule(expiry)
 
 
 _PHASE_EVENTS = {
@@ -162,7 +169,7 @@ def _record_phase(builder: DecisionBuilder, name: str, phase_override: PhaseOver
     group = builder.groups[name]
     if phase_override is None and group.assignment.node and has_stale_reports(group, builder.view):
         phase_override = Phase.STARTING, msg("placement.starting_on", "starting on {node}", node=group.assignment.node)
-    phase, reason = phase_override or phase_of(group, moved=builder.has_moved(name))
+    phase, reason = phase_override or phase_of(group, moved=builder.has_new_epoch(name))
     if phase is Phase.RUNNING and (
         degraded := [resource for resource in group.resources if resource.degraded and group.is_current(resource)]
     ):
@@ -171,7 +178,7 @@ def _record_phase(builder: DecisionBuilder, name: str, phase_override: PhaseOver
             join_texts("; ", (concat(resource.name, ": ", resource.message) for resource in degraded)),
         )
     is_new_phase = phase is not group.phase
-    pruned = group.assignment.drop_released(group.seen.may_hold)
+    pruned = group.assignment.without_released_holders(group.seen.may_hold)
     if (is_new_phase or phase not in _TRANSITIONAL_PHASES) and pruned != group.assignment and not group.deleting:
         builder.assign(name, pruned)
     record = builder.groups[name].record
@@ -187,9 +194,11 @@ def _schedule_holder_checks(builder: DecisionBuilder, name: str) -> None:
     group = builder.groups[name]
     node = builder.nodes.get(group.assignment.node)
     if node is not None:
-        builder.check_deadline(lost_at(node, builder.view))
-        if (idle := idle_deadline(group, builder.view)) < math.inf:
-            builder.check_deadline(idle)
-        fault = network_fault_failover.holder_fault(group, builder.view)
+        builder.check_deadline_or_schedule(node_loss_deadline(node, builder.view))
+        if (idle := start_attempt_deadline(group, builder.view)) < math.inf:
+            builder.check_deadline_or_schedule(idle)
+        fault = network_fault_failover.holder_fault_requiring_move(group, builder.view)
         if fault is not None:
-            builder.check_deadline(network_fault_failover.settled_at(group, fault, builder.view))
+            builder.check_deadline_or_schedule(
+                network_fault_failover.peer_fault_report_deadline(group, fault, builder.view)
+            )

@@ -47,8 +47,8 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
     In a farm the instances wait, but the relay does not, because the instances may be serving while the relay moves.
     """
     group = builder.groups[name]
-    missing = {} if group.deleting or group.farm else _find_missing(group, builder.view)
-    names, is_stuck = ", ".join(missing), any(_is_stuck(builder.groups.get(other)) for other in missing)
+    missing = {} if group.deleting or group.farm else _find_missing_dependencies(group, builder.view)
+    names, is_stuck = ", ".join(missing), any(_is_dependency_stuck(builder.groups.get(other)) for other in missing)
     if (names, is_stuck) == (group.record.waits, group.record.stuck):
         return
     builder.set_group(name, replace(group.record, waits=names, stuck=is_stuck))
@@ -69,16 +69,16 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
         )
 
 
-def check_waiting(builder: DecisionBuilder, name: str) -> PhaseOverride:
+def dependency_wait_phase(builder: DecisionBuilder, name: str) -> PhaseOverride:
     """Return the phase of a group that has not begun to start because it waits for a dependency, or None."""
     group = builder.groups[name]
-    phase, _ = phase_of(group, moved=builder.has_moved(name))
-    if not is_waiting(group) or phase not in (Phase.STARTING, Phase.FAILING_OVER):
+    phase, _ = phase_of(group, moved=builder.has_new_epoch(name))
+    if not is_waiting_for_dependency(group) or phase not in (Phase.STARTING, Phase.FAILING_OVER):
         return None
-    return Phase.BLOCKED if group.record.stuck else phase, describe_missing(builder, name)
+    return Phase.BLOCKED if group.record.stuck else phase, describe_missing_dependencies(builder, name)
 
 
-def is_waiting(group: Group) -> bool:
+def is_waiting_for_dependency(group: Group) -> bool:
     """Return whether the group waits for a dependency and its node has not started any of its resources."""
     has_begun = any(
         group.is_current(resource) and resource.state is not ResourceState.STOPPED for resource in group.resources
@@ -86,26 +86,26 @@ def is_waiting(group: Group) -> bool:
     return bool(group.record.waits) and not has_begun
 
 
-def describe_missing(builder: DecisionBuilder, name: str) -> str:
+def describe_missing_dependencies(builder: DecisionBuilder, name: str) -> str:
     """Describe the dependencies that the group waits for or runs without, or return "" if there are none."""
-    return join_texts("; ", _find_missing(builder.groups[name], builder.view).values())
+    return join_texts("; ", _find_missing_dependencies(builder.groups[name], builder.view).values())
 
 
-def explain_monitor_failure(builder: DecisionBuilder, name: str) -> str:
+def explain_dependency_as_cause(builder: DecisionBuilder, name: str) -> str:
     """Return why a monitor failure may not be the node's fault, or "".
 
     This is the case if a dependency of the group is down or has only just come back.
     """
-    if missing := describe_missing(builder, name):
+    if missing := describe_missing_dependencies(builder, name):
         return missing
     for other in builder.groups[name].needs:
         since = builder.groups[other].seen.phase_since if other in builder.groups else None
-        if since is not None and not builder.check_deadline(since + RECONNECT_GRACE_SECONDS):
+        if since is not None and not builder.check_deadline_or_schedule(since + RECONNECT_GRACE_SECONDS):
             return msg("placement.dependency_just_back", "its dependency {group} has only just recovered", group=other)
     return ""
 
 
-def warn_about_dependents(name: str, groups: Mapping[str, Group]) -> str:
+def running_dependents_warning(name: str, groups: Mapping[str, Group]) -> str:
     """Return a warning for an operator who stops a group on which running groups depend, or "" if there are none."""
     dependents = sorted(
         group.name
@@ -124,7 +124,7 @@ def warn_about_dependents(name: str, groups: Mapping[str, Group]) -> str:
     )
 
 
-def _find_missing(group: Group, view: ClusterView) -> dict[str, str]:
+def _find_missing_dependencies(group: Group, view: ClusterView) -> dict[str, str]:
     """Return a description of each dependency that is not running, keyed by its name.
 
     A farm counts as running if one node serves, in which case it is Degraded.
@@ -141,7 +141,7 @@ def _find_missing(group: Group, view: ClusterView) -> dict[str, str]:
                 group=name,
                 phase=dependency.phase.value,
             )
-        elif _is_holder_unseen(dependency, view):
+        elif _is_awaiting_holder_contact(dependency, view):
             missing[name] = msg(
                 "placement.dependency_not_running",
                 "waiting for {group}, which is {phase}",
@@ -151,12 +151,12 @@ def _find_missing(group: Group, view: ClusterView) -> dict[str, str]:
     return missing
 
 
-def _is_holder_unseen(group: Group, view: ClusterView) -> bool:
+def _is_awaiting_holder_contact(group: Group, view: ClusterView) -> bool:
     """Return whether the cluster is starting and the group's node has not made contact yet."""
     node = view.nodes.get(group.assignment.node)
     return view.cold and node is not None and not node.seen.boot_id
 
 
-def _is_stuck(group: Group | None) -> bool:
+def _is_dependency_stuck(group: Group | None) -> bool:
     """Return whether a dependency does not exist, or waits for an operator or a retry."""
     return group is None or group.assignment.stopped or group.phase in (Phase.FAILED, Phase.BLOCKED)

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from hasys.model.cluster_view import ClusterView, Group
-from hasys.model.network_faults import SEVERE_LEVEL, FaultLevel, InterfaceFault, LostNetworks
+from hasys.model.network_faults import SEVERE_LEVEL, FaultLevel, InterfaceFault, InterfaceLossPolicy
 from hasys.placement.node_conditions import condition_of, last_contact
 
 SETTLE_SECONDS = {FaultLevel.LINK: 0.05, FaultLevel.SILENT: 1.0, FaultLevel.GATEWAY: 1.0}
@@ -21,65 +21,65 @@ whereas each node detects missing responses by counting, at a different time.
 """
 
 
-def node_faults(node: str, view: ClusterView) -> list[InterfaceFault]:
+def conclusive_node_faults(node: str, view: ClusterView) -> list[InterfaceFault]:
     """Return the interface faults that the node reports, as far as they are conclusive."""
     info = view.nodes.get(node)
     return [
         fault
         for reported in (info.seen.networks if info else ())
-        if (fault := _validate_fault(reported, view)) is not None
+        if (fault := _conclusive_part_of_fault(reported, view)) is not None
     ]
 
 
-def _validate_fault(reported: InterfaceFault, view: ClusterView) -> InterfaceFault | None:
+def _conclusive_part_of_fault(reported: InterfaceFault, view: ClusterView) -> InterfaceFault | None:
     """Return the part of a reported fault that is conclusive, or None.
 
     Missing responses from members that are down, or have no link themselves, say nothing about the reporting node.
     """
-    if reported.fault is not FaultLevel.SILENT or any(_could_answer(name, view) for name in reported.unheard):
+    if reported.fault is not FaultLevel.SILENT or any(_could_answer_probes(name, view) for name in reported.unheard):
         return reported
     if reported.gateway:
         return InterfaceFault(reported.interface, FaultLevel.GATEWAY, reported.text)
     return None
 
 
-def _could_answer(name: str, view: ClusterView) -> bool:
+def _could_answer_probes(name: str, view: ClusterView) -> bool:
     info = view.nodes.get(name)
     if info is None or any(fault.fault is FaultLevel.LINK for fault in info.seen.networks):
         return False
     return not condition_of(info, view).is_lost
 
 
-def group_fault(group: Group, node: str, view: ClusterView) -> InterfaceFault | None:
+def fault_affecting_group(group: Group, node: str, view: ClusterView) -> InterfaceFault | None:
     """Return the fault that affects the group on this node under its ``network.lost`` rule, or None."""
     interfaces = group.interfaces.get(node, frozenset())
-    if group.lost_networks is LostNetworks.NEVER or not interfaces:
+    if group.lost_networks is InterfaceLossPolicy.NEVER or not interfaces:
         return None
     faults = {}
-    for fault in node_faults(node, view):
+    for fault in conclusive_node_faults(node, view):
         if fault.interface in interfaces and (group.needs_gateway or fault.fault is not FaultLevel.GATEWAY):
             faults[fault.interface] = fault
-    if not faults or (group.lost_networks is LostNetworks.ALL and len(faults) < len(interfaces)):
+    if not faults or (group.lost_networks is InterfaceLossPolicy.ALL and len(faults) < len(interfaces)):
         return None
-    pick = min if group.lost_networks is LostNetworks.ALL else max
+    pick = min if group.lost_networks is InterfaceLossPolicy.ALL else max
     return pick(faults.values(), key=lambda candidate: (candidate.fault, candidate.interface))
 
 
-def severe_fault(group: Group, node: str, view: ClusterView) -> InterfaceFault | None:
+def fault_blocking_all_clients(group: Group, node: str, view: ClusterView) -> InterfaceFault | None:
     """Return the fault that keeps the group from serving any client on this node, or None."""
-    fault = group_fault(group, node, view)
+    fault = fault_affecting_group(group, node, view)
     return fault if fault is not None and fault.fault >= SEVERE_LEVEL else None
 
 
 def fault_level(group: Group, node: str, view: ClusterView) -> int:
     """Return the level of the group's fault on this node, or 0 if the network is healthy."""
-    fault = group_fault(group, node, view)
+    fault = fault_affecting_group(group, node, view)
     return 0 if fault is None else int(fault.fault)
 
 
-def holder_fault(group: Group, view: ClusterView) -> InterfaceFault | None:
+def holder_fault_requiring_move(group: Group, view: ClusterView) -> InterfaceFault | None:
     """Return the fault on the group's current node if it is a reason to move, otherwise None."""
-    fault = group_fault(group, group.assignment.node, view)
+    fault = fault_affecting_group(group, group.assignment.node, view)
     return fault if fault is not None and fault.fault is not FaultLevel.UNSTEADY else None
 
 
@@ -103,7 +103,7 @@ def _is_seen_since_fault(node: str, holder: str, view: ClusterView) -> bool:
     return reported_at is None or (seen_at is not None and seen_at >= reported_at)
 
 
-def settled_at(group: Group, fault: InterfaceFault, view: ClusterView) -> float:
+def peer_fault_report_deadline(group: Group, fault: InterfaceFault, view: ClusterView) -> float:
     """Return the time by which the other nodes would have reported the same fault."""
     info = view.nodes[group.assignment.node]
     return (view.leader_since if info.seen.networks_since is None else info.seen.networks_since) + SETTLE_SECONDS[

@@ -14,7 +14,7 @@ from hasys.model.message_codes import Code
 from hasys.model.network_faults import LARGE_PACKETS_LOST
 from hasys.model.placement_records import NodeState
 from hasys.model.text import msg
-from hasys.model.timing import with_drift
+from hasys.model.timing import add_clock_drift_margin
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,22 +54,22 @@ def discovery_timeout(view: ClusterView) -> float:
     return view.timing.keepalive + 3 * view.timing.retry + 2 * view.timing.rtt
 
 
-def boot_grace(view: ClusterView) -> float:
+def cold_start_grace_seconds(view: ClusterView) -> float:
     """Return the seconds after a cold start in which a node may be absent, as machines do not all boot at once."""
     return 2 * view.timing.ttl
 
 
 def discovery_deadline(view: ClusterView) -> float:
     """Return the time by which a new leader has heard from every reachable node."""
-    return view.leader_since + (boot_grace(view) if view.cold else discovery_timeout(view))
+    return view.leader_since + (cold_start_grace_seconds(view) if view.cold else discovery_timeout(view))
 
 
 def earlier_grants_expiry(view: ClusterView) -> float:
     """Return the time at which all grants of earlier leaders have expired, so that groups can change nodes."""
-    return view.silent_since + with_drift(view.timing.ttl)
+    return view.silent_since + add_clock_drift_margin(view.timing.ttl)
 
 
-def timeout_start(node: Node, view: ClusterView) -> float:
+def node_timeout_start_time(node: Node, view: ClusterView) -> float:
     """Return the time from which the node's timeout counts."""
     base = max(view.silent_since, discovery_deadline(view) - view.timing.suspicion_timeout)
     last = last_contact(node, view)
@@ -84,12 +84,12 @@ def last_contact(node: Node, view: ClusterView) -> float | None:
     return last_seen if last_seen - confirmed <= view.timing.leader_fallback else confirmed
 
 
-def lost_at(node: Node, view: ClusterView) -> float:
+def node_loss_deadline(node: Node, view: ClusterView) -> float:
     """Return the time at which the node counts as lost unless it makes contact again. It is past for a lost node."""
-    return timeout_start(node, view) + view.timing.suspicion_timeout
+    return node_timeout_start_time(node, view) + view.timing.suspicion_timeout
 
 
-def is_in_contact(node: Node, view: ClusterView) -> bool:
+def has_recent_contact(node: Node, view: ClusterView) -> bool:
     """Return whether this leader has a recent confirmation from the node.
 
     Right after an election this is false, even if this store received confirmations in an earlier term as leader,
@@ -104,11 +104,11 @@ def condition_of(node: Node, view: ClusterView) -> NodeCondition:
     record, seen = node.record, node.seen
     if not node.runs_groups:
         return NodeCondition(NodeState.READY) if seen.connected else NodeCondition(NodeState.LOST, STORE_UNREACHABLE)
-    if record.fence_confirmed and not is_in_contact(node, view):
+    if record.fence_confirmed and not has_recent_contact(node, view):
         return NodeCondition(
             NodeState.LOST, msg("node_condition.fence_confirmed", "an operator confirmed that it is powered off")
         )
-    if view.now >= lost_at(node, view):
+    if view.now >= node_loss_deadline(node, view):
         cannot_receive = seen.last_heard is not None and view.now < seen.last_heard + view.timing.suspicion_timeout
         if record.shutdown_boot_id and not cannot_receive:
             return NodeCondition(NodeState.LOST, msg("node_condition.shut_down", "shut down gracefully"))
@@ -146,7 +146,7 @@ def condition_of(node: Node, view: ClusterView) -> NodeCondition:
     return NodeCondition(NodeState.READY)
 
 
-def is_manual(node: str, group: Group, view: ClusterView) -> bool:
+def is_manual_only_target(node: str, group: Group, view: ClusterView) -> bool:
     """Return whether the group may run on this node, but goes there only on a user's command."""
     info, candidate = view.nodes.get(node), group.candidate(node)
     if info is None or candidate is None:

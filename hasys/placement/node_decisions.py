@@ -5,12 +5,12 @@ from __future__ import annotations
 from dataclasses import replace
 
 from hasys.model.cluster_view import Group
-from hasys.model.network_faults import FaultLevel, LostTraffic, PathFault, describe_path
+from hasys.model.network_faults import FaultLevel, LostTraffic, PathFault, describe_path_fault
 from hasys.model.placement_records import NodeState
 from hasys.model.text import msg
 from hasys.placement import network_fault_failover, post_failover_reboot, switchover_progress
 from hasys.placement.decision_builder import DecisionBuilder
-from hasys.placement.node_conditions import NO_AGENT, NOT_SEEN_YET, is_in_contact, lost_at
+from hasys.placement.node_conditions import NO_AGENT, NOT_SEEN_YET, has_recent_contact, node_loss_deadline
 
 _STATE_EVENTS = {
     NodeState.READY: "NodeReady",
@@ -23,39 +23,41 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
     """Record a change of the node's state, and end a fence confirmation or shutdown once the node is back."""
     node = builder.nodes[name]
     before, seen = node.record, node.seen
-    is_reachable = is_in_contact(node, builder.view)
+    is_reachable = has_recent_contact(node, builder.view)
     if before.fence_confirmed and is_reachable:
-        builder.set_node(name, replace(before, fence_confirmed=False, fence_boot_id=""))
+        builder.set_node_record(name, replace(before, fence_confirmed=False, fence_boot_id=""))
         builder.add_node_event(name, "FenceCleared")
     if before.shutdown_boot_id and is_reachable and seen.boot_id != before.shutdown_boot_id:
-        builder.set_node(name, replace(builder.nodes[name].record, shutdown_boot_id=""))
+        builder.set_node_record(name, replace(builder.nodes[name].record, shutdown_boot_id=""))
         builder.add_node_event(name, "NodeUndrained", cause=msg("placement.node_restarted", "the node has restarted"))
     if seen.unreachable_addresses is not None and seen.unreachable_addresses != before.cut:
-        _record_network_paths(builder, name, seen.unreachable_addresses)
+        _record_network_path_changes(builder, name, seen.unreachable_addresses)
     if is_reachable and (seen.watchdog, seen.stays_up) != (before.watchdog, before.stays_up):
-        builder.set_node(name, replace(builder.nodes[name].record, watchdog=seen.watchdog, stays_up=seen.stays_up))
+        builder.set_node_record(
+            name, replace(builder.nodes[name].record, watchdog=seen.watchdog, stays_up=seen.stays_up)
+        )
     if is_reachable and seen.agent_alive:
-        _record_interfaces(builder, name)
+        _record_interface_faults(builder, name)
     post_failover_reboot.reconcile(builder, name)
     condition = builder.condition(name)
     if node.runs_groups:
-        builder.check_deadline(lost_at(builder.nodes[name], builder.view))
+        builder.check_deadline_or_schedule(node_loss_deadline(builder.nodes[name], builder.view))
     if condition.state is before.state or condition is NOT_SEEN_YET:
         return
-    builder.set_node(name, replace(builder.nodes[name].record, state=condition.state, message=condition.reason))
+    builder.set_node_record(name, replace(builder.nodes[name].record, state=condition.state, message=condition.reason))
     if condition is NO_AGENT and before.state is not NodeState.READY:
         return  # The node is starting, and its guard starts before its agent.
     if (
         condition.is_lost
         and before.shutdown_boot_id
-        and all(_has_handed_over(name, group) for group in builder.groups.values())
+        and all(_has_released_or_stopped(name, group) for group in builder.groups.values())
     ):
         builder.add_node_event(name, "NodeStopped")
     elif condition.state in _STATE_EVENTS:
         builder.add_node_event(name, _STATE_EVENTS[condition.state], cause=condition.reason)
 
 
-def _has_handed_over(name: str, group: Group) -> bool:
+def _has_released_or_stopped(name: str, group: Group) -> bool:
     """Return whether the node has released the group or has reported all its resources as stopped.
 
     The reports matter because a new leader was not told of the release.
@@ -65,23 +67,23 @@ def _has_handed_over(name: str, group: Group) -> bool:
     return name != assignment.node and (is_out or not switchover_progress.unstopped_resources(group))
 
 
-def _record_network_paths(builder: DecisionBuilder, name: str, cut: tuple[str, ...]) -> None:
+def _record_network_path_changes(builder: DecisionBuilder, name: str, cut: tuple[str, ...]) -> None:
     """Record that one of several network paths to the node, or some of its packets, failed or recovered."""
     record = builder.nodes[name].record
-    builder.set_node(name, replace(record, cut=cut))
+    builder.set_node_record(name, replace(record, cut=cut))
     for address in (path for path in cut if path not in record.cut):
         is_total = PathFault.parse(address).kind is LostTraffic.ALL
-        builder.add_node_event(name, "NetworkLost" if is_total else "PacketsLost", address=describe_path(address))
+        builder.add_node_event(name, "NetworkLost" if is_total else "PacketsLost", address=describe_path_fault(address))
     for address in (path for path in record.cut if path not in cut):
         is_total = PathFault.parse(address).kind is LostTraffic.ALL
-        builder.add_node_event(name, "NetworkBack" if is_total else "PacketsPass", address=describe_path(address))
+        builder.add_node_event(name, "NetworkBack" if is_total else "PacketsPass", address=describe_path_fault(address))
 
 
-def _record_interfaces(builder: DecisionBuilder, name: str) -> None:
+def _record_interface_faults(builder: DecisionBuilder, name: str) -> None:
     """Record the node's interface faults and recoveries. A flapping link counts as faulty until it is stable."""
     record = builder.nodes[name].record
     before = record.networks
-    faults = {fault.interface: fault for fault in network_fault_failover.node_faults(name, builder.view)}
+    faults = {fault.interface: fault for fault in network_fault_failover.conclusive_node_faults(name, builder.view)}
     current = {
         interface: before.get(interface, "") if fault.fault is FaultLevel.UNSTEADY else fault.text
         for interface, fault in sorted(faults.items())
@@ -89,7 +91,7 @@ def _record_interfaces(builder: DecisionBuilder, name: str) -> None:
     current = {interface: text for interface, text in current.items() if text}
     if current == before:
         return
-    builder.set_node(name, replace(record, networks=current))
+    builder.set_node_record(name, replace(record, networks=current))
     for interface, text in current.items():
         # Only the text is stored, so an upgrade that rewords an existing fault repeats its event once.
         if before.get(interface) != text:

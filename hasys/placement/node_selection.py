@@ -13,7 +13,7 @@ from hasys.model.network_faults import FaultLevel
 from hasys.model.placement_records import Phase
 from hasys.model.text import concat, join_texts, msg
 from hasys.placement import directory_replica_eligibility, farms, network_fault_failover
-from hasys.placement.node_conditions import condition_of, is_manual
+from hasys.placement.node_conditions import condition_of, is_manual_only_target
 
 
 def find_obstacle(node: str, group: Group, view: ClusterView) -> str:
@@ -26,7 +26,7 @@ def find_obstacle(node: str, group: Group, view: ClusterView) -> str:
     condition = condition_of(info, view)
     if not condition.is_ready:
         return msg("placement.node_state", "{state}, {reason}", state=condition.state.value, reason=condition.reason)
-    fault = network_fault_failover.severe_fault(group, node, view)
+    fault = network_fault_failover.fault_blocking_all_clients(group, node, view)
     if fault is not None:
         return fault.text
     return (
@@ -39,7 +39,7 @@ def find_obstacle(node: str, group: Group, view: ClusterView) -> str:
 
 def explain_manual_only(node: str, group: Group, view: ClusterView) -> str:
     """Return why the group does not move to this node automatically although it can run there, or "" if it does."""
-    if not is_manual(node, group, view):
+    if not is_manual_only_target(node, group, view):
         return ""
     return msg(
         "placement.manual_only",
@@ -90,15 +90,15 @@ def find_unmet_precondition(node: str, group: Group) -> str:
 
     Preconditions do not apply to the node that holds the group or held it last, nor before the group's first start.
     """
-    return group.unmet_preconditions.get(node, "") if group.assignment.latest_node not in ("", node) else ""
+    return group.unmet_preconditions.get(node, "") if group.assignment.current_or_last_node not in ("", node) else ""
 
 
-def describe_preconditions(group: Group) -> str:
+def describe_unmet_preconditions(group: Group) -> str:
     """Describe each node's unmet precondition as a suffix for a reason.
 
     An example is "; n2: precondition replica: 87 is less than 95".
     """
-    unmet = {node: find_unmet_precondition(node, group) for node in group.ranked_nodes}
+    unmet = {node: find_unmet_precondition(node, group) for node in group.nodes_by_priority}
     return concat(*(concat("; ", node, ": ", reason) for node, reason in unmet.items() if reason))
 
 
@@ -107,7 +107,7 @@ def eligible_nodes(group: Group, view: ClusterView, *, without: Iterable[str] = 
     excluded = set(without)
     return [
         node
-        for node in group.ranked_nodes
+        for node in group.nodes_by_priority
         if node not in excluded and not (explain_manual_only(node, group, view) or find_obstacle(node, group, view))
     ]
 
@@ -141,7 +141,7 @@ def select_node(group: Group, view: ClusterView, *, without: Iterable[str] = ())
     return min(eligible_nodes(group, view, without=without), key=rank, default=None)
 
 
-def select_by_monitors(group: Group, view: ClusterView) -> str | None:
+def select_monitor_preferred_node(group: Group, view: ClusterView) -> str | None:
     """Return the node that the group's monitors with action Prefer favor over the current one, or None."""
     holder = group.assignment.node
     if not group.monitor_failures(holder, MonitorAction.PREFER):
@@ -163,7 +163,7 @@ def select_by_monitors(group: Group, view: ClusterView) -> str | None:
     )
 
 
-def select_untried(group: Group, view: ClusterView, *, without: Iterable[str] = ()) -> str | None:
+def select_node_without_failures(group: Group, view: ClusterView, *, without: Iterable[str] = ()) -> str | None:
     """Return the preferred eligible node on which neither the group nor a monitor has failed, or None.
 
     Nodes with a preflight problem come last.
@@ -176,10 +176,10 @@ def select_untried(group: Group, view: ClusterView, *, without: Iterable[str] = 
     return min(nodes, key=lambda node: bool(find_preflight_problem(node, group, view)), default=None)
 
 
-def describe_obstacles(group: Group, view: ClusterView, *, without: Iterable[str] = ()) -> str:
+def describe_ineligible_nodes(group: Group, view: ClusterView, *, without: Iterable[str] = ()) -> str:
     """Describe for each node why it cannot take the group, for example "n2: Lost, no keep-alive"."""
     excluded = set(without)
-    nodes = [node for node in group.ranked_nodes if node not in excluded]
+    nodes = [node for node in group.nodes_by_priority if node not in excluded]
     reasons = {
         node: find_obstacle(node, group, view)
         or find_preflight_problem(node, group, view)
@@ -191,12 +191,12 @@ def describe_obstacles(group: Group, view: ClusterView, *, without: Iterable[str
     )
 
 
-def describe_drawbacks(group: Group, view: ClusterView, *, without: Iterable[str] = ()) -> str:
-    """Describe the nodes like :func:`describe_obstacles`, and also say what is wrong with the eligible ones."""
+def describe_all_node_problems(group: Group, view: ClusterView, *, without: Iterable[str] = ()) -> str:
+    """Describe the nodes like :func:`describe_ineligible_nodes`, and also say what is wrong with the eligible ones."""
     excluded = set(without)
     parts = []
-    for node in group.ranked_nodes:
-        fault = network_fault_failover.group_fault(group, node, view)
+    for node in group.nodes_by_priority:
+        fault = network_fault_failover.fault_affecting_group(group, node, view)
         reason = (
             find_obstacle(node, group, view)
             or explain_manual_only(node, group, view)

@@ -28,7 +28,7 @@ from hasys.placement import (
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.failover_timing_breakdown import START_TIMEOUT_SECONDS
 from hasys.placement.node_conditions import NO_AGENT, NOT_SEEN_YET, discovery_deadline, earlier_grants_expiry
-from hasys.placement.role_table import Policy, policy_of
+from hasys.placement.role_table import AutomationPolicy, automation_policy_of
 
 DRILL_COMMAND_PREFIX = "hasys drill "
 """The prefix of the command line that drills groups."""
@@ -62,7 +62,7 @@ def begin(builder: DecisionBuilder, op: Operation) -> None:
     """
     if scheduled_operations.is_scheduled_later(builder, op):
         return
-    error = scheduled_operations.explain_missed(builder, op) or _validate_target(builder, op)
+    error = scheduled_operations.explain_missed_schedule(builder, op) or _validate_target(builder, op)
     if error:
         builder.finish_operation(op, False, error)
         return
@@ -75,23 +75,23 @@ def begin(builder: DecisionBuilder, op: Operation) -> None:
     if refusal == _KEEP_PENDING:
         return
     if refusal and is_early:
-        builder.check_deadline(discovery_deadline(builder.view))
+        builder.check_deadline_or_schedule(discovery_deadline(builder.view))
     elif refusal:
         builder.finish_operation(op, False, refusal)
     elif op.type in _RESETS_FAILOVER_COUNT and builder.groups[op.group].record.failovers:
         builder.set_group(op.group, replace(builder.groups[op.group].record, failovers=()))
 
 
-def _must_keep_serving(builder: DecisionBuilder, groups: Iterable[Group]) -> bool:
+def _must_defer_stop(builder: DecisionBuilder, groups: Iterable[Group]) -> bool:
     """Return whether a running group must not be stopped yet, because a new leader cannot grant it to another node."""
     is_running = any(group.phase is Phase.RUNNING for group in groups)
-    return is_running and not builder.check_deadline(earlier_grants_expiry(builder.view))
+    return is_running and not builder.check_deadline_or_schedule(earlier_grants_expiry(builder.view))
 
 
-def _drain(builder: DecisionBuilder, op: Operation) -> str:
+def _begin_drain(builder: DecisionBuilder, op: Operation) -> str:
     return (
         _KEEP_PENDING
-        if _must_keep_serving(builder, drains.groups_on_node(builder, op.node))
+        if _must_defer_stop(builder, drains.groups_on_node(builder, op.node))
         else drains.begin(builder, op)
     )
 
@@ -109,11 +109,11 @@ def check_progress(builder: DecisionBuilder, op: Operation) -> None:
     if op.type is OperationType.FENCE:
         fencing.check_progress(builder, op)
     elif op.type in _AGENT_OPERATIONS:
-        _check_agent_operation(builder, op)
+        _track_agent_operation(builder, op)
     elif op.type is OperationType.RESTART:
         rolling_restart.check_progress(builder, op)
     elif op.group:
-        _check_group_operation(builder, op)
+        _track_group_operation(builder, op)
     else:
         drains.check_progress(builder, op)
 
@@ -127,7 +127,11 @@ def _validate_target(builder: DecisionBuilder, op: Operation) -> str:
             return msg("placement.group_not_found", "group {group} does not exist", group=op.group)
         if group.deleting:
             return msg("placement.group_being_deleted", "group {group} is being deleted", group=op.group)
-        if group.assignment.stopped and op.type in _REFUSED_WHILE_STOPPED and not _is_last_resort(builder, op):
+        if (
+            group.assignment.stopped
+            and op.type in _REFUSED_WHILE_STOPPED
+            and not _is_last_resort_data_loss_start(builder, op)
+        ):
             return msg(
                 "placement.group_is_stopped",
                 "{group} is stopped ({cause}); run 'hasys start {group}'",
@@ -150,14 +154,14 @@ def _validate_target(builder: DecisionBuilder, op: Operation) -> str:
     return ""
 
 
-def _is_last_resort(builder: DecisionBuilder, op: Operation) -> bool:
+def _is_last_resort_data_loss_start(builder: DecisionBuilder, op: Operation) -> bool:
     """Return whether the operation accepts data loss for a group that ``hasys start`` cannot start on any node."""
     is_forced = op.type is OperationType.FAILOVER and op.accept_loss
     return is_forced and node_selection.select_node(builder.groups[op.group], builder.view) is None
 
 
 # ---------------------------------------------------------------- moving a group
-def _move(builder: DecisionBuilder, op: Operation, node: str, *, revoke: bool) -> str:
+def _begin_move(builder: DecisionBuilder, op: Operation, node: str, *, revoke: bool) -> str:
     holder = builder.groups[op.group].assignment.node
     event = "GroupAssigned" if not holder else "FailoverStarted" if revoke else "MoveStarted"
     builder.move(op.group, node, op.cause, event, revoke=revoke, operation=op)
@@ -165,12 +169,12 @@ def _move(builder: DecisionBuilder, op: Operation, node: str, *, revoke: bool) -
     return ""
 
 
-def _switchover(builder: DecisionBuilder, op: Operation) -> str:
+def _begin_switchover(builder: DecisionBuilder, op: Operation) -> str:
     """Begin a graceful move to the named or the best node, and return the reason if it is refused."""
     group = builder.groups[op.group]
     assignment = group.assignment
     if group.is_moving:
-        return _describe_move(group)
+        return _describe_move_in_progress(group)
     if op.node and op.node == assignment.node:
         return msg("placement.already_on_node", "{group} is already on {node}", group=op.group, node=op.node)
     if op.node:
@@ -180,10 +184,10 @@ def _switchover(builder: DecisionBuilder, op: Operation) -> str:
                 "{node} is not a node of {group}; its nodes are {names}",
                 node=op.node,
                 group=op.group,
-                names=", ".join(group.ranked_nodes),
+                names=", ".join(group.nodes_by_priority),
             )
         reason = node_selection.find_obstacle(
-            op.node, pre_switchover_sync.assume_prepared(group, op.node, builder.view), builder.view
+            op.node, pre_switchover_sync.with_databases_assumed_in_sync(group, op.node, builder.view), builder.view
         )
         if reason:
             return msg(
@@ -199,7 +203,7 @@ def _switchover(builder: DecisionBuilder, op: Operation) -> str:
             "placement.no_other_node_can_take",
             "no other node can take {group}: {reason}",
             group=op.group,
-            reason=node_selection.describe_obstacles(group, builder.view, without=[assignment.node]),
+            reason=node_selection.describe_ineligible_nodes(group, builder.view, without=[assignment.node]),
         )
     if assignment.node and (problem := node_selection.find_preflight_problem(target, group, builder.view)):
         return msg(
@@ -210,26 +214,26 @@ def _switchover(builder: DecisionBuilder, op: Operation) -> str:
             reason=problem,
         )
     is_lost = assignment.node in builder.nodes and builder.condition(assignment.node).is_lost
-    if group.disk_in_use and not is_lost:
+    if group.disk_busy_reason and not is_lost:
         return msg(
             "placement.switchover_disk_busy",
             "cannot stop {group} gracefully on {node}: {reason}; resolve that first, or run 'hasys "
             "failover {group} --force --to {target}'",
             group=op.group,
             node=assignment.node,
-            reason=group.disk_in_use,
+            reason=group.disk_busy_reason,
             target=target,
         )
     if group.outdated_reason(target):
         return pre_switchover_sync.prepare(builder, op) or _KEEP_PENDING
     return (
         _KEEP_PENDING
-        if not is_lost and _must_keep_serving(builder, [group])
-        else _move(builder, op, target, revoke=is_lost)
+        if not is_lost and _must_defer_stop(builder, [group])
+        else _begin_move(builder, op, target, revoke=is_lost)
     )
 
 
-def _describe_move(group: Group) -> str:
+def _describe_move_in_progress(group: Group) -> str:
     move = group.assignment
     return (
         msg(
@@ -251,7 +255,7 @@ def _describe_move(group: Group) -> str:
     )
 
 
-def _stop(builder: DecisionBuilder, op: Operation) -> str:
+def _begin_stop(builder: DecisionBuilder, op: Operation) -> str:
     """Stop a group so that no node runs it, whatever happens to nodes, leaders and monitors afterwards."""
     group = builder.groups[op.group]
     assignment = group.assignment
@@ -259,18 +263,18 @@ def _stop(builder: DecisionBuilder, op: Operation) -> str:
         builder.start_operation(op, assignment.epoch)
         return ""
     if group.is_moving:
-        return _describe_move(group)
+        return _describe_move_in_progress(group)
     is_lost = assignment.node in builder.nodes and builder.condition(assignment.node).is_lost
     if group.owner and assignment.node and not is_lost:
         builder.start_operation(op, assignment.epoch + 1)  # It gets that epoch once its clients have drained.
         return ""
-    if group.disk_in_use and not is_lost:
+    if group.disk_busy_reason and not is_lost:
         return msg(
             "placement.stop_disk_busy",
             "cannot stop {group} gracefully on {node}: {reason}; resolve that first",
             group=op.group,
             node=assignment.node,
-            reason=group.disk_in_use,
+            reason=group.disk_busy_reason,
         )
     stopped = replace(
         assignment.move_to("", op.cause, operation=op.name, revoke=is_lost or not assignment.node), stopped=True
@@ -288,11 +292,11 @@ def _start(builder: DecisionBuilder, op: Operation) -> str:
         builder.start_operation(op, group.assignment.epoch)
         return ""
     if group.is_moving:
-        return _describe_move(group)
-    return _switchover(builder, op) if op.node else _place(builder, op)
+        return _describe_move_in_progress(group)
+    return _begin_switchover(builder, op) if op.node else _assign_to_best_node(builder, op)
 
 
-def _place(builder: DecisionBuilder, op: Operation) -> str:
+def _assign_to_best_node(builder: DecisionBuilder, op: Operation) -> str:
     """Assign a group that no node holds to the best node."""
     group = builder.groups[op.group]
     target = node_selection.select_node(group, builder.view)
@@ -301,9 +305,9 @@ def _place(builder: DecisionBuilder, op: Operation) -> str:
             "placement.no_node_can_run",
             "no node can run {group}: {reason}",
             group=op.group,
-            reason=node_selection.describe_obstacles(group, builder.view),
+            reason=node_selection.describe_ineligible_nodes(group, builder.view),
         )
-    return _move(builder, op, target, revoke=False)
+    return _begin_move(builder, op, target, revoke=False)
 
 
 def _force_failover(builder: DecisionBuilder, op: Operation) -> str:
@@ -321,7 +325,7 @@ def _force_failover(builder: DecisionBuilder, op: Operation) -> str:
             "{node} is not a node of {group}; its nodes are {names}",
             node=op.node,
             group=op.group,
-            names=", ".join(group.ranked_nodes),
+            names=", ".join(group.nodes_by_priority),
         )
     if op.node == group.assignment.node and group.phase in (Phase.RUNNING, Phase.DEGRADED):
         return msg("placement.already_on_node", "{group} is already on {node}", group=op.group, node=op.node)
@@ -334,7 +338,7 @@ def _force_failover(builder: DecisionBuilder, op: Operation) -> str:
             group=op.group,
             reason=node_selection.find_obstacle(op.node, group, builder.view),
         )
-    incomplete = directory_replica_eligibility.explain_incomplete(op.node, group, builder.view)
+    incomplete = directory_replica_eligibility.explain_missing_writes(op.node, group, builder.view)
     outdated = join_texts("; ", filter(None, (group.outdated_reason(op.node), incomplete)))
     if outdated and not op.accept_loss:
         return msg(
@@ -357,9 +361,9 @@ def _force_failover(builder: DecisionBuilder, op: Operation) -> str:
             group=op.group,
             reason=mixed,
         )
-    fault = network_fault_failover.severe_fault(group, op.node, builder.view)
+    fault = network_fault_failover.fault_blocking_all_clients(group, op.node, builder.view)
     others = node_selection.eligible_nodes(group, builder.view, without=[op.node])
-    if fault is not None and others and policy_of(group, builder.view) is Policy.AUTO:
+    if fault is not None and others and automation_policy_of(group, builder.view) is AutomationPolicy.AUTO:
         return msg(
             "placement.would_fail_over_again",
             "{group} would fail over from {node} again ({reason}); run 'hasys pause {group}' first",
@@ -373,10 +377,10 @@ def _force_failover(builder: DecisionBuilder, op: Operation) -> str:
         new_set = in_sync_set.force_primary(op.node) if incomplete else in_sync_set
         builder.set_group(op.group, replace(group.record, copies=replica_records, directories=new_set))
         builder.add_group_event(op.group, "CommitsGivenUp", actor=op.actor, node=op.node, cause=outdated)
-    return _move(builder, op, op.node, revoke=True)
+    return _begin_move(builder, op, op.node, revoke=True)
 
 
-def _resolve(builder: DecisionBuilder, op: Operation) -> str:
+def _force_node_role(builder: DecisionBuilder, op: Operation) -> str:
     """Make the named node the Active or a Standby of the group, by force if necessary."""
     group = builder.groups[op.group]
     if op.role == "active":
@@ -405,10 +409,10 @@ def _resolve(builder: DecisionBuilder, op: Operation) -> str:
             "placement.no_other_node_can_take",
             "no other node can take {group}: {reason}",
             group=op.group,
-            reason=node_selection.describe_obstacles(group, builder.view, without=[op.node]),
+            reason=node_selection.describe_ineligible_nodes(group, builder.view, without=[op.node]),
         )
     # A revoked primary sends no final batch.
-    if incomplete := directory_replica_eligibility.explain_incomplete(target, group, builder.view):
+    if incomplete := directory_replica_eligibility.explain_missing_writes(target, group, builder.view):
         return msg(
             "placement.node_cannot_take",
             "{node} cannot take {group}: {reason}",
@@ -416,10 +420,10 @@ def _resolve(builder: DecisionBuilder, op: Operation) -> str:
             group=op.group,
             reason=incomplete,
         )
-    return _move(builder, op, target, revoke=True)
+    return _begin_move(builder, op, target, revoke=True)
 
 
-def _retry(builder: DecisionBuilder, op: Operation) -> str:
+def _begin_retry(builder: DecisionBuilder, op: Operation) -> str:
     """Retry the failed resources. If the group was fenced or no node holds it, start it at a new epoch."""
     group = builder.groups[op.group]
     assignment = group.assignment
@@ -455,16 +459,16 @@ def _retry(builder: DecisionBuilder, op: Operation) -> str:
         )
         return ""
     if not assignment.node:
-        return _place(builder, op)
+        return _assign_to_best_node(builder, op)
     if builder.nodes[assignment.node].seen.released.get(op.group, 0) >= assignment.epoch:
-        return _move(builder, op, assignment.node, revoke=True)
+        return _begin_move(builder, op, assignment.node, revoke=True)
     builder.assign(op.group, assignment.retry(op.cause, step=op.step, operation=op.name))
     builder.add_group_event(op.group, "Retrying", actor=op.actor, node=assignment.node, cause=op.cause)
     builder.start_operation(op, assignment.epoch)
     return ""
 
 
-def _check_group_operation(builder: DecisionBuilder, op: Operation) -> None:
+def _track_group_operation(builder: DecisionBuilder, op: Operation) -> None:
     group = builder.groups.get(op.group)
     if group is None:
         builder.finish_operation(op, False, msg("placement.group_deleted", "group {group} was deleted", group=op.group))
@@ -516,14 +520,14 @@ def _check_group_operation(builder: DecisionBuilder, op: Operation) -> None:
                 "{group} is stopped until you run 'hasys start {group}'",
                 group=op.group,
             ),
-            group_dependencies.warn_about_dependents(op.group, builder.groups),
+            group_dependencies.running_dependents_warning(op.group, builder.groups),
         )
         builder.finish_operation(op, True, join_texts("; ", filter(None, parts)), op.record.epoch)
     elif group.phase in (Phase.FAILED, Phase.BLOCKED):
         builder.finish_operation(op, False, group.record.reason, op.record.epoch)
     else:
-        deadline = builder.wait_start(op.since) + group.stop_timeout + START_TIMEOUT_SECONDS
-        if builder.check_deadline(deadline):
+        deadline = builder.wait_start_time(op.since) + group.stop_timeout + START_TIMEOUT_SECONDS
+        if builder.check_deadline_or_schedule(deadline):
             message = msg(
                 "placement.operation_timed_out",
                 "{group} is still {phase}: {reason}; the command timed out, but the change continues",
@@ -561,14 +565,14 @@ def _pause_or_resume(builder: DecisionBuilder, op: Operation) -> str:
     return ""
 
 
-def _fence_confirm(builder: DecisionBuilder, op: Operation) -> str:
+def _confirm_node_powered_off(builder: DecisionBuilder, op: Operation) -> str:
     if builder.condition(op.node).state is not NodeState.LOST:
         return msg(
             "placement.fence_confirm_node_alive",
             "{node} is still running: its guard is responding; power it off first",
             node=op.node,
         )
-    fencing.confirm_off(builder, op.node)
+    fencing.record_powered_off(builder, op.node)
     builder.add_node_event(op.node, "FenceConfirmed", actor=op.actor, cause=op.cause)
     builder.finish_operation(
         op, True, msg("placement.fence_confirmed", "{node} is now treated as powered off", node=op.node)
@@ -577,7 +581,7 @@ def _fence_confirm(builder: DecisionBuilder, op: Operation) -> str:
 
 
 # ---------------------------------------------------------------- running a command
-def _begin_on_agent(builder: DecisionBuilder, op: Operation) -> str:
+def _delegate_to_agent(builder: DecisionBuilder, op: Operation) -> str:
     """Mark the operation as running, which makes the agent on its node execute it."""
     if builder.condition(op.node).is_lost or not builder.nodes[op.node].seen.agent_alive:
         return msg(
@@ -590,7 +594,7 @@ def _begin_on_agent(builder: DecisionBuilder, op: Operation) -> str:
     return ""
 
 
-def _check_agent_operation(builder: DecisionBuilder, op: Operation) -> None:
+def _track_agent_operation(builder: DecisionBuilder, op: Operation) -> None:
     if op.outcome:
         builder.finish_operation(
             op,
@@ -612,7 +616,7 @@ def _check_agent_operation(builder: DecisionBuilder, op: Operation) -> None:
             msg("placement.drill_interrupted", "the drill was interrupted because {node} is lost", node=op.node),
         )
         return
-    if builder.check_deadline(builder.wait_start(op.since) + op.timeout + REPORT_GRACE_SECONDS):
+    if builder.check_deadline_or_schedule(builder.wait_start_time(op.since) + op.timeout + REPORT_GRACE_SECONDS):
         builder.finish_operation(
             op,
             False,
@@ -626,18 +630,18 @@ def _check_agent_operation(builder: DecisionBuilder, op: Operation) -> None:
 
 
 _BEGIN_HANDLERS: dict[OperationType, Callable[[DecisionBuilder, Operation], str]] = {
-    OperationType.SWITCHOVER: _switchover,
+    OperationType.SWITCHOVER: _begin_switchover,
     OperationType.FAILOVER: _force_failover,
-    OperationType.RESOLVE: _resolve,
-    OperationType.RETRY: _retry,
+    OperationType.RESOLVE: _force_node_role,
+    OperationType.RETRY: _begin_retry,
     OperationType.PAUSE: _pause_or_resume,
     OperationType.RESUME: _pause_or_resume,
-    OperationType.FENCE_CONFIRM: _fence_confirm,
-    OperationType.DRAIN: _drain,
+    OperationType.FENCE_CONFIRM: _confirm_node_powered_off,
+    OperationType.DRAIN: _begin_drain,
     OperationType.UNDRAIN: drains.undrain,
-    OperationType.RUN: _begin_on_agent,
-    OperationType.RESTART_PROCESS: _begin_on_agent,
-    OperationType.STOP: _stop,
+    OperationType.RUN: _delegate_to_agent,
+    OperationType.RESTART_PROCESS: _delegate_to_agent,
+    OperationType.STOP: _begin_stop,
     OperationType.START: _start,
     OperationType.RESTART: rolling_restart.begin,
     OperationType.FENCE: fencing.begin,

@@ -10,7 +10,7 @@ from dataclasses import replace
 from hasys.model.placement_records import Assignment, Reboot
 from hasys.model.text import msg
 from hasys.placement.decision_builder import DecisionBuilder
-from hasys.placement.node_conditions import is_in_contact
+from hasys.placement.node_conditions import has_recent_contact
 
 
 def request(builder: DecisionBuilder, name: str, previous: Assignment) -> None:
@@ -19,7 +19,7 @@ def request(builder: DecisionBuilder, name: str, previous: Assignment) -> None:
     if builder.groups[name].reboots and node is not None and node.seen.last_boot:
         cause = builder.groups[name].assignment.cause
         reboot = Reboot(node.seen.last_boot, name, previous.epoch, cause)
-        builder.set_node(previous.node, replace(node.record, reboot=reboot))
+        builder.set_node_record(previous.node, replace(node.record, reboot=reboot))
 
 
 def reconcile(builder: DecisionBuilder, name: str) -> None:
@@ -29,10 +29,10 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
     """
     node = builder.nodes[name]
     pending = node.record.reboot
-    if pending is None or not is_in_contact(node, builder.view):
+    if pending is None or not has_recent_contact(node, builder.view):
         return
     if node.seen.boot_id != pending.boot_id:
-        builder.set_node(name, replace(node.record, reboot=None))
+        builder.set_node_record(name, replace(node.record, reboot=None))
         return
     if pending.due or not (
         node.seen.released.get(pending.group, 0) >= pending.epoch or _is_release_overdue(builder, name, pending.group)
@@ -44,14 +44,14 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
         if group.assignment.node == name or (name in group.seen.may_hold and group.name != pending.group)
     )
     if others:
-        builder.set_node(name, replace(node.record, reboot=None))
+        builder.set_node_record(name, replace(node.record, reboot=None))
         builder.add_node_event(
             name,
             "NodeNotRebooted",
             cause=msg("placement.reboot_other_groups", "it still holds {names}", names=", ".join(others)),
         )
     else:
-        builder.set_node(name, replace(node.record, reboot=replace(pending, due=True)))
+        builder.set_node_record(name, replace(node.record, reboot=replace(pending, due=True)))
         builder.add_node_event(
             name,
             "NodeRebooting",
@@ -69,4 +69,4 @@ def _is_release_overdue(builder: DecisionBuilder, node: str, name: str) -> bool:
     group = builder.groups.get(name)
     if group is None or name not in builder.nodes[node].seen.in_use:
         return False
-    return builder.check_deadline(builder.wait_start(group.seen.epoch_since) + group.stop_timeout)
+    return builder.check_deadline_or_schedule(builder.wait_start_time(group.seen.epoch_since) + group.stop_timeout)

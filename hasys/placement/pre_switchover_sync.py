@@ -24,7 +24,7 @@ RENEW_MARGIN_SECONDS = 15
 _STREAMING_STATES = ("Following", "InStep")
 
 
-def assume_prepared(group: Group, node: str, view: ClusterView) -> Group:
+def with_databases_assumed_in_sync(group: Group, node: str, view: ClusterView) -> Group:
     """Return the group as it would be after every database that streams to the node had brought it in sync."""
     holder = view.nodes.get(group.assignment.node)
     is_serving = holder is not None and not condition_of(holder, view).is_lost and not group.is_moving
@@ -38,7 +38,7 @@ def assume_prepared(group: Group, node: str, view: ClusterView) -> Group:
     return replace(group, record=replace(group.record, copies=records))
 
 
-def with_destination(record: GroupRecord, node: str, wall: float) -> GroupRecord:
+def with_switchover_destination(record: GroupRecord, node: str, wall: float) -> GroupRecord:
     """Return the record with this destination, or the same record if that needs no renewal yet."""
     if record.destination == node and record.destination_until >= wall + RENEW_MARGIN_SECONDS:
         return record
@@ -58,7 +58,7 @@ def prepare(builder: DecisionBuilder, op: Operation) -> str:
             operation=first.name,
             group=op.group,
         )
-    if builder.check_deadline(builder.wait_start(op.since) + SYNC_TIMEOUT_SECONDS):
+    if builder.check_deadline_or_schedule(builder.wait_start_time(op.since) + SYNC_TIMEOUT_SECONDS):
         clear(builder, op.group)
         return msg(
             "placement.presync_timed_out",
@@ -68,10 +68,10 @@ def prepare(builder: DecisionBuilder, op: Operation) -> str:
             duration=format_seconds(SYNC_TIMEOUT_SECONDS),
             group=op.group,
         )
-    record = with_destination(group.record, op.node, builder.view.wall_time)
+    record = with_switchover_destination(group.record, op.node, builder.view.wall_time)
     if record is not group.record:
         builder.set_group(op.group, record)
-    scheduled_operations.check_wall_deadline(builder, record.destination_until - RENEW_MARGIN_SECONDS + 1)
+    scheduled_operations.check_wall_deadline_or_schedule(builder, record.destination_until - RENEW_MARGIN_SECONDS + 1)
     return ""
 
 
@@ -94,12 +94,14 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
     if not node or group.is_moving:
         return  # The node that is stopping the group still needs the destination.
     if (
-        scheduled_operations.check_wall_deadline(builder, group.record.destination_until)
+        scheduled_operations.check_wall_deadline_or_schedule(builder, group.record.destination_until)
         or group.deleting
         or group.candidate(node) is None
     ):
         clear(builder, name)
-    elif not assignment.latest_node and not assignment.stopped:  # Only a new cluster generation forgets the last node.
+    elif (
+        not assignment.current_or_last_node and not assignment.stopped
+    ):  # Only a new cluster generation forgets the last node.
         if not node_selection.find_obstacle(node, group, builder.view):
             clear(builder, name)
             builder.move(

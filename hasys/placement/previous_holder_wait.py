@@ -23,10 +23,10 @@ def adopt_override(builder: DecisionBuilder, name: str) -> bool:
     docs/decisions/0005.
     """
     group = builder.groups[name]
-    node = group.override_holder
+    node = group.quorum_override_holder
     if not node:
         return False
-    if builder.check_deadline(discovery_deadline(builder.view)):
+    if builder.check_deadline_or_schedule(discovery_deadline(builder.view)):
         override_epoch = group.seen.override_epochs[node]
         cause = msg(
             "placement.override_adopted",
@@ -44,15 +44,19 @@ def adopt_override(builder: DecisionBuilder, name: str) -> bool:
     return True
 
 
-def check_blocked(builder: DecisionBuilder, name: str) -> PhaseOverride:
+def blocked_phase_for_holders(builder: DecisionBuilder, name: str) -> PhaseOverride:
     """Return the Blocked phase if a possible holder prevents the start, or a new leader cannot rule that out yet."""
-    phase, _ = phase_of(builder.groups[name], moved=builder.has_moved(name))
+    phase, _ = phase_of(builder.groups[name], moved=builder.has_new_epoch(name))
     if phase in (Phase.RUNNING, Phase.DEGRADED):
-        return _keep_blocked(builder, name)
-    return _check_lost_holders(builder, name) or _check_unreleased(builder, name) or _keep_blocked(builder, name)
+        return _keep_blocked_during_discovery(builder, name)
+    return (
+        _block_on_lost_holders(builder, name)
+        or _block_on_unreleased_holders(builder, name)
+        or _keep_blocked_during_discovery(builder, name)
+    )
 
 
-def _check_lost_holders(builder: DecisionBuilder, name: str) -> PhaseOverride:
+def _block_on_lost_holders(builder: DecisionBuilder, name: str) -> PhaseOverride:
     """Block the group if a lost node held it under a quorum override or, with two nodes, never released it."""
     group = builder.groups[name]
     holder, unconfirmed = group.assignment.node, group.seen.may_hold if builder.view.uses_tokens else frozenset[str]()
@@ -82,7 +86,7 @@ def _check_lost_holders(builder: DecisionBuilder, name: str) -> PhaseOverride:
     return None
 
 
-def require_fence_confirm(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
+def block_until_fence_confirmed(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
     """Block the group of a lost node in a two-node cluster until an operator confirms that the node is off.
 
     The node may still be serving behind a cut cable, and only an operator can rule that out.
@@ -96,7 +100,7 @@ def require_fence_confirm(builder: DecisionBuilder, name: str, cause: str) -> Ph
     )
 
 
-def _check_unreleased(builder: DecisionBuilder, name: str) -> PhaseOverride:
+def _block_on_unreleased_holders(builder: DecisionBuilder, name: str) -> PhaseOverride:
     """Block the group while a revoked holder may still use its disks or run its programs.
 
     Either the node cannot release them, or it became unreachable and nothing shuts it down. The next node waits for as
@@ -144,7 +148,7 @@ def _check_unreleased(builder: DecisionBuilder, name: str) -> PhaseOverride:
                     )
                 )
             continue
-        if name in node.seen.in_use and builder.check_deadline(_release_deadline(builder, group)):
+        if name in node.seen.in_use and builder.check_deadline_or_schedule(_release_deadline(builder, group)):
             detail = concat(": ", node.seen.message) if node.seen.message else ""
             return Phase.BLOCKED, (
                 msg(
@@ -164,11 +168,11 @@ def _release_deadline(builder: DecisionBuilder, group: Group) -> float:
     if group.phase is Phase.BLOCKED:
         return builder.now
     if group.phase is Phase.FAILING_OVER:
-        return builder.wait_start(group.seen.phase_since) + RELEASE_GRACE_SECONDS
-    return builder.wait_start(group.seen.epoch_since) + group.stop_timeout + RELEASE_GRACE_SECONDS
+        return builder.wait_start_time(group.seen.phase_since) + RELEASE_GRACE_SECONDS
+    return builder.wait_start_time(group.seen.epoch_since) + group.stop_timeout + RELEASE_GRACE_SECONDS
 
 
-def _keep_blocked(builder: DecisionBuilder, name: str) -> PhaseOverride:
+def _keep_blocked_during_discovery(builder: DecisionBuilder, name: str) -> PhaseOverride:
     """Keep a group Blocked until a new leader has heard from its holder or declared it lost.
 
     Until then, the holder's last reports cannot be trusted.
@@ -178,6 +182,6 @@ def _keep_blocked(builder: DecisionBuilder, name: str) -> PhaseOverride:
     is_unseen = holder in builder.nodes and builder.condition(holder) is NOT_SEEN_YET
     return (
         (group.phase, group.record.reason)
-        if group.phase is Phase.BLOCKED and is_unseen and not builder.has_moved(name)
+        if group.phase is Phase.BLOCKED and is_unseen and not builder.has_new_epoch(name)
         else None
     )

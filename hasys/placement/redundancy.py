@@ -24,9 +24,9 @@ STABLE_SECONDS = 5.0
 
 def explain_not_redundant(group: Group, view: ClusterView) -> str:
     """Return why the group would not survive the loss of its node, or "" if it would."""
-    if group.override_holder:
+    if group.quorum_override_holder:
         return msg(
-            "placement.override_may_serve", "{node} may be serving the group", node=group.override_holder
+            "placement.override_may_serve", "{node} may be serving the group", node=group.quorum_override_holder
         )  # Its holder is decided shortly.
     holder = group.assignment.node
     if not holder:
@@ -50,7 +50,7 @@ def explain_not_redundant(group: Group, view: ClusterView) -> str:
         return ""
     others = node_selection.eligible_nodes(group, view, without=[holder])
     if not others:
-        return node_selection.describe_obstacles(group, view, without=[holder])
+        return node_selection.describe_ineligible_nodes(group, view, without=[holder])
     if is_needed_for_quorum:
         return describe_quorum_loss(holder, view)
     return join_texts(
@@ -88,7 +88,7 @@ def _find_takeover_obstacle(node: str, group: Group, view: ClusterView) -> str:
     if directory_replica_eligibility.can_receive_final_batch(
         node, group, view
     ):  # Enough for a planned move, but not for a failover.
-        return directory_replica_eligibility.explain_incomplete(node, group, view)
+        return directory_replica_eligibility.explain_missing_writes(node, group, view)
     return node_selection.find_preflight_problem(node, group, view) or (
         info.seen.message if view.two_node_takeover else ""
     )
@@ -104,7 +104,7 @@ def reconcile(builder: DecisionBuilder) -> None:
     if builder.view.uses_tokens:
         return
     changed_at = {
-        name: max(builder.wait_start(node.seen.state_since), builder.wait_start(node.seen.connected_since))
+        name: max(builder.wait_start_time(node.seen.state_since), builder.wait_start_time(node.seen.connected_since))
         for name, node in builder.nodes.items()
     }
     voters_changed_at = max((changed_at[name] for name in voting_members(builder.view)), default=builder.now)
@@ -113,10 +113,11 @@ def reconcile(builder: DecisionBuilder) -> None:
             continue
         node_times = (changed_at[candidate.node] for candidate in group.candidates if candidate.node in changed_at)
         group_times = (group.seen.epoch_since, group.seen.phase_since, *(finding.since for finding in group.findings))
-        if builder.check_deadline(
-            max(voters_changed_at, *node_times, *(builder.wait_start(since) for since in group_times)) + STABLE_SECONDS
+        if builder.check_deadline_or_schedule(
+            max(voters_changed_at, *node_times, *(builder.wait_start_time(since) for since in group_times))
+            + STABLE_SECONDS
         ):
-            _update_alert(builder, name)
+            _update_redundancy_alert(builder, name)
 
 
 def _standby_nodes(builder: DecisionBuilder, group: Group) -> list[Node]:
@@ -125,7 +126,7 @@ def _standby_nodes(builder: DecisionBuilder, group: Group) -> list[Node]:
     return [builder.nodes[name] for name in names if name in builder.nodes]
 
 
-def _update_alert(builder: DecisionBuilder, name: str) -> None:
+def _update_redundancy_alert(builder: DecisionBuilder, name: str) -> None:
     group = builder.groups[name]
     reason = explain_not_redundant(group, builder.view)
     if bool(reason) is bool(group.record.alone):

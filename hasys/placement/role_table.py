@@ -18,7 +18,7 @@ from hasys.placement import failover_limits, network_fault_failover, node_select
 from hasys.placement.node_conditions import DISK_NOT_WRITABLE, STORE_UNREACHABLE, condition_of
 
 
-class Situation(StrEnum):
+class GroupSituation(StrEnum):
     """The situation of a group on its assigned node. The first member that applies, in this order, counts."""
 
     DELETING = "the group is being deleted"
@@ -39,7 +39,7 @@ class Situation(StrEnum):
     SERVING = "nothing is wrong"
 
 
-class Policy(StrEnum):
+class AutomationPolicy(StrEnum):
     """How much may happen to a group without an operator."""
 
     AUTO = "Auto"
@@ -69,11 +69,11 @@ class Outcome(StrEnum):
 IDLE_TIMEOUT_SECONDS = 5.0
 """The time within which an unhealthy node must begin to start a group that was assigned to it."""
 
-S, O = Situation, Outcome  # noqa: E741
+S, O = GroupSituation, Outcome  # noqa: E741
 
 # The columns are AUTO, MANUAL, LIMITED and PAUSED. A group that has reached its failover limit is temporarily treated
 # as Manual.
-_ROWS: dict[Situation, tuple[Outcome, Outcome, Outcome, Outcome]] = {
+_ROWS: dict[GroupSituation, tuple[Outcome, Outcome, Outcome, Outcome]] = {
     S.DELETING: (O.STOP, O.STOP, O.STOP, O.STOP),
     S.STOPPED: (O.BLOCK, O.BLOCK, O.BLOCK, O.BLOCK),
     S.NOBODY: (O.PLACE, O.PLACE, O.PLACE, O.BLOCK),
@@ -91,10 +91,10 @@ _ROWS: dict[Situation, tuple[Outcome, Outcome, Outcome, Outcome]] = {
     S.UNFIT: (O.EVADE, O.STAY_UNFIT, O.STAY_UNFIT, O.STAY_UNFIT),
     S.SERVING: (O.STAY, O.STAY, O.STAY, O.STAY),
 }
-ROLE_TABLE: dict[tuple[Situation, Policy], Outcome] = {
+ROLE_TABLE: dict[tuple[GroupSituation, AutomationPolicy], Outcome] = {
     (situation, policy): outcome
     for situation, outcomes in _ROWS.items()
-    for policy, outcome in zip(Policy, outcomes, strict=True)
+    for policy, outcome in zip(AutomationPolicy, outcomes, strict=True)
 }
 """The outcome for every combination of a situation and a policy."""
 
@@ -102,70 +102,70 @@ FAULT_SITUATIONS = frozenset({S.LOST, S.GAVE_UP, S.CUT_OFF, S.NO_GATEWAY, S.NO_D
 """The situations in which a move to another node is a failover, and so counts towards the group's limit."""
 
 
-def policy_of(group: Group, view: ClusterView) -> Policy:
+def automation_policy_of(group: Group, view: ClusterView) -> AutomationPolicy:
     """Return the group's policy. A pause overrides the failover mode, which in turn overrides the failover limit."""
     if group.record.paused:
-        return Policy.PAUSED
+        return AutomationPolicy.PAUSED
     if group.manual:
-        return Policy.MANUAL
-    return Policy.LIMITED if failover_limits.is_reached(group, view) else Policy.AUTO
+        return AutomationPolicy.MANUAL
+    return AutomationPolicy.LIMITED if failover_limits.is_limit_reached(group, view) else AutomationPolicy.AUTO
 
 
-def situation_of(group: Group, view: ClusterView) -> tuple[Situation, str]:
+def situation_of(group: Group, view: ClusterView) -> tuple[GroupSituation, str]:
     """Return the group's situation, and a description of its cause for the event history."""
     holder = group.assignment.node
     if group.deleting:
-        return Situation.DELETING, msg("placement.deleted", "the group was deleted")
+        return GroupSituation.DELETING, msg("placement.deleted", "the group was deleted")
     if not holder:
-        return (Situation.STOPPED if group.assignment.stopped else Situation.NOBODY), ""
+        return (GroupSituation.STOPPED if group.assignment.stopped else GroupSituation.NOBODY), ""
     node = view.nodes.get(holder)
     if node is None:
-        return Situation.LEAVING, msg("placement.node_not_member", "{node} is not a member", node=holder)
+        return GroupSituation.LEAVING, msg("placement.node_not_member", "{node} is not a member", node=holder)
     condition = condition_of(node, view)
     if condition.is_lost:
-        return Situation.LOST, msg(
+        return GroupSituation.LOST, msg(
             "placement.node_lost", "{node} is lost: {reason}", node=holder, reason=condition.reason
         )
     if node.seen.released.get(group.name, 0) >= group.assignment.epoch:
-        return Situation.GAVE_UP, msg("placement.fenced_by_guard", "fenced by the guard of {node}", node=holder) + (
-            concat(": ", node.seen.message) if node.seen.message else ""
-        )
+        return GroupSituation.GAVE_UP, msg(
+            "placement.fenced_by_guard", "fenced by the guard of {node}", node=holder
+        ) + (concat(": ", node.seen.message) if node.seen.message else "")
     if group.candidate(holder) is None:
-        return Situation.LEAVING, msg(
+        return GroupSituation.LEAVING, msg(
             "placement.node_removed_from_group", "{node} is no longer a node of the group", node=holder
         )
     if node.is_leaving:
-        return Situation.LEAVING, msg(
+        return GroupSituation.LEAVING, msg(
             "placement.node_drained", "{node} is drained", node=holder
         ) if node.record.drained else msg("placement.node_shutting_down", "{node} is shutting down", node=holder)
-    fault = network_fault_failover.holder_fault(group, view)
-    if fault is not None and view.now >= network_fault_failover.settled_at(group, fault, view):
+    fault = network_fault_failover.holder_fault_requiring_move(group, view)
+    if fault is not None and view.now >= network_fault_failover.peer_fault_report_deadline(group, fault, view):
         eligible = node_selection.eligible_nodes(group, view, without=[holder])
         if network_fault_failover.find_better_nodes(group, fault, eligible, view):
-            situation = Situation.CUT_OFF if fault.fault >= SEVERE_LEVEL else Situation.NO_GATEWAY
+            situation = GroupSituation.CUT_OFF if fault.fault >= SEVERE_LEVEL else GroupSituation.NO_GATEWAY
             return situation, concat(holder, ": ", fault.text)
     if node.seen.disk_failed and node_selection.eligible_nodes(group, view, without=[holder]):
-        return Situation.NO_DISK, concat(holder, ": ", node.seen.message or DISK_NOT_WRITABLE)
-    if view.now >= idle_deadline(group, view) and node_selection.eligible_nodes(group, view, without=[holder]):
-        return Situation.IDLE, msg(
+        return GroupSituation.NO_DISK, concat(holder, ": ", node.seen.message or DISK_NOT_WRITABLE)
+    if view.now >= start_attempt_deadline(group, view) and node_selection.eligible_nodes(group, view, without=[holder]):
+        return GroupSituation.IDLE, msg(
             "placement.start_not_begun",
             "{node} has not begun to start the group: {reason}",
             node=holder,
             reason=condition.reason or STORE_UNREACHABLE,
         )
-    failure = describe_failures(group)
+    failure = describe_failed_vital_resources(group)
     if failure:
-        return Situation.FAILED, failure
+        return GroupSituation.FAILED, failure
     halted = group.monitor_failures(holder, MonitorAction.STOP)
     if halted:
-        return Situation.HALTED, halted
+        return GroupSituation.HALTED, halted
     unfit = group.monitor_failures(holder)
     if unfit:
-        return Situation.UNFIT, unfit
-    return Situation.SERVING, ""
+        return GroupSituation.UNFIT, unfit
+    return GroupSituation.SERVING, ""
 
 
-def idle_deadline(group: Group, view: ClusterView) -> float:
+def start_attempt_deadline(group: Group, view: ClusterView) -> float:
     """Return the time by which the group's node must begin to start it.
 
     The result is infinite if the node is able to receive its assignment, or has already acted on it.
@@ -181,7 +181,7 @@ def idle_deadline(group: Group, view: ClusterView) -> float:
     return max(moment for moment in since if moment is not None) + IDLE_TIMEOUT_SECONDS
 
 
-def describe_failures(group: Group) -> str:
+def describe_failed_vital_resources(group: Group) -> str:
     """Describe the vital resources that have failed at the current epoch and attempt, or return "" if none has."""
     parts = [
         msg("placement.resource_failed", "{resource} failed on {node}", resource=resource.name, node=resource.node)

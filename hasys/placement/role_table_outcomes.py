@@ -11,14 +11,14 @@ from dataclasses import replace
 from functools import partial
 
 from hasys.model.cluster_view import ClusterView, Group
-from hasys.model.placement_records import Failure, Phase
+from hasys.model.placement_records import GroupFailureRecord, Phase
 from hasys.model.text import concat, msg
 from hasys.placement import failback, failover_limits, group_dependencies, network_fault_failover, node_selection
 from hasys.placement.backoff import backoff_delay
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.node_conditions import discovery_deadline
 from hasys.placement.phase import PhaseOverride, phase_of
-from hasys.placement.role_table import Outcome, Policy, Situation, policy_of
+from hasys.placement.role_table import AutomationPolicy, GroupSituation, Outcome, automation_policy_of
 
 FORGET_FAILURES_SECONDS = 600.0
 """The time in the Running phase after which earlier failures are forgotten. Each node is tried once until then."""
@@ -29,7 +29,7 @@ REFENCE_SECONDS = 5.0
 
 
 def apply_outcome(
-    builder: DecisionBuilder, name: str, situation: Situation, outcome: Outcome, cause: str
+    builder: DecisionBuilder, name: str, situation: GroupSituation, outcome: Outcome, cause: str
 ) -> PhaseOverride:
     """Carry out an outcome of the role table. ``cause`` describes the situation for the event history."""
     return (_BLOCK_HANDLERS[situation] if outcome is Outcome.BLOCK else _OUTCOME_HANDLERS[outcome])(
@@ -38,29 +38,31 @@ def apply_outcome(
 
 
 # ---------------------------------------------------------------- one function per outcome
-def _stay(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
+def _stay_or_fail_back(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
     """Leave the group on its node, forget old failures, and consider a failback."""
     group = builder.groups[name]
     can_forget = group.record.failures and group.phase is Phase.RUNNING
-    if can_forget and builder.check_deadline(builder.wait_start(group.seen.phase_since) + FORGET_FAILURES_SECONDS):
+    if can_forget and builder.check_deadline_or_schedule(
+        builder.wait_start_time(group.seen.phase_since) + FORGET_FAILURES_SECONDS
+    ):
         builder.set_group(name, replace(group.record, failures={}))
-    phase_override = _check_network_fault(builder, name)
+    phase_override = _report_unavoidable_network_fault(builder, name)
     if phase_override is None:
         failback.reconcile(builder, name)
     return phase_override
 
 
-def _check_network_fault(builder: DecisionBuilder, name: str) -> PhaseOverride:
+def _report_unavoidable_network_fault(builder: DecisionBuilder, name: str) -> PhaseOverride:
     """Report a network fault on the group's node when no other node is better, so that the group stays."""
     group = builder.groups[name]
     view, holder = builder.view, group.assignment.node
-    fault = network_fault_failover.holder_fault(group, view)
-    if fault is None or view.now < network_fault_failover.settled_at(group, fault, view):
+    fault = network_fault_failover.holder_fault_requiring_move(group, view)
+    if fault is None or view.now < network_fault_failover.peer_fault_report_deadline(group, fault, view):
         return None
-    phase, _ = phase_of(group, moved=builder.has_moved(name))
+    phase, _ = phase_of(group, moved=builder.has_new_epoch(name))
     if phase not in (Phase.RUNNING, Phase.DEGRADED, Phase.STARTING):
         return None
-    drawbacks = node_selection.describe_drawbacks(group, view, without=[holder])
+    drawbacks = node_selection.describe_all_node_problems(group, view, without=[holder])
     reason = msg(
         "placement.fault_no_better_node",
         "{node}: {cause}; no better node is available: {reason}",
@@ -71,7 +73,7 @@ def _check_network_fault(builder: DecisionBuilder, name: str) -> PhaseOverride:
     return Phase.STARTING if phase is Phase.STARTING else Phase.DEGRADED, reason
 
 
-def _place(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
+def _assign_unheld_group(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
     """Assign a group that no node holds. After a cluster start, the preferred node is given time to appear."""
     group = builder.groups[name]
     if group.is_moving:
@@ -80,7 +82,7 @@ def _place(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
     deadline = discovery_deadline(builder.view)
     preferred = _preferred_node(builder, group)
     if builder.now < deadline and node != preferred:
-        builder.check_deadline(deadline)
+        builder.check_deadline_or_schedule(deadline)
         return Phase.STOPPED, (
             msg("placement.waiting_for_preferred", "waiting for {node}, which may still be starting", node=preferred)
             if preferred
@@ -88,13 +90,13 @@ def _place(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
         )
     if node is None:
         is_planned = any(
-            builder.nodes[candidate].is_leaving for candidate in group.ranked_nodes if candidate in builder.nodes
+            builder.nodes[candidate].is_leaving for candidate in group.nodes_by_priority if candidate in builder.nodes
         )
         return Phase.STOPPED if is_planned else Phase.BLOCKED, (
             msg(
                 "placement.no_eligible_node",
                 "no node can run the group: {reason}",
-                reason=node_selection.describe_obstacles(group, builder.view),
+                reason=node_selection.describe_ineligible_nodes(group, builder.view),
             )
         )
     operation = group.assignment.operation if group.owner else ""  # A rolling restart tracks its instances by this.
@@ -112,7 +114,7 @@ def _place(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
 
 def _preferred_node(builder: DecisionBuilder, group: Group) -> str | None:
     """Return the node that would be selected if every member were healthy."""
-    for name in group.ranked_nodes:
+    for name in group.nodes_by_priority:
         node = builder.nodes.get(name)
         is_away = node is None or node.is_leaving or bool(node_selection.explain_manual_only(name, group, builder.view))
         if node is not None and node.runs_groups and not is_away and name not in group.record.failures:
@@ -132,18 +134,18 @@ def _fail_over(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride
             node=holder,
         )
     if node is None:
-        obstacles = node_selection.describe_obstacles(group, builder.view, without=[holder])
+        obstacles = node_selection.describe_ineligible_nodes(group, builder.view, without=[holder])
         return Phase.BLOCKED, msg(
             "placement.no_failover_target",
             "{cause}; no other node can take the group: {reason}",
             cause=cause,
             reason=obstacles,
         )
-    _take_over(builder, name, node, cause)
+    _revoke_and_reassign(builder, name, node, cause)
     return None
 
 
-def _take_over(builder: DecisionBuilder, name: str, node: str, cause: str) -> None:
+def _revoke_and_reassign(builder: DecisionBuilder, name: str, node: str, cause: str) -> None:
     holder = builder.groups[name].assignment.node
     builder.move(name, node, cause, "RestartOnNode" if node == holder else "FailoverStarted", revoke=True)
 
@@ -157,19 +159,19 @@ def _restart_fenced(builder: DecisionBuilder, name: str, cause: str, *, elsewher
     holder = group.assignment.node
     is_recent = group.seen.epoch_since is not None and builder.now < group.seen.epoch_since + REFENCE_SECONDS
     if not node_selection.find_obstacle(holder, group, builder.view) and not is_recent:
-        _take_over(builder, name, holder, cause)
+        _revoke_and_reassign(builder, name, holder, cause)
         return None
     other = node_selection.select_node(group, builder.view, without=[holder]) if elsewhere else None
     if other is not None and not (is_recent and group.assignment.previous_node == other):
-        _take_over(builder, name, other, cause)
+        _revoke_and_reassign(builder, name, other, cause)
         return None
     if is_recent and group.seen.epoch_since is not None:
-        builder.check_deadline(group.seen.epoch_since + REFENCE_SECONDS)
+        builder.check_deadline_or_schedule(group.seen.epoch_since + REFENCE_SECONDS)
         return Phase.FAILED, msg(
             "placement.fenced_after_start", "{cause} (right after starting); retrying shortly", cause=cause
         )
     excluded = [] if elsewhere else [candidate.node for candidate in group.candidates if candidate.node != holder]
-    obstacles = node_selection.describe_obstacles(group, builder.view, without=excluded)
+    obstacles = node_selection.describe_ineligible_nodes(group, builder.view, without=excluded)
     return Phase.BLOCKED, msg(
         "placement.waiting_for_eligible_node",
         "{cause}; waiting for an eligible node: {reason}",
@@ -178,7 +180,7 @@ def _restart_fenced(builder: DecisionBuilder, name: str, cause: str, *, elsewher
     )
 
 
-def _move(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
+def _move_off_leaving_node(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
     """Move a group gracefully off a node that is leaving.
 
     If no other node can take the group, a node that shuts down stops it and a drained node keeps it. A drained node
@@ -194,7 +196,7 @@ def _move(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
     if node is not None and (must_leave or not node_selection.find_preflight_problem(node, group, builder.view)):
         builder.move(name, node, cause, "MoveStarted")
     elif must_leave:
-        return _stop(
+        return _stop_or_delete(
             builder,
             name,
             msg("placement.stopped_without_target", "{cause}, and no other node can take the group", cause=cause),
@@ -202,7 +204,7 @@ def _move(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
     return None
 
 
-def _move_urgently(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
+def _move_off_unusable_node(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
     """Move a group off a node on which it cannot serve any client.
 
     This is done as a planned move, because the guard is reachable and its release comes sooner than the end of its
@@ -217,7 +219,7 @@ def _move_urgently(builder: DecisionBuilder, name: str, cause: str) -> PhaseOver
     return None
 
 
-def _stop(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
+def _stop_or_delete(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
     """Stop the group gracefully, and delete it once it is marked for deletion and no node can hold it."""
     group = builder.groups[name]
     if group.is_moving:
@@ -238,21 +240,22 @@ def _move_or_retry(builder: DecisionBuilder, name: str, cause: str) -> PhaseOver
     group = builder.groups[name]
     holder = group.assignment.node
     if group.record.waits:
-        return Phase.FAILED, concat(cause, "; ", group_dependencies.describe_missing(builder, name))
+        return Phase.FAILED, concat(cause, "; ", group_dependencies.describe_missing_dependencies(builder, name))
     was_stable = (
-        group.phase is Phase.RUNNING and builder.now >= builder.wait_start(group.seen.phase_since) + STABLE_RUN_SECONDS
+        group.phase is Phase.RUNNING
+        and builder.now >= builder.wait_start_time(group.seen.phase_since) + STABLE_RUN_SECONDS
     )
     if group.phase is not Phase.FAILED:
         _count_failure(builder, name, cause)
         group = builder.groups[name]
-    node = node_selection.select_untried(group, builder.view, without=[holder])
+    node = node_selection.select_node_without_failures(group, builder.view, without=[holder])
     if node is not None:
         builder.move(name, node, cause, "MoveStarted")
         return None
-    due = builder.now if group.phase is not Phase.FAILED else builder.wait_start(group.seen.phase_since)
+    due = builder.now if group.phase is not Phase.FAILED else builder.wait_start_time(group.seen.phase_since)
     due += 0.0 if was_stable else backoff_delay(_failure_count(group, holder))
-    if not builder.check_deadline(due):
-        preconditions = node_selection.describe_preconditions(group)
+    if not builder.check_deadline_or_schedule(due):
+        preconditions = node_selection.describe_unmet_preconditions(group)
         if group.owner:
             return Phase.FAILED, msg("placement.instance_backoff", "{cause}; retrying with backoff", cause=cause)
         return Phase.FAILED, (
@@ -260,9 +263,9 @@ def _move_or_retry(builder: DecisionBuilder, name: str, cause: str) -> PhaseOver
             + preconditions
         )
     if not was_stable:
-        _retry(builder, name, msg("placement.backoff_elapsed", "the backoff delay has elapsed"))
+        _retry_on_least_failed_node(builder, name, msg("placement.backoff_elapsed", "the backoff delay has elapsed"))
         return None
-    _retry(builder, name, cause, without=[holder])
+    _retry_on_least_failed_node(builder, name, cause, without=[holder])
     # A Running group would otherwise become Degraded, which means that it serves.
     return (
         (Phase.FAILED, msg("placement.retrying_shortly", "{cause}; retrying shortly", cause=cause))
@@ -271,21 +274,24 @@ def _move_or_retry(builder: DecisionBuilder, name: str, cause: str) -> PhaseOver
     )
 
 
-def _move_if_better(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
+def _move_on_monitor_failure(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
     """Move a running group whose monitor has failed to a better node, if there is one. Each node is tried once."""
     group = builder.groups[name]
     if group.is_moving:
         return None
     holder = group.assignment.node
-    if explanation := group_dependencies.explain_monitor_failure(builder, name):
-        return _degrade(group, concat(cause, "; ", explanation))
-    if not builder.check_deadline(
-        min(builder.wait_start(finding.since) + finding.grace_period for finding in group.findings_against(holder))
+    if explanation := group_dependencies.explain_dependency_as_cause(builder, name):
+        return _mark_degraded(group, concat(cause, "; ", explanation))
+    if not builder.check_deadline_or_schedule(
+        min(
+            builder.wait_start_time(finding.since) + finding.grace_period
+            for finding in group.monitor_failures_on(holder)
+        )
     ):
-        return _degrade(group, cause)
-    node = node_selection.select_untried(group, builder.view, without=[holder])
+        return _mark_degraded(group, cause)
+    node = node_selection.select_node_without_failures(group, builder.view, without=[holder])
     if node is None and group.owner:
-        return _degrade(
+        return _mark_degraded(
             group,
             msg(
                 "placement.instance_gets_no_clients",
@@ -294,11 +300,11 @@ def _move_if_better(builder: DecisionBuilder, name: str, cause: str) -> PhaseOve
             ),
         )
     if node is None:
-        return _degrade(
+        return _mark_degraded(
             group,
             (
                 msg("placement.no_better_node", "{cause}; no better node is available", cause=cause)
-                + node_selection.describe_preconditions(group)
+                + node_selection.describe_unmet_preconditions(group)
             ),
         )
     _count_failure(builder, name, cause)
@@ -307,18 +313,18 @@ def _move_if_better(builder: DecisionBuilder, name: str, cause: str) -> PhaseOve
 
 
 def _stay_degraded(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
-    return _degrade(
+    return _mark_degraded(
         builder.groups[name],
         msg(
             "placement.degraded_needs_switchover",
             "{cause}; {reason}; run 'hasys switchover'",
             cause=cause,
-            reason=_explain_policy(builder, name),
+            reason=_explain_no_automatic_move(builder, name),
         ),
     )
 
 
-def _degrade(group: Group, reason: str) -> PhaseOverride:
+def _mark_degraded(group: Group, reason: str) -> PhaseOverride:
     """Mark a serving group as Degraded. Any other phase that follows from its resources takes precedence."""
     phase, detail = phase_of(group, moved=False)
     return (
@@ -338,7 +344,9 @@ def _stop_and_pause(builder: DecisionBuilder, name: str, cause: str) -> PhaseOve
     return None
 
 
-def _retry(builder: DecisionBuilder, name: str, cause: str, *, without: Sequence[str] = ()) -> None:
+def _retry_on_least_failed_node(
+    builder: DecisionBuilder, name: str, cause: str, *, without: Sequence[str] = ()
+) -> None:
     """Retry the group on the node where it has failed least often, preferring another node to the current one.
 
     That way a broken node is not retried forever while another one may have recovered. If there is no other choice, the
@@ -365,52 +373,52 @@ def _count_failure(builder: DecisionBuilder, name: str, cause: str) -> None:
     group = builder.groups[name]
     holder, epoch = group.assignment.node, group.assignment.epoch
     previous = group.record.failures.get(holder)
-    failure = Failure(epoch, cause, previous.count + 1 if previous else 1)
+    failure = GroupFailureRecord(epoch, cause, previous.count + 1 if previous else 1)
     elsewhere = {node: previous for node, previous in group.record.failures.items() if node != holder}
     builder.set_group(name, replace(group.record, failures={**elsewhere, holder: failure}))
     builder.add_group_event(name, "StartFailed", node=holder, cause=cause)
 
 
 # ---------------------------------------------------------------- decisions that Manual or a pause leave to an operator
-def _explain_policy(builder: DecisionBuilder, name: str) -> str:
-    return explain_policy(builder.groups[name], builder.view)
+def _explain_no_automatic_move(builder: DecisionBuilder, name: str) -> str:
+    return explain_no_automatic_move(builder.groups[name], builder.view)
 
 
-def explain_policy(group: Group, view: ClusterView) -> str:
+def explain_no_automatic_move(group: Group, view: ClusterView) -> str:
     """Return why the group does not move automatically."""
-    policy = policy_of(group, view)
-    if policy is Policy.LIMITED:
+    policy = automation_policy_of(group, view)
+    if policy is AutomationPolicy.LIMITED:
         return failover_limits.explain_limit(group)
     return (
         msg("placement.policy_paused", "the group is paused")
-        if policy is Policy.PAUSED
+        if policy is AutomationPolicy.PAUSED
         else msg("placement.policy_manual", "the failover mode is Manual")
     )
 
 
-def _wait_to_place(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
+def _await_manual_placement(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
     last_cause = builder.groups[name].assignment.cause
     return Phase.STOPPED, (
         msg(
             "placement.unassigned_needs_operator",
             "not assigned to any node, and {reason}; run 'hasys resume' or 'hasys switchover'",
-            reason=_explain_policy(builder, name),
+            reason=_explain_no_automatic_move(builder, name),
         )
         + (concat("; ", last_cause) if last_cause else "")
     )
 
 
-def _wait_to_move(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
+def _await_manual_switchover(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
     return Phase.BLOCKED, msg(
         "placement.blocked_needs_switchover",
         "{cause}; {reason}; run 'hasys switchover', or repair the node",
         cause=cause,
-        reason=_explain_policy(builder, name),
+        reason=_explain_no_automatic_move(builder, name),
     )
 
 
-def _wait_to_retry(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
-    is_limited = policy_of(builder.groups[name], builder.view) is Policy.LIMITED
+def _await_manual_retry(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride:
+    is_limited = automation_policy_of(builder.groups[name], builder.view) is AutomationPolicy.LIMITED
     phase = Phase.BLOCKED if is_limited else Phase.FAILED
     if builder.groups[name].phase is not phase:
         _count_failure(builder, name, cause)
@@ -418,7 +426,7 @@ def _wait_to_retry(builder: DecisionBuilder, name: str, cause: str) -> PhaseOver
         "placement.failed_needs_retry",
         "{cause}; {reason}; run 'hasys retry' or 'hasys switchover'",
         cause=cause,
-        reason=_explain_policy(builder, name),
+        reason=_explain_no_automatic_move(builder, name),
     )
 
 
@@ -427,28 +435,28 @@ def _stay_stopped(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverr
     return None
 
 
-_BLOCK_HANDLERS: dict[Situation, Callable[[DecisionBuilder, str, str], PhaseOverride]] = {
-    Situation.STOPPED: _stay_stopped,
-    Situation.NOBODY: _wait_to_place,
-    Situation.LOST: _wait_to_move,
-    Situation.GAVE_UP: _wait_to_move,
-    Situation.CUT_OFF: _wait_to_move,
-    Situation.NO_GATEWAY: _wait_to_move,
-    Situation.IDLE: _wait_to_move,
-    Situation.FAILED: _wait_to_retry,
+_BLOCK_HANDLERS: dict[GroupSituation, Callable[[DecisionBuilder, str, str], PhaseOverride]] = {
+    GroupSituation.STOPPED: _stay_stopped,
+    GroupSituation.NOBODY: _await_manual_placement,
+    GroupSituation.LOST: _await_manual_switchover,
+    GroupSituation.GAVE_UP: _await_manual_switchover,
+    GroupSituation.CUT_OFF: _await_manual_switchover,
+    GroupSituation.NO_GATEWAY: _await_manual_switchover,
+    GroupSituation.IDLE: _await_manual_switchover,
+    GroupSituation.FAILED: _await_manual_retry,
 }
 
 _OUTCOME_HANDLERS: dict[Outcome, Callable[[DecisionBuilder, str, str], PhaseOverride]] = {
-    Outcome.STAY: _stay,
-    Outcome.PLACE: _place,
+    Outcome.STAY: _stay_or_fail_back,
+    Outcome.PLACE: _assign_unheld_group,
     Outcome.FAIL_OVER: _fail_over,
     Outcome.RESTART: partial(_restart_fenced, elsewhere=True),
     Outcome.RESTART_HERE: partial(_restart_fenced, elsewhere=False),
     Outcome.RETREAT: _move_or_retry,
-    Outcome.EVADE: _move_if_better,
+    Outcome.EVADE: _move_on_monitor_failure,
     Outcome.HALT: _stop_and_pause,
     Outcome.STAY_UNFIT: _stay_degraded,
-    Outcome.MOVE: _move,
-    Outcome.ESCAPE: _move_urgently,
-    Outcome.STOP: _stop,
+    Outcome.MOVE: _move_off_leaving_node,
+    Outcome.ESCAPE: _move_off_unusable_node,
+    Outcome.STOP: _stop_or_delete,
 }

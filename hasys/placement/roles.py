@@ -24,16 +24,16 @@ def role_of(node: str, group: Group, view: ClusterView) -> str:
             return state.value
         if group.phase in (Phase.RUNNING, Phase.DEGRADED):
             return ACTIVE
-        if group.phase in (Phase.FAILED, Phase.BLOCKED) and not group_dependencies.is_waiting(group):
+        if group.phase in (Phase.FAILED, Phase.BLOCKED) and not group_dependencies.is_waiting_for_dependency(group):
             return FAILED
         return STARTING
     if node == assignment.previous_node and group.is_moving:
         return STOPPING
     if state is not NodeState.READY:
         return state.value
-    if network_fault_failover.severe_fault(group, node, view) is not None or node_selection.find_preflight_problem(
-        node, group, view
-    ):
+    if network_fault_failover.fault_blocking_all_clients(
+        group, node, view
+    ) is not None or node_selection.find_preflight_problem(node, group, view):
         return NodeState.NOT_READY.value
     return FAILED if node in group.record.failures else STANDBY
 

@@ -9,7 +9,7 @@ from hasys.model.placement_records import Phase
 from hasys.model.text import msg
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.failover_timing_breakdown import START_TIMEOUT_SECONDS
-from hasys.placement.farms import instances_by_node, is_excused, is_serving
+from hasys.placement.farms import instances_by_node, is_expected_not_to_serve, is_serving
 
 
 def begin(builder: DecisionBuilder, op: Operation) -> str:
@@ -64,7 +64,7 @@ def check_progress(builder: DecisionBuilder, op: Operation) -> None:
     instances = {
         node: instance
         for node, instance in instances_by_node(farm, builder.view).items()
-        if not is_excused(instance, builder.view)
+        if not is_expected_not_to_serve(instance, builder.view)
     }
     started = {
         node: instance for node, instance in sorted(instances.items()) if instance.assignment.operation == op.name
@@ -99,7 +99,7 @@ def check_progress(builder: DecisionBuilder, op: Operation) -> None:
         msg("placement.restart_progress", "{count} of {total} nodes restarted", count=len(done), total=len(instances)),
     )
     timeout_per_node = farm.drain + farm.stop_timeout + START_TIMEOUT_SECONDS
-    if builder.check_deadline(builder.wait_start(op.since) + timeout_per_node * len(instances)):
+    if builder.check_deadline_or_schedule(builder.wait_start_time(op.since) + timeout_per_node * len(instances)):
         builder.finish_operation(
             op,
             False,

@@ -21,17 +21,17 @@ MAX_DELAY_SECONDS = 600.0
 """The delay after which a scheduled move is abandoned, because there was no leader or the clock jumped forward."""
 
 
-def check_wall_deadline(builder: DecisionBuilder, deadline: float) -> bool:
+def check_wall_deadline_or_schedule(builder: DecisionBuilder, deadline: float) -> bool:
     """Return whether a wall-clock deadline has passed. If it has not, schedule another decision for that time."""
-    return builder.check_deadline(builder.now + deadline - builder.view.wall_time)
+    return builder.check_deadline_or_schedule(builder.now + deadline - builder.view.wall_time)
 
 
 def is_scheduled_later(builder: DecisionBuilder, op: Operation) -> bool:
     """Return whether the operation's time is still in the future. This is false if its group no longer exists."""
-    return bool(op.at) and op.group in builder.groups and not check_wall_deadline(builder, op.at)
+    return bool(op.at) and op.group in builder.groups and not check_wall_deadline_or_schedule(builder, op.at)
 
 
-def explain_missed(builder: DecisionBuilder, op: Operation) -> str:
+def explain_missed_schedule(builder: DecisionBuilder, op: Operation) -> str:
     """Return why an operation whose time has come must not run, or "" if it may."""
     delay = builder.view.wall_time - op.at
     if not op.at or delay <= MAX_DELAY_SECONDS:
@@ -75,7 +75,7 @@ def cancel(builder: DecisionBuilder, op: Operation) -> str:
 def resume_if_due(builder: DecisionBuilder, name: str) -> None:
     """Resume a paused group at the time that the operator specified."""
     record = builder.groups[name].record
-    if record.paused and record.paused_until and check_wall_deadline(builder, record.paused_until):
+    if record.paused and record.paused_until and check_wall_deadline_or_schedule(builder, record.paused_until):
         builder.set_group(name, replace(record, paused=False, paused_until=0, failovers=()))
         builder.add_group_event(name, "GroupResumed", cause=msg("placement.pause_expired", "the pause has expired"))
 
@@ -85,7 +85,7 @@ def start_if_due(builder: DecisionBuilder, name: str) -> None:
     group = builder.groups[name]
     if not group.record.starts_at or group.is_moving:
         return
-    if group.assignment.stopped and not check_wall_deadline(builder, group.record.starts_at):
+    if group.assignment.stopped and not check_wall_deadline_or_schedule(builder, group.record.starts_at):
         return
     stopped = group.assignment.stopped
     builder.set_group(name, replace(group.record, starts_at=0, assignment=replace(group.assignment, stopped=False)))

@@ -13,7 +13,7 @@ from enum import Enum, auto
 from hasys.model.text import msg
 
 
-class Progress(Enum):
+class StepState(Enum):
     """The state of a step, as far as it matters to the other steps."""
 
     WAITING = auto()
@@ -31,7 +31,7 @@ class Step:
     """One resource in the start order."""
 
     name: str
-    progress: Progress = Progress.WAITING
+    progress: StepState = StepState.WAITING
     after: frozenset[str] = frozenset()
     """The steps that must come first. Unknown names, such as those of deleted resources, are ignored."""
     tolerated: bool = False
@@ -44,23 +44,25 @@ def startable(steps: Iterable[Step]) -> tuple[str, ...]:
     return tuple(
         name
         for name, step in by_name.items()
-        if step.progress is Progress.WAITING
-        and not any(_is_blocking(dependency) for dependency in _dependencies(step, by_name))
+        if step.progress is StepState.WAITING
+        and not any(_blocks_dependents(dependency) for dependency in _dependencies(step, by_name))
     )
 
 
-def stoppable(steps: Iterable[Step]) -> tuple[str, ...]:
+def stoppable_steps(steps: Iterable[Step]) -> tuple[str, ...]:
     """Return the names of the steps that may stop now, because no step that is present comes after them."""
     by_name = _by_name(steps)
-    needed = {name for step in by_name.values() if step.progress is not Progress.WAITING for name in step.after}
-    return tuple(name for name, step in by_name.items() if step.progress is not Progress.WAITING and name not in needed)
+    needed = {name for step in by_name.values() if step.progress is not StepState.WAITING for name in step.after}
+    return tuple(
+        name for name, step in by_name.items() if step.progress is not StepState.WAITING and name not in needed
+    )
 
 
 def explain_wait(name: str, steps: Iterable[Step]) -> str:
     """Return why a waiting step does not start, as in "waiting for a, b" or "not started: a failed", or ""."""
     by_name = _by_name(steps)
-    blocking = [dependency for dependency in _dependencies(by_name[name], by_name) if _is_blocking(dependency)]
-    failed = [dependency.name for dependency in blocking if dependency.progress is Progress.FAILED]
+    blocking = [dependency for dependency in _dependencies(by_name[name], by_name) if _blocks_dependents(dependency)]
+    failed = [dependency.name for dependency in blocking if dependency.progress is StepState.FAILED]
     if failed:
         return msg("placement.step_dependency_failed", "not started: {names} failed", names=", ".join(failed))
     return (
@@ -103,5 +105,5 @@ def _dependencies(step: Step, by_name: Mapping[str, Step]) -> list[Step]:
     return [by_name[name] for name in sorted(step.after) if name in by_name]
 
 
-def _is_blocking(step: Step) -> bool:
-    return not (step.progress is Progress.UP or (step.progress is Progress.FAILED and step.tolerated))
+def _blocks_dependents(step: Step) -> bool:
+    return not (step.progress is StepState.UP or (step.progress is StepState.FAILED and step.tolerated))

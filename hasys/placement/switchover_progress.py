@@ -6,7 +6,7 @@ from hasys.model.cluster_view import Group, OperationType, Resource, ResourceSta
 from hasys.model.text import concat, join_texts, msg
 from hasys.placement import network_fault_failover
 from hasys.placement.decision_builder import DecisionBuilder
-from hasys.placement.node_conditions import lost_at
+from hasys.placement.node_conditions import node_loss_deadline
 
 _GRACEFUL_OPERATIONS = (OperationType.SWITCHOVER, OperationType.STOP)
 CUT_OFF_STOP_SECONDS = 2.0
@@ -20,27 +20,31 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
     if not group.is_moving:
         previous = builder.nodes.get(assignment.previous_node)
         is_released = previous is not None and previous.seen.released.get(name, 0) >= assignment.previous_epoch
-        if is_previous_holder_out(group) and not assignment.revoked and not is_released and not group.deleting:
+        if is_previous_holder_ruled_out(group) and not assignment.revoked and not is_released and not group.deleting:
             # Its grant expired without a release, so the new node need not wait for one.
-            builder.assign(name, assignment.drop_released(group.seen.may_hold))
+            builder.assign(name, assignment.without_released_holders(group.seen.may_hold))
         return
     previous = builder.nodes.get(assignment.previous_node)
-    is_cut_off = network_fault_failover.severe_fault(group, assignment.previous_node, builder.view) is not None
-    deadline = builder.wait_start(group.seen.epoch_since) + (
+    is_cut_off = (
+        network_fault_failover.fault_blocking_all_clients(group, assignment.previous_node, builder.view) is not None
+    )
+    deadline = builder.wait_start_time(group.seen.epoch_since) + (
         min(group.stop_timeout, CUT_OFF_STOP_SECONDS) if is_cut_off else group.stop_timeout
     )
     if previous is None or builder.condition(assignment.previous_node).is_lost:
         cause = msg("placement.lost_while_stopping", "{node} was lost during the stop", node=assignment.previous_node)
     elif builder.now >= deadline:
-        cause = msg("placement.stop_timed_out", "the stop timed out; {reason}", reason=describe_blocker(group))
+        cause = msg(
+            "placement.stop_timed_out", "the stop timed out; {reason}", reason=describe_unstopped_resources(group)
+        )
     else:
-        builder.check_deadline(deadline)
-        builder.check_deadline(lost_at(previous, builder.view))
+        builder.check_deadline_or_schedule(deadline)
+        builder.check_deadline_or_schedule(node_loss_deadline(previous, builder.view))
         return
     if blocker := _explain_rollback(builder, group):
         builder.assign(
             name,
-            assignment.turn_back(
+            assignment.revert_to_previous_holder(
                 msg(
                     "placement.move_rolled_back",
                     "the move was rolled back to {node}: {reason}",
@@ -51,7 +55,7 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
         )
         builder.add_group_event(name, "MoveTurnedBack", node=assignment.previous_node, cause=blocker)
         return
-    builder.assign(name, assignment.revoke_previous())
+    builder.assign(name, assignment.revoke_previous_holder())
     builder.add_group_event(name, "StopOverdue", node=assignment.previous_node, cause=cause)
 
 
@@ -86,7 +90,7 @@ def _explain_rollback(builder: DecisionBuilder, group: Group) -> str:
     )
 
 
-def is_previous_holder_out(group: Group) -> bool:
+def is_previous_holder_ruled_out(group: Group) -> bool:
     """Return whether the recorded previous holder is proven not to hold the group any more."""
     assignment = group.assignment
     return bool(assignment.previous_node) and (
@@ -94,7 +98,7 @@ def is_previous_holder_out(group: Group) -> bool:
     )
 
 
-def describe_blocker(group: Group) -> str:
+def describe_unstopped_resources(group: Group) -> str:
     """Describe the resources that the previous holder has not stopped."""
     remaining = [
         msg("placement.resource_state", "{resource} is {state}", resource=resource.name, state=resource.state.value)

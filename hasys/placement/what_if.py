@@ -14,13 +14,13 @@ from hasys.model.placement_records import OperationRecord, OperationState, Phase
 from hasys.model.text import msg
 from hasys.placement import group_dependencies as dependencies
 from hasys.placement import node_selection, pre_switchover_sync
-from hasys.placement.decide import evaluate
+from hasys.placement.decide import evaluate_placement
 from hasys.placement.decision import RecordWrite
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.node_conditions import condition_of, discovery_deadline
 from hasys.placement.redundancy import describe_quorum_loss, explain_not_redundant, voting_members
-from hasys.placement.role_table import Policy, policy_of
-from hasys.placement.role_table_outcomes import explain_policy
+from hasys.placement.role_table import AutomationPolicy, automation_policy_of
+from hasys.placement.role_table_outcomes import explain_no_automatic_move
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,7 +39,7 @@ class Prediction:
     """Whether the group would stop gracefully on its node before it starts elsewhere."""
 
 
-def reliable_at(view: ClusterView) -> float:
+def predictions_reliable_at(view: ClusterView) -> float:
     """Return the time by which a new leader has heard from every reachable node. It declares none lost before."""
     return max(discovery_deadline(view), view.silent_since + view.timing.suspicion_timeout)
 
@@ -51,10 +51,12 @@ def predict_operation(operation: Operation, view: ClusterView) -> tuple[Operatio
     node that is being drained.
     """
     if operation.type is OperationType.SWITCHOVER and operation.group in view.groups:
-        prepared = pre_switchover_sync.assume_prepared(view.groups[operation.group], operation.node, view)
+        prepared = pre_switchover_sync.with_databases_assumed_in_sync(
+            view.groups[operation.group], operation.node, view
+        )
         view = replace(view, groups={**view.groups, operation.group: prepared})
     long_ago = min(view.silent_since, view.now - 2 * view.timing.ttl)  # A new leader would merely begin it later.
-    builder = evaluate(replace(view, operations=(*view.operations, operation), silent_since=long_ago))
+    builder = evaluate_placement(replace(view, operations=(*view.operations, operation), silent_since=long_ago))
     steps = (step for change in builder.build().changes for step in change.steps if isinstance(step, RecordWrite))
     records = {step.name: step.record for step in steps if isinstance(step.record, OperationRecord)}
     leaving_node = (
@@ -67,11 +69,11 @@ def predict_operation(operation: Operation, view: ClusterView) -> tuple[Operatio
             predictions[name] = _predict_group(_live_holder(view.groups[name], view), group, builder)
     record = records.get(operation.name, operation.record)
     if operation.type is OperationType.STOP and not record.message:
-        record = replace(record, message=dependencies.warn_about_dependents(operation.group, view.groups))
+        record = replace(record, message=dependencies.running_dependents_warning(operation.group, view.groups))
     return record, predictions
 
 
-def find_required_flag(operation: Operation, view: ClusterView) -> str:
+def find_required_force_flag(operation: Operation, view: ClusterView) -> str:
     """Return the name of the operation field that a refused forced move needs, or "" if none would help."""
     if operation.type is not OperationType.FAILOVER or (operation.accept_loss and operation.accept_inconsistent):
         return ""
@@ -83,11 +85,11 @@ def find_required_flag(operation: Operation, view: ClusterView) -> str:
 
 def predict_node_loss(name: str, view: ClusterView) -> Mapping[str, Prediction]:
     """Return predictions for the groups that would move, stop or lose their redundancy if this node were lost."""
-    after = _view_without(name, view)
+    after = _view_with_node_lost(name, view)
     if view.nodes[name].seen.needed:
         predictions = {group.name: _predict_without_quorum(group, name, view, after) for group in view.groups.values()}
     else:
-        builder = evaluate(after)
+        builder = evaluate_placement(after)
         predictions = {
             name: _predict_group(_live_holder(view.groups[name], view), group, builder)
             for name, group in builder.groups.items()
@@ -104,10 +106,10 @@ def predict_site_loss(node: str, view: ClusterView) -> Mapping[str, Prediction]:
     site = view.nodes[node].site
     site_nodes, after = [name for name, member in view.nodes.items() if member.site == site], view
     for name in site_nodes:
-        after = _view_without(name, after)
+        after = _view_with_node_lost(name, after)
     voters = voting_members(after)
     if 2 * sum(member.seen.connected for member in voters.values()) > len(voters):
-        builder = evaluate(after)
+        builder = evaluate_placement(after)
         predictions = {
             name: _predict_group(_live_holder(view.groups[name], view), group, builder)
             for name, group in builder.groups.items()
@@ -158,7 +160,7 @@ def predict_link_loss(link: tuple[str, str], view: ClusterView) -> Mapping[str, 
         ),
     )
     unplugged = replace(node, seen=replace(node.seen, networks=networks, networks_since=None))
-    builder = evaluate(replace(view, nodes={**view.nodes, name: unplugged}))
+    builder = evaluate_placement(replace(view, nodes={**view.nodes, name: unplugged}))
     predictions = {
         group: _predict_group(_live_holder(view.groups[group], view), after, builder)
         for group, after in builder.groups.items()
@@ -198,7 +200,7 @@ def _predict_group(current_node: str, group: Group, builder: DecisionBuilder) ->
         reason = msg(
             "placement.prediction_no_target",
             "no other node can take the group: {reason}",
-            reason=node_selection.describe_obstacles(group, builder.view, without=[node]),
+            reason=node_selection.describe_ineligible_nodes(group, builder.view, without=[node]),
         )
     return Prediction(current_node, node, reason, explain_not_redundant(group, builder.view), group.is_moving)
 
@@ -214,16 +216,16 @@ def _predict_without_quorum(group: Group, lost_node: str, view: ClusterView, aft
         return Prediction(holder, holder, redundancy_problem=explain_not_redundant(group, after))
     if not view.two_node_takeover:
         return Prediction(holder, "", describe_quorum_loss(lost_node, view))
-    if policy_of(group, view) in (Policy.MANUAL, Policy.PAUSED):
-        return Prediction(holder, "", explain_policy(group, view))
+    if automation_policy_of(group, view) in (AutomationPolicy.MANUAL, AutomationPolicy.PAUSED):
+        return Prediction(holder, "", explain_no_automatic_move(group, view))
     reason = explain_not_redundant(group, view)
     node = "" if reason else node_selection.select_node(group, view, without=[lost_node]) or ""
     return Prediction(
-        holder, node, reason, node_selection.describe_obstacles(group, after, without=[node]) if node else ""
+        holder, node, reason, node_selection.describe_ineligible_nodes(group, after, without=[node]) if node else ""
     )
 
 
-def _view_without(name: str, view: ClusterView) -> ClusterView:
+def _view_with_node_lost(name: str, view: ClusterView) -> ClusterView:
     """Return the view as it would be once the node has been unreachable for long enough to count as lost."""
     lost_node = view.nodes[name]
     unreachable = replace(lost_node, seen=replace(lost_node.seen, last_heard=None, confirmed=None, connected=False))

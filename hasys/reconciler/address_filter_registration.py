@@ -67,13 +67,13 @@ class AddressRegistrar:
             if all(candidate.name != self._node for candidate in group.spec.nodes):
                 continue
             for resource in self._cache.resources(name).values():
-                if not isinstance(resource, pb.VirtualIP) or self.find_conflict(resource):
+                if not isinstance(resource, pb.VirtualIP) or self.find_local_address_conflict(resource):
                     continue
                 if interface := interface_on(resource.spec, self._node):
                     addresses.add(Address(interface, address_of(resource.spec)))
         return addresses
 
-    def find_conflict(self, resource: pb.VirtualIP) -> str:
+    def find_local_address_conflict(self, resource: pb.VirtualIP) -> str:
         """Return an error message if the virtual IP is one of this machine's own addresses, otherwise ""."""
         address, uid = address_of(resource.spec), resource.metadata.uid
         native = self._find_native(address)

@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from hasys.api.schema import kinds
-from hasys.api.schema.farm_expansion import runs_directly
+from hasys.api.schema.farm_expansion import is_run_by_group_itself
 from hasys.api.schema.kinds import Ref, Resource
-from hasys.api.schema.supported_level import common_level
+from hasys.api.schema.supported_level import highest_common_level
 from hasys.model.cluster_level import BASE_LEVEL
 from hasys.reconciler.store_client import WatchBatch
 from hasys.v1 import objects_pb2 as pb
@@ -45,7 +45,7 @@ class ObjectCache:
         resources, owner = self._resources.get(group, {}), self.groups.get(group)
         if owner is None or owner.spec.mode != pb.GroupSpec.Farm:
             return resources
-        return {name: resource for name, resource in resources.items() if runs_directly(owner, resource)}
+        return {name: resource for name, resource in resources.items() if is_run_by_group_itself(owner, resource)}
 
     def monitors(self, group: str) -> Mapping[str, pb.Monitor]:
         """Return the monitors of a group, keyed by name. A farm has none, because its instances run them."""
@@ -78,7 +78,7 @@ class ObjectCache:
     def _put(self, obj: pb.Object) -> set[str]:
         """Add or update an object and return the names of the affected groups."""
         ref = kinds.ref_of(obj)
-        resource = kinds.resource_in(obj)
+        resource = kinds.unwrap_resource(obj)
         if resource is not None:
             group_resources = self._resources.setdefault(ref.group, {})
             old = group_resources.get(ref.name)
@@ -98,7 +98,7 @@ class ObjectCache:
         if obj.WhichOneof("kind") == "fencing":
             self.fencings[ref.name] = obj.fencing
         if obj.WhichOneof("kind") == "cluster":
-            self.level = common_level([obj.cluster.status.level])
+            self.level = highest_common_level([obj.cluster.status.level])
             self.cluster_generation = obj.cluster.status.history
         return set()
 

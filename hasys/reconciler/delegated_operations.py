@@ -14,7 +14,7 @@ from pathlib import Path
 import anyio
 from anyio.abc import TaskGroup
 
-from hasys.api.schema.kinds import executor_of
+from hasys.api.schema.kinds import executing_node_of
 from hasys.api.schema.operation_validation import drilled_groups
 from hasys.api.schema.prose_fields import get_prose
 from hasys.config import CONFIG_VARIABLE
@@ -88,7 +88,7 @@ class CommandExecutor:
 
     def _on_operation(self, operation: pb.Operation, tasks: TaskGroup) -> None:
         name, spec, status = operation.metadata.name, operation.spec, operation.status
-        if executor_of(spec) != self._node:
+        if executing_node_of(spec) != self._node:
             return
         if status.state in ("Succeeded", "Failed"):
             self._started.discard(name)
@@ -100,12 +100,12 @@ class CommandExecutor:
     async def _execute_and_report(self, name: str, spec: pb.OperationSpec) -> None:
         async with self._limiter:
             try:
-                result = await self._execute_once(name, spec)
+                result = await self._execute_at_most_once(name, spec)
             except OSError as e:  # Usually a full disk, which must not crash the agent.
                 result = _build_result(concat(e.filename or self._records.directory, ": ", e.strerror))
         await self._send_report(AgentReport(runs=(api_pb2.RunReport(operation=name, result=result),)))
 
-    async def _execute_once(self, name: str, spec: pb.OperationSpec) -> pb.RunResult:
+    async def _execute_at_most_once(self, name: str, spec: pb.OperationSpec) -> pb.RunResult:
         """Execute an operation unless a record shows that it was already started."""
         if (record := self._records.read(RECORD_GROUP, name)) is not None:
             return self._result_after_restart(spec, record.get("pid"))
@@ -146,7 +146,7 @@ class CommandExecutor:
         if spec.type == pb.OperationSpec.Fence:
             return await self._run_fence_agent(spec)
         if spec.type == pb.OperationSpec.Run and tuple(spec.command[:3]) == COMPARE_COMMAND and len(spec.command) == 4:
-            return await self._run_verify(spec)
+            return await self._run_replica_verification(spec)
         if drilled_groups(spec):
             return await self._run_drill(spec)
         if spec.type == pb.OperationSpec.Run:
@@ -157,7 +157,7 @@ class CommandExecutor:
         except HasysError as e:
             return _build_result(str(e))
 
-    async def _run_verify(self, spec: pb.OperationSpec) -> pb.RunResult:
+    async def _run_replica_verification(self, spec: pb.OperationSpec) -> pb.RunResult:
         """Compare a group's replicas inside the agent, because only the agent talks to the directory worker."""
         try:
             with anyio.fail_after(spec.timeout.ToNanoseconds() / 1e9 or DEFAULT_TIMEOUT_SECONDS):
@@ -200,7 +200,9 @@ class CommandExecutor:
         file = self._outputs.ensure_file(RECORD_GROUP, name)
         timeout = spec.timeout.ToNanoseconds() / 1e9 if spec.HasField("timeout") else DEFAULT_TIMEOUT_SECONDS
         try:
-            command = CommandSpec(_resolve_argv(spec.command), spec.user or "root", environment=self._environment)
+            command = CommandSpec(
+                _resolve_hasys_executable(spec.command), spec.user or "root", environment=self._environment
+            )
             result = await script_runner.run(
                 command, Cgroup(self._cgroup.path / f"run.{name}"), output_files.pipe_path(file), timeout
             )
@@ -231,6 +233,6 @@ def _build_result(outcome: str, *, exited: bool = False, exit_code: int = 0, out
     return result
 
 
-def _resolve_argv(argv: Sequence[str]) -> tuple[str, ...]:
+def _resolve_hasys_executable(argv: Sequence[str]) -> tuple[str, ...]:
     """Resolve ``hasys`` to this agent's installation, which has the same version and need not be on the PATH."""
     return (sys.executable, "-P", "-m", *argv) if argv[0] == "hasys" else tuple(argv)

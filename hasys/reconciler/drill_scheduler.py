@@ -14,7 +14,7 @@ import anyio
 
 from hasys.api.schema.kinds import Ref
 from hasys.api.schema.prose_fields import get_prose
-from hasys.api.schema.protobuf_conversion import event_time, seconds, seconds_of
+from hasys.api.schema.protobuf_conversion import duration_field_seconds, event_time, seconds
 from hasys.model.errors import HasysError
 from hasys.model.placement_records import NodeState, Phase
 from hasys.reconciler.cache import ObjectCache
@@ -82,7 +82,7 @@ class DrillScheduler:
         name = group.metadata.name
         self._attempted_at[name] = time.time()
         try:
-            result = await self._drill([name], seconds_of(group.spec.drill, "limit"))
+            result = await self._drill([name], duration_field_seconds(group.spec.drill, "limit"))
             if not result.HasField("began"):
                 result.began.CopyFrom(event_time())
             await self._report(AgentReport(drills=(result,)))

@@ -30,7 +30,7 @@ from hasys.model import cluster_level
 from hasys.model.errors import HasysError, Refused
 from hasys.model.text import concat, msg
 from hasys.reconciler.cache import ObjectCache
-from hasys.reconciler.replicas.directory.worker_supervisor import ReplicaChanged
+from hasys.reconciler.replicas.directory.worker_supervisor import ReplicaChangedDuringFreeze
 from hasys.reconciler.store_client import set_reported_prose
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.drill_behavior import drill_obstacle
@@ -186,13 +186,13 @@ class DrillCoordinator:
             )
         if self._cache.level < cluster_level.DRILLS:
             raise Refused(
-                cluster_level.unsupported_message(msg("agent.drill_feature", "a drill"), cluster_level.DRILLS)
+                cluster_level.upgrade_required_message(msg("agent.drill_feature", "a drill"), cluster_level.DRILLS)
             )
         objects: list[pb.Object] = []
         directories: dict[str, str] = {}
         groups = self._with_dependencies(groups)
         for name in groups:
-            self._check_group(name)
+            self._require_drillable_group(name)
             for member in self._cache.resources(name).values():
                 objects.append(wrap(member))
                 if isinstance(member, pb.ReplicatedDirectory):
@@ -220,7 +220,7 @@ class DrillCoordinator:
                 visit(name)
         return tuple(ordered)
 
-    def _check_group(self, name: str) -> None:
+    def _require_drillable_group(self, name: str) -> None:
         """Raise ``Refused`` if the group cannot be drilled on this node."""
         group = self._cache.groups.get(name)
         if group is None:
@@ -312,7 +312,7 @@ class DrillCoordinator:
         Most files are cloned while they may still change. Only the final pass runs with the replicas frozen.
         """
         async with self._spawn("clone", directories) as process:
-            run_pass = _make_pass_runner(process)
+            run_pass = _make_clone_pass_runner(process)
             for remaining in reversed(range(MAX_CLONE_ATTEMPTS)):
                 await run_pass()
                 os.setpriority(os.PRIO_PROCESS, process.pid, 0)  # From now on the primary waits for it.
@@ -324,7 +324,7 @@ class DrillCoordinator:
                         ]
                         await run_pass()
                     return max(ages)
-                except ReplicaChanged as e:
+                except ReplicaChangedDuringFreeze as e:
                     if not remaining:
                         raise Refused(
                             msg(
@@ -342,7 +342,7 @@ class DrillCoordinator:
         No freeze is needed, because WAL replay repairs whatever changes during the copy.
         """
         async with self._spawn("clone", paths, "--last", ",".join(backup_mode.COPY_LAST)) as process:
-            run_pass = _make_pass_runner(process)
+            run_pass = _make_clone_pass_runner(process)
             await run_pass()
             async with database.backup_mode(f"{paths[0]}/{CLONE_SUBDIR}") as age:
                 await run_pass()
@@ -376,7 +376,7 @@ class DrillCoordinator:
                 await process.aclose()
 
 
-def _make_pass_runner(process: Process) -> Callable[[], Awaitable[None]]:
+def _make_clone_pass_runner(process: Process) -> Callable[[], Awaitable[None]]:
     """Return a function that makes a clone process run one pass, and raises ``Refused`` if the pass fails."""
     messages = _read_messages(process)
 

@@ -18,11 +18,11 @@ def find_farm(cache: ObjectCache, node: str, group: str) -> FarmSettings | None:
         return None
     name = stored.metadata.name
     return FarmSettings(
-        stored.status.farm.seed, stored.spec.farm.sticky, lambda: set(_sending_peers(cache, name, node))
+        stored.status.farm.seed, stored.spec.farm.sticky, lambda: set(_ready_peers_with_address(cache, name, node))
     )
 
 
-def _sending_peers(cache: ObjectCache, name: str, node: str) -> Iterator[str]:
+def _ready_peers_with_address(cache: ObjectCache, name: str, node: str) -> Iterator[str]:
     """Yield the other Ready nodes of the farm that report their address as configured."""
     stored = cache.groups.get(name)
     for candidate in stored.spec.nodes if stored is not None else ():

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from typing import Protocol
 
 from hasys.model.farm_names import is_instance
-from hasys.placement.start_order import Progress
+from hasys.placement.start_order import StepState
 from hasys.reconciler.resource_runner import ResourceRunner
 from hasys.resources.virtual_ip.farm_driver import FarmInstanceIP
 
@@ -19,7 +19,7 @@ class ReadinessReceiver(Protocol):
 
 def _is_up_or_adopted(runner: ResourceRunner) -> bool:
     """Return whether a resource is up, or was adopted and is neither stopping nor known to have failed."""
-    return runner.is_up or (runner.adopted and not runner.stopping and runner.progress is not Progress.FAILED)
+    return runner.is_up or (runner.adopted and not runner.stopping and runner.progress is not StepState.FAILED)
 
 
 def _is_farm_address(runner: ResourceRunner) -> bool:
@@ -44,7 +44,7 @@ class FarmReadiness:
         if ready or self._last_sent[0] or not all(_is_up_or_adopted(runner) for runner in members):
             await self._send(epoch, ready=ready)
 
-    async def update_local_routing(self, runners: Iterable[ResourceRunner], *, retrying: bool) -> None:
+    async def withdraw_addresses_if_failed(self, runners: Iterable[ResourceRunner], *, retrying: bool) -> None:
         """Withdraw the farm's addresses from this node while a resource has failed and waits for its next attempt.
 
         Programs on this node then reach the nodes that serve. Call it before any resource starts, because a starting

@@ -12,10 +12,10 @@ from hasys.guard.fence_plan_entries import (
     MountEntry,
     PlanEntry,
     RelayEntry,
-    SharedEntry,
+    SharedAddressEntry,
 )
 from hasys.guard.protocol import Plan
-from hasys.placement.start_order import Progress, Step
+from hasys.placement.start_order import Step, StepState
 from hasys.reconciler.cache import ObjectCache
 from hasys.reconciler.resource_runner import ResourceRunner
 from hasys.resources.driver import (
@@ -32,15 +32,15 @@ from hasys.resources.orphan_cleanup import OrphanCleaner
 from hasys.v1 import objects_pb2 as pb
 
 
-def to_step(runner: ResourceRunner, *, leaving: bool, extra_after: Iterable[str] = ()) -> Step:
+def to_start_order_step(runner: ResourceRunner, *, leaving: bool, extra_after: Iterable[str] = ()) -> Step:
     """Return the start-order step for a runner.
 
     If ``leaving`` is set, a resource that is present on this machine counts as up even if it was never started.
     ``extra_after`` names steps that must come first in addition to those in the spec.
     """
     progress = runner.progress
-    if leaving and runner.is_present and progress is Progress.WAITING:
-        progress = Progress.UP
+    if leaving and runner.is_present and progress is StepState.WAITING:
+        progress = StepState.UP
     spec = runner.resource.spec
     return Step(
         runner.resource.metadata.name,
@@ -69,7 +69,7 @@ def to_plan_entry(target: FenceTarget, runner: ResourceRunner) -> PlanEntry:
         case FuseTarget(point):
             return FuseEntry(point, resource)
         case SharedAddressTarget(interface, address, seed, sticky, balanced):
-            return SharedEntry(interface, address, resource, seed, sticky, balanced)
+            return SharedAddressEntry(interface, address, resource, seed, sticky, balanced)
         case RelayTarget(interface, address, multicast):
             return RelayEntry(interface, address, resource, multicast)
 
@@ -87,7 +87,7 @@ def mounts_in(entries: Iterable[PlanEntry]) -> frozenset[MountTarget]:
     )
 
 
-def runtime_spec(resource: Resource) -> bytes:
+def serialize_runtime_spec(resource: Resource) -> bytes:
     """Serialize the part of a spec that affects the running resource, which is all but the start-order fields."""
     spec = type(spec_of(resource))()
     spec.CopyFrom(spec_of(resource))

@@ -35,9 +35,9 @@ from hasys.reconciler.fence_plan_builder import (
     planned_mounts,
     ref_of,
     restart_command_entries,
-    runtime_spec,
+    serialize_runtime_spec,
     to_plan_entry,
-    to_step,
+    to_start_order_step,
 )
 from hasys.reconciler.group_reporter import GroupReporter
 from hasys.reconciler.group_teardown import GroupReleaser
@@ -58,7 +58,7 @@ RELEASE_RETRY_SECONDS = 0.1
 """The delay before a blocked release is retried."""
 
 
-class WriteBack:
+class PreStopDiskFlush:
     """Flushes a group's disks once before a graceful stop.
 
     The service is still running then, so the flush does not add to the downtime of a move.
@@ -117,7 +117,7 @@ class GroupReconciler:
         self._has_reconciled = False
         """Whether this agent has acted on the group at least once, and so knows which resources run here."""
         self._retry_at: float | None = None
-        self._write_back = self._new_write_back()
+        self._write_back = self._create_disk_flush()
         self.serving_epoch = 0
         """The epoch under which all resources came up here, or 0 if they have not."""
 
@@ -128,14 +128,14 @@ class GroupReconciler:
         """
         set_log_context(self.name, self._epoch)
         delay = await self._reconcile()
-        self.serving_epoch = self._epoch if self._has_come_up() else 0
+        self.serving_epoch = self._epoch if self._has_fully_started_in_epoch() else 0
         if self.serving_epoch and not is_instance(self.name):
             self._reporter.report_interruptions(self._epoch, self._runners)
-        self._record_state()
+        self._record_local_state()
         await self._farm_readiness.update(self._epoch if self._is_running else 0, self._runners.values())
         return PERMIT_RETRY_SECONDS if delay is None and self._failed_directories() else delay
 
-    def _record_state(self) -> None:
+    def _record_local_state(self) -> None:
         """Record the group's local state, which ``hasys status`` reads when there is no quorum."""
         runners = self._runners.values()
         down = [runner for runner in runners if not runner.is_up]
@@ -168,7 +168,7 @@ class GroupReconciler:
         self._retry_at = None
         return True
 
-    def _has_come_up(self) -> bool:
+    def _has_fully_started_in_epoch(self) -> bool:
         """Return whether all resources have been up at once in this epoch. Monitors handle later failures."""
         if not self._is_running or not self._epoch:
             return False
@@ -209,12 +209,12 @@ class GroupReconciler:
         self._has_reconciled = True
         is_unreleased = desired.epoch > context.guard.released_epoch(self.name)
         if desired.role is DesiredRole.HOLD and is_unreleased:
-            return await self._hold(desired)
+            return await self._reconcile_assigned(desired)
         if desired.role is DesiredRole.LEAVE and is_unreleased:
-            return await self._leave(desired)
+            return await self._stop_and_release(desired)
         if desired.role is DesiredRole.HOLD:
             self._reporter.report_fenced(desired.epoch)
-        return await self._clean_up()
+        return await self._tear_down_unassigned()
 
     def announce(self) -> None:
         """Announce the addresses that the group holds on this node to the network neighbors again."""
@@ -223,7 +223,7 @@ class GroupReconciler:
 
     # ------------------------------------------------------------------------------------------------ holding
 
-    async def _hold(self, desired: DesiredState) -> float | None:
+    async def _reconcile_assigned(self, desired: DesiredState) -> float | None:
         """Reconcile a group that is assigned to this node."""
         override = self._context.guard.override_of(self.name)
         if override is not None and self._epoch == 0 and override.epoch < desired.epoch:
@@ -231,7 +231,7 @@ class GroupReconciler:
             self._begin_epoch(replace(desired, epoch=override.epoch))
             await self._sync_runners(desired)
         if self._epoch != desired.epoch and override is not None and self._epoch == override.epoch:
-            self._continue_after_override(desired)
+            self._switch_to_leader_epoch(desired)
         if self._epoch != desired.epoch:
             self._context.on_group_start(self.name)
             if not self._stop_all(force=True) and not abandon_stuck_disks(self._runners.values()):
@@ -242,20 +242,22 @@ class GroupReconciler:
         self._context.replicas.reconcile_active(self.name)
         if self._sent_plan is None:
             await self._remove_orphans()
-        await self._send_plan(desired)
-        await self._farm_readiness.update_local_routing(
+        await self._send_fence_plan(desired)
+        await self._farm_readiness.withdraw_addresses_if_failed(
             self._runners.values(), retrying=desired.attempt != self._attempt
         )
         self._retry(desired)
         delay: float | None = None
         if desired.should_run and not self._is_restarting:
-            delay = await self._start_ready(is_waiting=desired.is_waiting)
+            delay = await self._start_ready_resources(is_waiting=desired.is_waiting)
         else:
             await self._farm_readiness.mark_not_ready()
-            self._stop_next(force=False)
+            self._stop_next_resources(force=False)
         self._is_running = desired.should_run and self._was_permitted and not self._is_restarting
-        if self._was_permitted or self._reporter.is_report_needed(self._epoch, self._runners):
-            self._reporter.report_held(self._epoch, self._runners, self._steps(), should_run=desired.should_run)
+        if self._was_permitted or self._reporter.should_report_before_permit(self._epoch, self._runners):
+            self._reporter.report_held_resources(
+                self._epoch, self._runners, self._start_order_steps(), should_run=desired.should_run
+            )
         # Otherwise the group is not ours yet, and the previous holder's reports about its stop must not be overwritten.
         return delay
 
@@ -263,11 +265,11 @@ class GroupReconciler:
         self._runners.clear()
         self._is_restarting = False
         self._epoch, self._attempt, self._was_permitted, self._sent_plan = desired.epoch, desired.attempt, False, None
-        self._write_back = self._new_write_back()
+        self._write_back = self._create_disk_flush()
         self._started_at = anyio.current_time()
         set_log_context(self.name, self._epoch)
 
-    def _continue_after_override(self, desired: DesiredState) -> None:
+    def _switch_to_leader_epoch(self, desired: DesiredState) -> None:
         """Move the running resources to the leader's epoch without stopping them, after it adopted an override."""
         self._epoch, self._attempt, self._was_permitted, self._sent_plan = desired.epoch, desired.attempt, False, None
         for name, runner in list(self._runners.items()):
@@ -292,7 +294,7 @@ class GroupReconciler:
         for name, runner in list(self._runners.items()):
             stored = resources.get(name)
             if stored is None or stored.metadata.HasField("deleting") or is_recreated(stored, runner.resource):
-                if not runner.is_present or self._hand_over(runner, resources.values()):
+                if not runner.is_present or self._transfer_runner_on_rename(runner, resources.values()):
                     del self._runners[name]
                 elif name not in needed:
                     runner.stop(force=False)
@@ -305,15 +307,17 @@ class GroupReconciler:
             for name, resource in list(resources.items()):  # Copied because the cache can change while we await.
                 if name not in self._runners and not resource.metadata.HasField("deleting"):
                     self._runners[name] = runner = self._create_runner(resource)
-                    if not self._stopping_deleted():  # Leftovers could belong to a resource that is being deleted.
+                    if (
+                        not self._deleted_resources_stopping()
+                    ):  # Leftovers could belong to a resource that is being deleted.
                         await runner.adopt()
 
-    def _stopping_deleted(self) -> set[str]:
+    def _deleted_resources_stopping(self) -> set[str]:
         """Return the names of the resources that are stopping because they were deleted."""
         resources = self._context.cache.resources(self.name)
         return {name for name, runner in self._runners.items() if runner.stopping and _is_deleted(resources.get(name))}
 
-    def _hand_over(self, runner: ResourceRunner, resources: Iterable[Resource]) -> bool:
+    def _transfer_runner_on_rename(self, runner: ResourceRunner, resources: Iterable[Resource]) -> bool:
         """Transfer a runner to a renamed resource so that its address or mount stays, and return whether one
         matched.
         """
@@ -335,11 +339,11 @@ class GroupReconciler:
         planned = {entry.address for entry in (plan.entries if plan else ()) if isinstance(entry, AnyAddress)}
         mounts = planned_mounts(plan) - mounts_in(plan_entries(self._runners.values()))
         known_names = self._runners.keys() | self._context.cache.monitors(self.name).keys()
-        await self._context.cleaner.clean_deleted(self.name, planned - desired, sorted(mounts), known_names)
+        await self._context.cleaner.clean_deleted_resources(self.name, planned - desired, sorted(mounts), known_names)
 
     def _apply_spec_change(self, runner: ResourceRunner, resource: Resource) -> None:
         """Apply a changed spec in place if possible. Otherwise stop the resource, so that a later pass restarts it."""
-        if runtime_spec(runner.resource) == runtime_spec(resource):
+        if serialize_runtime_spec(runner.resource) == serialize_runtime_spec(resource):
             runner.resource = resource
             return
         driver = self._create_driver(resource)
@@ -350,7 +354,7 @@ class GroupReconciler:
         else:
             del self._runners[runner.resource.metadata.name]
 
-    async def _send_plan(self, desired: DesiredState) -> None:
+    async def _send_fence_plan(self, desired: DesiredState) -> None:
         """Send the plan to the guard, which must have persisted what to undo before any resource acts."""
         runners = [runner for runner in self._runners.values() if self._is_restarting or not runner.gone]
         entries = plan_entries(runners) + restart_command_entries(self._context.cache, self._context.cleaner, self.name)
@@ -395,7 +399,7 @@ class GroupReconciler:
             else:
                 runner.start()
 
-    async def _start_ready(self, *, is_waiting: bool) -> float | None:
+    async def _start_ready_resources(self, *, is_waiting: bool) -> float | None:
         """Start the resources that may start now.
 
         If ``is_waiting`` is set, nothing starts unless the group has already begun to start.
@@ -413,10 +417,13 @@ class GroupReconciler:
                 if not self._was_permitted:  # The previous holder's writes must still be replicated here.
                     self._context.replicas.reconcile_standby(self.name)
                 return PERMIT_RETRY_SECONDS
-        self._record_permit()
+        self._record_permitted_event()
         event, self._permit_event = self._permit_event, anyio.Event()
         event.set()
-        startable, resources = set(start_order.startable(self._steps())), self._context.cache.resources(self.name)
+        startable, resources = (
+            set(start_order.startable(self._start_order_steps())),
+            self._context.cache.resources(self.name),
+        )
         for name, runner in self._runners.items():
             if _is_deleted(resources.get(name)):
                 continue  # It only waits for its turn to stop.
@@ -424,7 +431,7 @@ class GroupReconciler:
                 runner.start()
         return None
 
-    def _record_permit(self) -> None:
+    def _record_permitted_event(self) -> None:
         """Record the ``GroupPermitted`` event once per epoch, unless this agent adopted running resources."""
         if not self._was_permitted and not any(runner.adopted for runner in self._runners.values()):
             took = anyio.current_time() - self._started_at
@@ -436,7 +443,7 @@ class GroupReconciler:
         while True:
             event = self._permit_event
             try:
-                is_planned = epoch == self._epoch and self._is_in_plan(name)
+                is_planned = epoch == self._epoch and self._is_covered_by_fence_plan(name)
                 if is_planned and await self._context.guard.request_permit(self.name, epoch):
                     return
             except HasysError as e:
@@ -444,7 +451,7 @@ class GroupReconciler:
             with anyio.move_on_after(PERMIT_RETRY_SECONDS):
                 await event.wait()
 
-    def _is_in_plan(self, name: str) -> bool:
+    def _is_covered_by_fence_plan(self, name: str) -> bool:
         """Return whether the guard's plan contains all fence targets of the resource."""
         runner, sent = self._runners.get(name), self._sent_plan
         if runner is None or sent is None:
@@ -453,7 +460,7 @@ class GroupReconciler:
 
     # ------------------------------------------------------------------------------------------------ leaving, cleanup
 
-    async def _leave(self, desired: DesiredState) -> float | None:
+    async def _stop_and_release(self, desired: DesiredState) -> float | None:
         """Stop a group that is moving to another node, and then confirm its release."""
         self._is_running = False
         await self._farm_readiness.mark_not_ready()
@@ -468,12 +475,12 @@ class GroupReconciler:
             runner.driver for runner in self._runners.values() if runner.is_present
         ):
             return None
-        self._stop_next(force=desired.force)
+        self._stop_next_resources(force=desired.force)
         if any(runner.is_present for runner in self._runners.values()):
-            self._reporter.report_leaving(self._epoch, self._runners)
+            self._reporter.report_stopping_resources(self._epoch, self._runners)
             return None
         blocker = await self._releaser.release(desired.epoch)
-        self._reporter.report_leaving(self._epoch, self._runners, blocker)
+        self._reporter.report_stopping_resources(self._epoch, self._runners, blocker)
         if blocker:
             return RELEASE_RETRY_SECONDS
         self._runners.clear()
@@ -481,7 +488,7 @@ class GroupReconciler:
         self._context.replicas.reconcile_standby(self.name)
         return None
 
-    async def _clean_up(self) -> float | None:
+    async def _tear_down_unassigned(self) -> float | None:
         """Remove everything of a group that must not be on this node."""
         self._is_running = False
         await self._farm_readiness.mark_not_ready()
@@ -502,33 +509,33 @@ class GroupReconciler:
         exists = self.name in self._context.cache.groups or self._context.cache.resources(self.name)
         return None if exists else FORGET
 
-    def _stop_next(self, *, force: bool) -> None:
+    def _stop_next_resources(self, *, force: bool) -> None:
         """Stop each resource on which no other depends any more, or all resources at once if ``force`` is set."""
-        names = self._runners.keys() if force else start_order.stoppable(self._steps(leaving=True))
+        names = self._runners.keys() if force else start_order.stoppable_steps(self._start_order_steps(leaving=True))
         for name in names:
             if self._runners[name].is_present:
                 self._runners[name].stop(force=force)
 
     def _stop_all(self, *, force: bool) -> bool:
         """Continue stopping the resources, and return whether none of them is left."""
-        self._stop_next(force=force)
+        self._stop_next_resources(force=force)
         return not any(runner.is_present for runner in self._runners.values())
 
     # ------------------------------------------------------------------------------------------------ helpers
 
-    def _steps(self, *, leaving: bool = False) -> list[Step]:
+    def _start_order_steps(self, *, leaving: bool = False) -> list[Step]:
         """Return the steps of the start order.
 
         A new resource starts only after the deleted ones have stopped, because it may need the same port.
         """
-        deleted = set() if leaving else self._stopping_deleted()
+        deleted = set() if leaving else self._deleted_resources_stopping()
         return [
-            to_step(runner, leaving=leaving, extra_after=() if runner.started else deleted)
+            to_start_order_step(runner, leaving=leaving, extra_after=() if runner.started else deleted)
             for runner in self._runners.values()
         ]
 
-    def _new_write_back(self) -> WriteBack:
-        return WriteBack(self._context.tasks, lambda: self._context.wake(self.name))
+    def _create_disk_flush(self) -> PreStopDiskFlush:
+        return PreStopDiskFlush(self._context.tasks, lambda: self._context.wake(self.name))
 
     def _create_runner(self, resource: Resource) -> ResourceRunner:
         return ResourceRunner(resource, self._create_driver(resource), self._context.tasks)

@@ -10,7 +10,7 @@ from hasys.model import cluster_level
 from hasys.model.placement_records import Phase, boot_hash
 from hasys.model.text import concat, msg
 from hasys.placement import start_order
-from hasys.placement.start_order import Progress, Step
+from hasys.placement.start_order import Step, StepState
 from hasys.reconciler.fence_plan_builder import ref_of
 from hasys.reconciler.node_context import NodeContext
 from hasys.reconciler.resource_runner import ResourceRunner
@@ -31,7 +31,7 @@ class GroupReporter:
         """The epoch at which the group has served here, and the required resources that have run in it."""
         self._is_interrupted = False
 
-    def is_report_needed(self, epoch: int, runners: Mapping[str, ResourceRunner]) -> bool:
+    def should_report_before_permit(self, epoch: int, runners: Mapping[str, ResourceRunner]) -> bool:
         """Return whether to report on a group that the guard has not permitted yet.
 
         A report is needed if a resource has started or is stopping, or if the store still shows a status from before
@@ -47,7 +47,7 @@ class GroupReporter:
             for name, resource in self._context.cache.resources(self._group).items()
         )
 
-    def report_held(
+    def report_held_resources(
         self, epoch: int, runners: Mapping[str, ResourceRunner], steps: Sequence[Step], *, should_run: bool
     ) -> None:
         """Report the resources of a group that this node holds. ``should_run`` is false if the group is stopped."""
@@ -59,7 +59,7 @@ class GroupReporter:
                 continue
             condition = runner.driver.condition
             self._record_transition(runner, epoch)
-            if runner.progress is Progress.WAITING and not runner.stopping:
+            if runner.progress is StepState.WAITING and not runner.stopping:
                 condition = ResourceCondition(message=start_order.explain_wait(name, steps) if should_run else "")
             elif condition.state is State.STARTING and not permitted:
                 condition = replace(
@@ -129,7 +129,7 @@ class GroupReporter:
         for resource in self._context.cache.resources(self._group).values():
             self._report_resource(resource, ResourceCondition(message=cause), epoch)
 
-    def report_leaving(self, epoch: int, runners: Mapping[str, ResourceRunner], blocker: str = "") -> None:
+    def report_stopping_resources(self, epoch: int, runners: Mapping[str, ResourceRunner], blocker: str = "") -> None:
         """Report the resources of a group that is stopping here. ``blocker`` says what prevents its release."""
         resources = self._context.cache.resources(self._group)
         for name, runner in runners.items():

@@ -45,7 +45,7 @@ class GroupReleaser:
             address_of(resource.spec): resource
             for resource in context.cache.resources(self._group).values()
             if isinstance(resource, pb.VirtualIP)
-            and not context.registrar.find_conflict(resource)
+            and not context.registrar.find_local_address_conflict(resource)
             and not is_remote_instance
         }
         cgroups = [entry.path for entry in (plan.entries if plan else ()) if isinstance(entry, CgroupEntry)]
@@ -53,7 +53,7 @@ class GroupReleaser:
             self._group, addresses | virtual_ips.keys(), sorted(planned_mounts(plan)), cgroups
         )
         if fuse_mounts := [entry.path for entry in (plan.entries if plan else ()) if isinstance(entry, FuseEntry)]:
-            await to_thread.run_sync(mount_points.abort, fuse_mounts)
+            await to_thread.run_sync(mount_points.abort_and_unmount, fuse_mounts)
         for assigned in removed:
             if not expected and assigned.address in virtual_ips:
                 cause = msg(
@@ -64,7 +64,7 @@ class GroupReleaser:
                     interface=assigned.interface,
                 )
                 context.reporter.record_event("ForeignAddressRemoved", ref_of(virtual_ips[assigned.address]), 0, cause)
-        await self._remove_foreign(planned_mounts(plan))
+        await self._release_unassigned_disks(planned_mounts(plan))
         if epoch <= context.guard.released_epoch(self._group):
             return ""
         try:
@@ -74,7 +74,7 @@ class GroupReleaser:
             return str(entry)
         return ""
 
-    async def _remove_foreign(self, planned: Collection[MountTarget]) -> None:
+    async def _release_unassigned_disks(self, planned: Collection[MountTarget]) -> None:
         """Release disks that are in use here although this node does not hold the group.
 
         Either an administrator mounted the disk manually, or a fence unmounted the ``planned`` mounts but left a
@@ -84,13 +84,15 @@ class GroupReleaser:
         for resource in list(self._context.cache.resources(self._group).values()):
             if isinstance(resource, pb.SharedDisk | pb.ReplicatedVolume):
                 mount = MountTarget(resource.spec.device, resource.spec.mount_point)
-                self._report_once("ForeignMount", resource, await cleaner.unmount_foreign(mount))
+                self._record_event_if_changed("ForeignMount", resource, await cleaner.unmount_foreign(mount))
             if isinstance(resource, pb.ReplicatedVolume):
                 clear = partial(cleaner.kill_holders, mount) if mount in planned else None
                 message = await cleaner.drbd.demote_stray(resource.spec.drbd_resource, resource.spec.device, clear)
-                self._report_once("ForeignPrimary", resource, message)
+                self._record_event_if_changed("ForeignPrimary", resource, message)
 
-    def _report_once(self, reason: str, resource: pb.SharedDisk | pb.ReplicatedVolume, message: str) -> None:
+    def _record_event_if_changed(
+        self, reason: str, resource: pb.SharedDisk | pb.ReplicatedVolume, message: str
+    ) -> None:
         """Record an event unless its message is the same as last time."""
         key = reason, resource.metadata.name
         if message and self._foreign.get(key) != message:

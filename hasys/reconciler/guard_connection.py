@@ -12,16 +12,16 @@ import anyio
 from hasys.guard import protocol
 from hasys.guard.client import (
     FenceReport,
+    FenceReportAvailable,
     GuardClient,
     GuardEvent,
     GuardSnapshot,
     GuardUnavailable,
-    LeaseChanged,
+    LeaseValidityChanged,
     OverrideEnded,
     OverrideReport,
     OverrideStarted,
     Permitted,
-    ReportAvailable,
     Revoked,
     StaleEpoch,
     parse_fence_reports,
@@ -75,7 +75,7 @@ class GuardConnection:
         self._released: dict[str, int] = {}
         self._overrides: dict[str, OverrideStarted] = {}
         self._tokens: frozenset[str] = frozenset()
-        self._serving: dict[str, protocol.Serving] = {}
+        self._serving: dict[str, protocol.ReportServing] = {}
 
     @property
     def is_connected(self) -> bool:
@@ -92,7 +92,7 @@ class GuardConnection:
                     last_error = ""
                     if self._network_faults != sent_faults:  # The faults changed during the handshake.
                         await self._send_network_faults()
-                    await self._send_serving(*self._serving)
+                    await self._send_serving_state(*self._serving)
                     async for event in client.events:
                         self._on_event(event)
             except HasysError as e:
@@ -118,7 +118,7 @@ class GuardConnection:
         """Return the guard's plan for the group, which lists what this node may hold of it."""
         return self._plans.get(group)
 
-    def planned_groups(self) -> frozenset[str]:
+    def groups_with_fence_plans(self) -> frozenset[str]:
         """Return the groups of which this node may hold something."""
         return frozenset(self._plans)
 
@@ -130,12 +130,12 @@ class GuardConnection:
         """Return the quorum override under which this node holds the group, or None if there is none."""
         return self._overrides.get(group)
 
-    def is_policy_takeover(self, group: str) -> bool:
+    def is_automatic_two_node_takeover(self, group: str) -> bool:
         """Return whether this node took the group over automatically, under the two-node policy."""
         override = self._overrides.get(group)
         return override is not None and override.by_policy
 
-    def overridden_groups(self) -> frozenset[str]:
+    def quorum_override_groups(self) -> frozenset[str]:
         """Return the groups that this node holds under a quorum override."""
         return frozenset(self._overrides)
 
@@ -170,7 +170,7 @@ class GuardConnection:
         """Send the faults until the guard accepts them or disconnects. The next guard gets them in the handshake."""
         while self._client is not None and self._network_faults is not None:
             try:
-                await self._client.submit(protocol.Networks(self._network_faults))
+                await self._client.submit(protocol.ReportNetworkFaults(self._network_faults))
                 return
             except GuardUnavailable:
                 return
@@ -184,10 +184,10 @@ class GuardConnection:
         The guard opens the instance's buckets only while it is ready, and closes them immediately when it is not. Call
         this on every change. A guard that is disconnected or restarts receives the latest value when it connects.
         """
-        self._serving[group] = protocol.Serving(group, epoch, ready)
-        await self._send_serving(group)
+        self._serving[group] = protocol.ReportServing(group, epoch, ready)
+        await self._send_serving_state(group)
 
-    async def _send_serving(self, *groups: str) -> None:
+    async def _send_serving_state(self, *groups: str) -> None:
         for group in groups:
             try:
                 if self._client is not None and group in self._serving:
@@ -298,10 +298,10 @@ class GuardConnection:
             case OverrideEnded(group, epoch):
                 self._end_override(group, epoch)
                 self._wake(group)
-            case ReportAvailable():
+            case FenceReportAvailable():
                 self._reports_raised += 1
                 self._wake(None)
-            case LeaseChanged(valid):
+            case LeaseValidityChanged(valid):
                 log.info("guard: lease %s", _describe_lease(valid))
                 self._set_has_leader(valid)
                 if not valid:

@@ -51,7 +51,7 @@ class GuardReporter(ChangeSender):
         reports = await self._guard.fetch_override_reports()
         notes = await self._guard.fetch_notes()
         if reports or notes:
-            events = [self._override_event(await self._record_split_brain(report)) for report in reports]
+            events = [self._build_quorum_override_event(await self._record_split_brain(report)) for report in reports]
             events += [note_to_event(note, self._node) for note in notes]
             await self._report(AgentReport(events=tuple(events)))
         if notes:
@@ -62,7 +62,7 @@ class GuardReporter(ChangeSender):
         """Write a split-brain record for an override that ended without being adopted, and add its path to the
         report.
         """
-        if report.begun or self._recorder is None or report.adopted or compat.is_adopted(report.cause):
+        if report.begun or self._recorder is None or report.adopted or compat.parse_adopted_flag(report.cause):
             return report
         path = self._recorder.path_for(report)
         try:
@@ -81,7 +81,7 @@ class GuardReporter(ChangeSender):
             ),
         )
 
-    def _override_event(self, report: OverrideReport) -> pb.Event:
+    def _build_quorum_override_event(self, report: OverrideReport) -> pb.Event:
         reason = "OathSworn" if report.begun else "OathEnded"
         event = pb.Event(
             type=event_catalog.get_reason(reason).severity.value,

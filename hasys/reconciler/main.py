@@ -27,7 +27,7 @@ from hasys.model.log_format import log_to_stderr
 from hasys.model.text import msg
 from hasys.monitors.agent_state import AgentState
 from hasys.monitors.hasys_processes import list_own_processes
-from hasys.monitors.load_balancer_checks import BackendChecker
+from hasys.monitors.load_balancer_checks import BackendCheckFactory
 from hasys.reconciler import node_boot_hook, persistent_object_cache
 from hasys.reconciler.address_filter_registration import AddressRegistrar, NetworkWatcher
 from hasys.reconciler.cache import ObjectCache
@@ -40,7 +40,7 @@ from hasys.reconciler.fence_plan_builder import ref_of
 from hasys.reconciler.group_reconciler import GroupReconciler
 from hasys.reconciler.guard_connection import GuardConnection
 from hasys.reconciler.guard_reports import GuardReporter
-from hasys.reconciler.membership_sender import MemberSender
+from hasys.reconciler.membership_sender import StoreMembershipSender
 from hasys.reconciler.monitor_manager import MonitorDependencies, MonitorManager
 from hasys.reconciler.node_boot_hook import run_common_start
 from hasys.reconciler.node_context import NodeContext
@@ -58,7 +58,7 @@ from hasys.reconciler.reporter import Reporter
 from hasys.reconciler.split_brain_record import SplitBrainRecorder
 from hasys.reconciler.standby_readiness import StandbyReadiness
 from hasys.reconciler.store_client import StoreClient, merge_initial_listing
-from hasys.reconciler.two_node_takeover_list import StandbySender
+from hasys.reconciler.two_node_takeover_list import StandbyGroupsSender
 from hasys.reconciler.virtual_ip_index import AddressIndex
 from hasys.reconciler.work_queue import FORGET, WorkQueue
 from hasys.resources.adoption_records import RuntimeRecords
@@ -101,11 +101,11 @@ async def _main(config: NodeConfig) -> None:
         store = StoreClient(client, config.name)
         agent = Agent(config, store, base_cgroup, agent_cgroup, tasks)
         tasks.start_soon(_stop_on_signal, tasks, stop_requested)
-        tasks.start_soon(Notifier.from_environment().run_pings, anyio.sleep)  # The common start can be slow.
+        tasks.start_soon(Notifier.from_environment().run_watchdog_pings, anyio.sleep)  # The common start can be slow.
         await agent.run_common_start()
         await agent.start()
         tasks.start_soon(run_until_cancelled, "runs", lambda: agent.command_executor.run(store.watch_operations()))
-        memory_lock.tune_collector()
+        memory_lock.tune_garbage_collector()
     if not stop_requested.is_set():
         raise UnexpectedExit(
             msg(
@@ -147,9 +147,9 @@ class Agent:
             self._restart_resource,
             self.guard.request_permit,
             _make_process_lister(config),
-            self._native_addresses,
+            self._non_virtual_addresses,
             lambda: self.readiness.problems,
-            self.addresses.wait_for_native_change,
+            self.addresses.wait_for_unmanaged_change,
         )
         self.monitors = MonitorManager(monitor_dependencies, agent_state, tasks)
         self._cache_path = persistent_object_cache.cache_path(config)
@@ -162,8 +162,8 @@ class Agent:
         )
         quarantine = Quarantine(config.quarantine_index)
         self.quarantine_reporter = QuarantineReporter(config.name, quarantine, self.cache, store.report)
-        self.member_sender = MemberSender(self.cache, self.guard, store.set_servers, config.me)
-        self.standby_sender = StandbySender(self.cache, self.guard, config.name)
+        self.member_sender = StoreMembershipSender(self.cache, self.guard, store.set_servers, config.me)
+        self.standby_sender = StandbyGroupsSender(self.cache, self.guard, config.name)
         self._outputs = OutputFiles(config.run_dir / "output")
         self._config = config
         self._records = records = RuntimeRecords(config.run_dir / "resources")
@@ -198,9 +198,9 @@ class Agent:
         self.reboot_handler = RebootHandler(
             config.name, config.reboot, self.cache, records, (self._run_reboot, on_reboot_failure)
         )
-        registrar = AddressRegistrar(self.cache, self.guard, config.name, self.addresses.native_assignment)
+        registrar = AddressRegistrar(self.cache, self.guard, config.name, self.addresses.unmanaged_assignment)
         self.networks = NetworkWatcher(config, self.cache, registrar, self.addresses, self.guard)
-        preflight = Preflight(config.name, mounts, systemctl, registrar.find_conflict)
+        preflight = Preflight(config.name, mounts, systemctl, registrar.find_local_address_conflict)
         self.readiness = StandbyReadiness(config.name, self.cache, preflight.check_group, self.monitors.send_metrics)
         self._databases = databases = PostgresReplicaManager(
             postgres_replicas.PostgresContext(
@@ -227,7 +227,7 @@ class Agent:
                     config.key,
                     config.me.addresses,
                     config.me.lease_port,
-                    max(MIN_PEER_TIMEOUT_SECONDS, config.seed_timing().failover_bound),
+                    max(MIN_PEER_TIMEOUT_SECONDS, config.initial_cluster_timing().failover_bound),
                     policy=config.policy,
                 ),
                 self.cache,
@@ -237,7 +237,7 @@ class Agent:
                 base_cgroup,
                 self._outputs,
                 lambda group: self.guard.override_of(group) is not None,
-                lambda group: config.policy == ARBITER and self.guard.is_policy_takeover(group),
+                lambda group: config.policy == ARBITER and self.guard.is_automatic_two_node_takeover(group),
                 self.guard.leader_uptime,
                 self.guard.set_standalone,
                 self.standby_sender.notify,
@@ -271,12 +271,12 @@ class Agent:
                 databases.replica_for,
                 directories.worker_for,
                 self.networks.monitor.defend,
-                address_conflict=registrar.find_conflict,
+                address_conflict=registrar.find_local_address_conflict,
                 get_farm=partial(find_farm, self.cache, config.name),
                 get_volume_record=lambda volume: ReplicaRecordClient(config.name, self.cache, store, ref_of(volume)),
                 save_file=store.save_file,
                 quarantine=quarantine,
-                create_server_check=BackendChecker(base_cgroup, config.name).create_probe,
+                create_server_check=BackendCheckFactory(base_cgroup, config.name).create_probe,
                 get_dns_target=partial(find_dns_target, self.cache, config.name),
             ).create,
             replicas=CompositeReplicaManager((databases, directories)),
@@ -355,7 +355,7 @@ class Agent:
                 self.cache.clear()
             is_first_sync = not self.cache.synced
             if not is_first_sync:
-                self._on_events(batch.events)
+                self._reannounce_released_addresses(batch.events)
             affected = self.cache.apply(batch)
             members_changed = any(obj.WhichOneof("kind") in ("node", "fencing", "cluster") for obj, _ in batch.changes)
             if affected or members_changed:
@@ -371,7 +371,9 @@ class Agent:
                 self.guard_reporter.notify()
                 if is_first_sync:
                     affected |= (
-                        self.guard.planned_groups() | self._groups_with_cgroups() | self._databases.restore(previous)
+                        self.guard.groups_with_fence_plans()
+                        | self._groups_with_cgroups()
+                        | self._databases.restore(previous)
                     )
                     previous.clear()  # Free the memory, which this task would otherwise keep.
                     log.info("store: received %d group(s)", len(self.cache.groups))
@@ -379,7 +381,7 @@ class Agent:
             for name in affected:
                 self.queue.wake(name)
 
-    def _on_events(self, events: Iterable[pb.Event]) -> None:
+    def _reannounce_released_addresses(self, events: Iterable[pb.Event]) -> None:
         """Announce a group's addresses again after another node gave them up, to correct the neighbors' caches."""
         for event in events:
             group = self._groups.get(event.regarding.group or event.regarding.name)
@@ -409,7 +411,7 @@ class Agent:
         if group is None:
             self.member_sender.notify()
             self.standby_sender.notify()
-            for name in self.guard.planned_groups() | self.guard.overridden_groups():
+            for name in self.guard.groups_with_fence_plans() | self.guard.quorum_override_groups():
                 self.queue.wake(name)
             self.queue.wake_all()
         else:
@@ -422,7 +424,7 @@ class Agent:
             for name in groups_by_address[address]:
                 self.queue.wake(name)
 
-    def _native_addresses(self) -> Mapping[str, str]:
+    def _non_virtual_addresses(self) -> Mapping[str, str]:
         """Return this machine's addresses with their interfaces, excluding all virtual IPs."""
         virtual = self._address_index.groups_by_address()
         return {

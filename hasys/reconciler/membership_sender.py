@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 
 from hasys.api.client.context import targets_of
 from hasys.config import Member
-from hasys.config.member_conversion import member_from
+from hasys.config.member_conversion import member_from_proto
 from hasys.guard.protocol import StoreEndpoint
 from hasys.model.errors import Refused
 from hasys.reconciler.cache import ObjectCache
@@ -22,7 +22,7 @@ from hasys.reconciler.state_sender_base import ChangeSender
 log = logging.getLogger(__name__)
 
 
-class MemberSender(ChangeSender):
+class StoreMembershipSender(ChangeSender):
     """Sends the list of stores to the guard and to the API client.
 
     Call ``notify`` when the members or the cluster level change, and when the guard connects.
@@ -45,7 +45,9 @@ class MemberSender(ChangeSender):
 
         This node's own store comes first, at the address in node.yaml, because it is the first to notice a lost leader.
         """
-        nodes = [member_from(name, node.spec) for name, node in self._cache.nodes.items() if name != self._local.name]
+        nodes = [
+            member_from_proto(name, node.spec) for name, node in self._cache.nodes.items() if name != self._local.name
+        ]
         local = [self._local] if self._local.has_store and self._local.name in self._cache.nodes else []
         return (
             *local,

@@ -104,7 +104,7 @@ class MonitorManager:
         desired = {
             name: key
             for name, monitor in monitors.items()
-            if (key := self._desired_key(group, monitor, serving_epoch)) is not None
+            if (key := self._desired_task_key(group, monitor, serving_epoch)) is not None
         }
         for owner, name in [running_key for running_key in self._running if running_key[0] == group]:
             if desired.get(name) != self._running[owner, name].key:
@@ -112,11 +112,11 @@ class MonitorManager:
                 self._metrics.pop((owner, name), None)
         for name, monitor in monitors.items():
             if name not in desired:
-                self._report_idle(monitor)
+                self._report_not_running(monitor)
             elif (group, name) not in self._running:
                 self._start(monitor, desired[name])
             else:
-                self._report_current(monitor)  # The cache may have been relisted.
+                self._report_current_verdict(monitor)  # The cache may have been relisted.
 
     async def run(self) -> None:
         """Send live metrics to the leader until cancelled."""
@@ -130,18 +130,18 @@ class MonitorManager:
 
         After the node was unreachable, the confirmation proves that the agent would learn of a group assigned to it.
         """
-        if self._node_version() != self._confirmed_version and not self._is_confirming:
+        if self._node_resource_version() != self._confirmed_version and not self._is_confirming:
             self._is_confirming = True
-            self._tasks.start_soon(self._confirm_version)
+            self._tasks.start_soon(self._confirm_node_version)
 
-    async def _confirm_version(self) -> None:
+    async def _confirm_node_version(self) -> None:
         """Retry until the confirmation arrives. After an outage, the first attempts may use a connection that hangs."""
-        while self._node_version() != self._confirmed_version:
+        while self._node_resource_version() != self._confirmed_version:
             if not await self.send_metrics(CONFIRM_TIMEOUT_SECONDS):
                 await anyio.sleep(CONFIRM_RETRY_SECONDS)
         self._is_confirming = False
 
-    def _node_version(self) -> int:
+    def _node_resource_version(self) -> int:
         node = self._deps.cache.nodes.get(self._deps.node)
         return node.metadata.resource_version if node is not None else 0
 
@@ -152,7 +152,7 @@ class MonitorManager:
         metrics.own.extend(self._deps.own_processes())
         metrics.addresses.update(self._deps.addresses())
         set_prose(metrics, unable=self._deps.standby_problems())
-        metrics.seen = version = self._node_version()
+        metrics.seen = version = self._node_resource_version()
         try:
             with anyio.fail_after(timeout):
                 await self._deps.store.report(AgentReport(metrics=metrics))
@@ -162,7 +162,7 @@ class MonitorManager:
         self._confirmed_version = version
         return True
 
-    def _desired_key(self, group: str, monitor: pb.Monitor, serving_epoch: int) -> tuple[str, int, int] | None:
+    def _desired_task_key(self, group: str, monitor: pb.Monitor, serving_epoch: int) -> tuple[str, int, int] | None:
         """Return the key of the task that should run for a monitor, or None if it should not run on this node."""
         if self._deps.cache.stale:
             return None  # Without a store, a monitor cannot tell whether its resource is still starting.
@@ -196,8 +196,8 @@ class MonitorManager:
             record_event=lambda reason, cause: self._deps.reporter.record_event(reason, ref, epoch, cause),
             on_first_success=lambda: self._on_first_success(ref, monitor, running),
             on_value=lambda value, unit: self._record_metric(ref, value, unit),
-            restart=lambda: self._restart(ref, epoch, spec.restart, environment),
-            is_starting=lambda: self._is_starting(group, spec.restart.resource, epoch),
+            restart=lambda: self._run_restart_action(ref, epoch, spec.restart, environment),
+            is_starting=lambda: self._is_resource_starting(group, spec.restart.resource, epoch),
         )
         with running.scope:
             try:
@@ -227,12 +227,12 @@ class MonitorManager:
             took = anyio.current_time() - running.since
             self._deps.reporter.record_event("FirstAnswer", ref, epoch, "", took)
 
-    def _report_current(self, monitor: pb.Monitor) -> None:
+    def _report_current_verdict(self, monitor: pb.Monitor) -> None:
         ref = Ref("Monitor", monitor.metadata.group, monitor.metadata.name)
         running = self._running[ref.group, ref.name]
         self._report_verdict(ref, running)
 
-    def _report_idle(self, monitor: pb.Monitor) -> None:
+    def _report_not_running(self, monitor: pb.Monitor) -> None:
         """Report that a monitor does not run on this node, if the store has a result for it from this node."""
         ref = Ref("Monitor", monitor.metadata.group, monitor.metadata.name)
         stored = self._stored_result(ref)
@@ -259,7 +259,7 @@ class MonitorManager:
     def _record_metric(self, ref: Ref, value: float, unit: str) -> None:
         self._metrics[ref.group, ref.name] = mpb.MonitorFigure(group=ref.group, name=ref.name, value=value, unit=unit)
 
-    def _is_starting(self, group: str, resource: str, epoch: int) -> bool:
+    def _is_resource_starting(self, group: str, resource: str, epoch: int) -> bool:
         """Return whether the store shows the resource as starting. Return False while the cache is stale."""
         stored = self._deps.cache.resources(group).get(resource) if resource and not self._deps.cache.stale else None
         return stored is not None and (stored.status.epoch, stored.status.state) == (
@@ -267,7 +267,9 @@ class MonitorManager:
             resources_driver.State.STARTING,
         )
 
-    async def _restart(self, ref: Ref, epoch: int, spec: mpb.MonitorRestart, environment: Mapping[str, str]) -> str:
+    async def _run_restart_action(
+        self, ref: Ref, epoch: int, spec: mpb.MonitorRestart, environment: Mapping[str, str]
+    ) -> str:
         """Run a monitor's restart action and describe the outcome. Raises ``HasysError`` if it fails."""
         if not await self._deps.request_permit(ref.group, epoch):
             raise HasysError(msg("agent.restart_not_permitted", "the guard does not currently permit a restart"))

@@ -11,7 +11,7 @@ from collections.abc import Callable
 
 import anyio
 
-from hasys.config import CommonStart
+from hasys.config import BootCommand
 from hasys.model.errors import HasysError
 from hasys.model.text import concat
 from hasys.resources.adoption_records import RuntimeRecords
@@ -28,7 +28,7 @@ RETRY_SECONDS = 10.0
 
 
 async def run_common_start(
-    spec: CommonStart, cgroup: Cgroup, records: RuntimeRecords, outputs: OutputFiles, on_failure: Callable[[str], None]
+    spec: BootCommand, cgroup: Cgroup, records: RuntimeRecords, outputs: OutputFiles, on_failure: Callable[[str], None]
 ) -> None:
     """Run the common start unless it has already run since boot, and return when the node may take roles.
 

@@ -101,7 +101,7 @@ class Reporter(ChangeSender):
         ``reason`` is defined in hasys/model/event_catalog.py, which also says what the duration ``took``, in seconds,
         measures.
         """
-        if reason in RATE_LIMITED_REASONS and not self._admit_event(reason, ref):
+        if reason in RATE_LIMITED_REASONS and not self._admit_rate_limited_event(reason, ref):
             return
         definition = event_catalog.get_reason(reason)
         group = ref.group or ref.name
@@ -121,7 +121,7 @@ class Reporter(ChangeSender):
         self._events.append((anyio.current_time(), event))
         self.notify()
 
-    def _admit_event(self, reason: str, ref: Ref) -> bool:
+    def _admit_rate_limited_event(self, reason: str, ref: Ref) -> bool:
         """Count a rate-limited event, and return False if it exceeds the limit."""
         now, times = (
             anyio.current_time(),
@@ -142,7 +142,7 @@ class Reporter(ChangeSender):
             batch = dict(list(self._pending.items())[:MAX_BATCH_SIZE])
             statuses = {ref: status for ref, status in batch.items() if isinstance(status, pb.ResourceStatus)}
             results = {ref: status for ref, status in batch.items() if isinstance(status, mpb.MonitorResult)}
-            event_batch = self._with_ages(tuple(self._events)[:MAX_BATCH_SIZE])
+            event_batch = self._with_event_ages(tuple(self._events)[:MAX_BATCH_SIZE])
             replicas = dict(self._pending_replicas)
             try:
                 refused = await self._store.report(AgentReport(statuses, event_batch, results, replicas))
@@ -162,7 +162,7 @@ class Reporter(ChangeSender):
             }
 
     @staticmethod
-    def _with_ages(events: tuple[tuple[float, pb.Event], ...]) -> tuple[pb.Event, ...]:
+    def _with_event_ages(events: tuple[tuple[float, pb.Event], ...]) -> tuple[pb.Event, ...]:
         """Set the age of each event, from which the leader computes a timestamp on its own clock."""
         now = anyio.current_time()
         for recorded_at, event in events:

@@ -10,7 +10,7 @@ from anyio.abc import TaskGroup
 from hasys.api.schema.kinds import Resource
 from hasys.model.errors import HasysError
 from hasys.model.text import msg
-from hasys.placement.start_order import Progress
+from hasys.placement.start_order import StepState
 from hasys.resources.driver import Driver, State
 from hasys.v1 import objects_pb2 as pb
 
@@ -20,8 +20,8 @@ MIN_STOP_RETRY_SECONDS, MAX_STOP_RETRY_SECONDS = 0.05, 1.0
 """The bounds of the exponential backoff between attempts to stop a resource."""
 
 _PROGRESS_BY_STATE = {
-    State.RUNNING: Progress.UP,
-    State.FAILED: Progress.FAILED,
+    State.RUNNING: StepState.UP,
+    State.FAILED: StepState.FAILED,
 }
 
 
@@ -52,19 +52,19 @@ class ResourceRunner:
         self._idle.set()
 
     @property
-    def progress(self) -> Progress:
+    def progress(self) -> StepState:
         """The progress in the start order. A resource that is prepared or adopted but not started is waiting."""
         if self.stopping:
-            return Progress.WAITING if self.gone else Progress.BUSY
+            return StepState.WAITING if self.gone else StepState.BUSY
         if not self.started:
-            return Progress.WAITING
-        return _PROGRESS_BY_STATE.get(self.driver.condition.state, Progress.BUSY)
+            return StepState.WAITING
+        return _PROGRESS_BY_STATE.get(self.driver.condition.state, StepState.BUSY)
 
     @property
     def is_up(self) -> bool:
         """Whether the resource is running, or has failed and its failure is tolerated."""
-        tolerated = self.resource.spec.on_start_failure == pb.Continue and self.progress is Progress.FAILED
-        return tolerated or self.progress is Progress.UP
+        tolerated = self.resource.spec.on_start_failure == pb.Continue and self.progress is StepState.FAILED
+        return tolerated or self.progress is StepState.UP
 
     @property
     def elapsed(self) -> float:

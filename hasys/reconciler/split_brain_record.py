@@ -47,7 +47,7 @@ class SplitBrainRecorder:
     def _build_record(self, ended: OverrideReport) -> Mapping[str, Any]:
         since = {"from": _format_time(ended.since), "cause": ended.why} if ended.since else {}
         cached = persistent_object_cache.read(self._cache_path)
-        objects = [obj for obj, _ in cached.changes if _belongs_to(obj, ended.group)] if cached else []
+        objects = [obj for obj, _ in cached.changes if _belongs_to_group(obj, ended.group)] if cached else []
         return {
             "group": ended.group,
             "node": self._node,
@@ -59,7 +59,7 @@ class SplitBrainRecorder:
         }
 
 
-def _belongs_to(obj: pb.Object, group: str) -> bool:
+def _belongs_to_group(obj: pb.Object, group: str) -> bool:
     metadata = kinds.metadata(obj)
     return metadata.group == group or (obj.WhichOneof("kind") == "group" and metadata.name == group)
 

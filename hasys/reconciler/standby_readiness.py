@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable, Collection, Mapping
 import anyio
 
 from hasys.api.schema.kinds import Resource
-from hasys.model.log_format import one_line
+from hasys.model.log_format import escape_to_one_line
 from hasys.reconciler.cache import ObjectCache
 from hasys.v1 import objects_pb2 as pb
 
@@ -93,7 +93,7 @@ class StandbyReadiness:
                 }
                 checked_versions, problem = previous.get(name, (None, ""))
                 if full or problem or checked_versions != versions:
-                    problem = one_line(await self._check_group(name, mount_points))[:MAX_MESSAGE_CHARS]
+                    problem = escape_to_one_line(await self._check_group(name, mount_points))[:MAX_MESSAGE_CHARS]
                 self._results[name] = versions, problem
         return {name: problem for name, (_, problem) in self._results.items() if problem}
 

@@ -14,7 +14,7 @@ from hasys.api.schema.errors import NotAMember, UnknownKind
 from hasys.api.schema.kinds import MEMBER_KINDS, Ref
 from hasys.api.schema.prose_fields import set_prose
 from hasys.model.errors import Unavailable, Unknown
-from hasys.model.log_format import one_line
+from hasys.model.log_format import escape_to_one_line
 from hasys.store.limits import MAX_EVENT_BYTES
 from hasys.v1 import api_pb2
 from hasys.v1 import monitors_pb2 as mpb
@@ -186,7 +186,7 @@ def set_reported_prose(message: Message, /, **texts: str) -> None:
     An older leader escapes and truncates the texts without updating the codes, which would then no longer match. It
     also counts the codes against the size limit of an event, so a large event is sent without them.
     """
-    set_prose(message, **{name: one_line(text)[:MAX_MESSAGE_CHARS] for name, text in texts.items()})
+    set_prose(message, **{name: escape_to_one_line(text)[:MAX_MESSAGE_CHARS] for name, text in texts.items()})
     if isinstance(message, pb.Event) and message.ByteSize() > MAX_EVENT_BYTES // 2:
         message.ClearField("codes")
 

@@ -18,7 +18,7 @@ from hasys.reconciler.state_sender_base import ChangeSender
 from hasys.v1 import objects_pb2 as pb
 
 
-class StandbySender(ChangeSender):
+class StandbyGroupsSender(ChangeSender):
     """Sends the Standby groups to the guard. Call ``notify`` when objects change or the guard connects."""
 
     def __init__(self, cache: ObjectCache, guard: GuardConnection, node: str) -> None:
@@ -45,13 +45,13 @@ class StandbySender(ChangeSender):
                 if (epoch := takeover_epoch(group, self._node)) and self.is_in_sync(name)
             }
         )
-        groups = {name: StandbyGroup(epoch, self._lease_overrun(name)) for name, epoch in epochs.items()}
+        groups = {name: StandbyGroup(epoch, self._post_lease_activity_seconds(name)) for name, epoch in epochs.items()}
         current = (self._guard.session, groups)
         if current != self._last_sent:
             await self._guard.set_standby(groups)
             self._last_sent = current
 
-    def _lease_overrun(self, group: str) -> float:
+    def _post_lease_activity_seconds(self, group: str) -> float:
         """Return the seconds for which the group's resources can remain active after the Active's lease expires.
 
         The kernel blocks an address on time, and the guard removes mounts after that. A program ends at the latest when

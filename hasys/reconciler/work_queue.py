@@ -50,7 +50,7 @@ class WorkQueue:
         if self._tasks is None:
             self._queued_before_start.append(key)
         else:
-            self._tasks.start_soon(self._run_key, key)
+            self._tasks.start_soon(self._run_reconcile_loop, key)
 
     def wake_all(self) -> None:
         """Schedule a pass for every key that has a task."""
@@ -62,10 +62,10 @@ class WorkQueue:
         async with anyio.create_task_group() as self._tasks:
             queued, self._queued_before_start = self._queued_before_start, []
             for key in queued:
-                self._tasks.start_soon(self._run_key, key)
+                self._tasks.start_soon(self._run_reconcile_loop, key)
             await anyio.sleep_forever()
 
-    async def _run_key(self, key: str) -> None:
+    async def _run_reconcile_loop(self, key: str) -> None:
         set_log_context(key)
         failures = 0
         while True:

@@ -15,14 +15,14 @@ from dataclasses import replace
 import anyio
 
 from hasys.api.schema.kinds.command import KIND
-from hasys.api.schema.protobuf_conversion import seconds_of
+from hasys.api.schema.protobuf_conversion import duration_field_seconds
 from hasys.model.errors import HasysError
 from hasys.model.failure_reason_extraction import best_error_line
 from hasys.model.text import concat
 from hasys.resources.application import output_files, script_runner
 from hasys.resources.application.cgroup import KILL_TIMEOUT_SECONDS, Cgroup
-from hasys.resources.application.graceful_stop import DEFAULT_GRACE_SECONDS, terminate
-from hasys.resources.application.preflight import check_program
+from hasys.resources.application.graceful_stop import DEFAULT_GRACE_SECONDS, signal_and_wait_for_exit
+from hasys.resources.application.preflight import explain_cannot_start
 from hasys.resources.application.script_runner import ScriptResult
 from hasys.resources.application.service_interface import ServicePaths, build_command
 from hasys.resources.application.supervision import command_fingerprint
@@ -85,7 +85,7 @@ class CommandDriver(Driver):
                 if self._spec.on_start_failure != objects_pb2.Continue and record.get("command") != "failed":
                     raise TemporaryError(self.condition.message)
         if not force:
-            await terminate(self._paths.cgroup, signal.SIGTERM, DEFAULT_GRACE_SECONDS)
+            await signal_and_wait_for_exit(self._paths.cgroup, signal.SIGTERM, DEFAULT_GRACE_SECONDS)
         await self._paths.cgroup.destroy(allow_hung_after=KILL_TIMEOUT_SECONDS)
         self._paths.delete_record()
 
@@ -94,7 +94,7 @@ class CommandDriver(Driver):
 
         Return None if the script could not be started.
         """
-        timeout = seconds_of(script, "timeout")
+        timeout = duration_field_seconds(script, "timeout")
         keep_children = cgroup is self._paths.cgroup
         failure_state = State.FAILED if keep_children else self.condition.state
         try:
@@ -123,7 +123,7 @@ COMMAND = Implementation(
     create_driver=lambda resource, context, factory: CommandDriver(
         context, resource.spec, factory.service_paths(context)
     ),
-    preflight=lambda resource, context: check_program(resource.spec.run, context),
+    preflight=lambda resource, context: explain_cannot_start(resource.spec.run, context),
     may_provide=True,
     create_drill_driver=lambda resource, context, sandbox: CommandDriver(context, resource.spec, sandbox.paths),
 )

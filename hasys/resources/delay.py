@@ -5,7 +5,7 @@ from __future__ import annotations
 import anyio
 
 from hasys.api.schema.kinds.delay import KIND
-from hasys.api.schema.protobuf_conversion import seconds_of
+from hasys.api.schema.protobuf_conversion import duration_field_seconds
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.driver import Driver, DriverContext, FenceTarget, State
 from hasys.resources.implementation import Implementation
@@ -17,7 +17,7 @@ class DelayDriver(Driver):
 
     def __init__(self, context: DriverContext, spec: objects_pb2.DelaySpec, records: RuntimeRecords) -> None:
         super().__init__(context)
-        self._seconds = seconds_of(spec, "duration")
+        self._seconds = duration_field_seconds(spec, "duration")
         self._records = records
 
     def fence_targets(self) -> tuple[FenceTarget, ...]:

@@ -60,7 +60,7 @@ class FuseTarget:
 class SharedAddressTarget:
     """A farm address that the resource may add to ``lo``, to serve a share of the clients on an interface.
 
-    The fields are those of :class:`hasys.guard.fence_plan_entries.SharedEntry`.
+    The fields are those of :class:`hasys.guard.fence_plan_entries.SharedAddressEntry`.
     """
 
     interface: str

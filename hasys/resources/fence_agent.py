@@ -16,10 +16,10 @@ from pathlib import Path
 
 import anyio
 
-from hasys.api.schema.protobuf_conversion import seconds_of
+from hasys.api.schema.protobuf_conversion import duration_field_seconds
 from hasys.model.encodings import decode
 from hasys.model.errors import Refused
-from hasys.model.log_format import one_line
+from hasys.model.log_format import escape_to_one_line
 from hasys.model.text import concat, join_texts, msg
 from hasys.resources.system_commands import MAX_OUTPUT_BYTES, CommandRunner
 from hasys.util.files import check_private, memory_file
@@ -57,17 +57,17 @@ async def fence(spec: pb.FencingSpec) -> str:
     if spec.secret_file:
         options |= await anyio.to_thread.run_sync(read_secrets, Path(spec.secret_file))
     action = pb.FencingSpec.Action.Name(spec.action).lower()
-    timeout = seconds_of(spec, "timeout")
+    timeout = duration_field_seconds(spec, "timeout")
     error = ""
     for attempt in range(1, MAX_ATTEMPTS + 1):
         started_at = time.monotonic()
         result = await run_agent(program, {**options, "action": action}, timeout)
         if result.code == 0:
-            steps = [_describe_step(action, started_at)]
+            steps = [_format_action_duration(action, started_at)]
             if action == "off":
                 started_at = time.monotonic()
                 await _verify_power_off(program, options, timeout)
-                steps.append(_describe_step("status", started_at))
+                steps.append(_format_action_duration("status", started_at))
             return concat(spec.agent, ": ", join_texts(", ", steps)) + (
                 msg("fence_agent.attempt", ", attempt {attempt}", attempt=attempt) if attempt > 1 else ""
             )
@@ -85,7 +85,7 @@ async def fence(spec: pb.FencingSpec) -> str:
     )
 
 
-def _describe_step(action: str, started_at: float) -> str:
+def _format_action_duration(action: str, started_at: float) -> str:
     seconds = time.monotonic() - started_at
     return msg("fence_agent.step_duration", "{action} {seconds:.1f} s", action=action, seconds=seconds)
 
@@ -115,7 +115,7 @@ async def run_agent(program: str, options: dict[str, str], timeout: float) -> Ag
     if len(output.encode()) >= MAX_OUTPUT_BYTES:
         output = output.rpartition("\n")[0]  # The last line was cut off, possibly in the middle of a secret.
     # Mask first, because a secret no longer matches once it has been cut or escaped.
-    return AgentResult(code, one_line(_redact(output, options).strip()[-_MAX_OUTPUT_CHARS:]))
+    return AgentResult(code, escape_to_one_line(_redact(output, options).strip()[-_MAX_OUTPUT_CHARS:]))
 
 
 def _redact(text: str, options: dict[str, str]) -> str:

@@ -76,7 +76,7 @@ class OrphanCleaner:
         self._outputs.remove_group(group)
         return removed
 
-    async def clean_deleted(
+    async def clean_deleted_resources(
         self, group: str, addresses: Iterable[str], mounts: Iterable[MountTarget], known: Container[str]
     ) -> None:
         """Clean up after resources that were deleted while no agent was running.
@@ -98,7 +98,7 @@ class OrphanCleaner:
 
         Return a description of what was found.
         """
-        point = self._mounted_at(mount)
+        point = self._current_mount_point(mount)
         if not point:
             return ""
         blocker, _ = await self._mounts.unmount(self._planned_disk(mount), mount.point, kill=False)
@@ -118,14 +118,14 @@ class OrphanCleaner:
         return result.blocker
 
     async def _unmount(self, mounts: Iterable[MountTarget]) -> None:
-        for mount in filter(self._mounted_at, mounts):
+        for mount in filter(self._current_mount_point, mounts):
             blocker, _ = await self._mounts.unmount(self._planned_disk(mount), mount.point, kill=True)
             if blocker:
                 raise TemporaryError(blocker)
 
-    def _mounted_at(self, mount: MountTarget) -> str:
+    def _current_mount_point(self, mount: MountTarget) -> str:
         """Return where the disk is mounted, even if that is not its configured mount point, or "" if it is not."""
-        number = self._planned_disk(mount).current_number
+        number = self._planned_disk(mount).current_device_number
         return next((m.point for m in self._mounts.table() if is_mount_of(m, {number}, number_of)), "")
 
     async def _remove_addresses(self, group: str, addresses: Iterable[str]) -> tuple[AssignedAddress, ...]:

@@ -37,13 +37,13 @@ class Preflight:
         for name, resource in sorted(resources.items()):
             check = implementation_of(resource).preflight
             if check and resource.spec.on_start_failure != pb.Continue and not resource.metadata.HasField("deleting"):
-                independent = not _has_provider(resource, resources)
+                independent = not _may_depend_on_earlier_step(resource, resources)
                 problem = await check(resource, PreflightContext(self, mount_points, independent))
                 problems += [concat(name, ": ", problem)] if problem else []
         return join_texts("; ", problems)
 
 
-def _has_provider(resource: Resource, resources: Mapping[str, Resource]) -> bool:
+def _may_depend_on_earlier_step(resource: Resource, resources: Mapping[str, Resource]) -> bool:
     """Return whether an earlier step may create something that the resource needs."""
     seen, pending = set[str](), list(resource.spec.after)
     while pending:

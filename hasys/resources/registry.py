@@ -26,7 +26,7 @@ from hasys.resources.virtual_ip.announce import Announcer
 from hasys.resources.virtual_ip.driver import NO_CLAIM_WATCHER, ClaimWatcher
 from hasys.resources.virtual_ip.farm_driver import FarmSettings
 from hasys.resources.volume.drbd import DrbdAdmin
-from hasys.resources.volume.in_sync_replicas import VolumeRecord
+from hasys.resources.volume.in_sync_replicas import VolumeRecordStore
 from hasys.resources.volume.mounts import MountManager
 from hasys.util.quarantine import Quarantine
 from hasys.v1 import api_pb2
@@ -60,7 +60,7 @@ def implementation_of(resource: Resource) -> Implementation[Resource]:
     return IMPLEMENTATIONS[kind_name(resource)]
 
 
-async def _save_without_store(request: api_pb2.SaveFileRequest) -> None:
+async def _raise_store_unavailable(request: api_pb2.SaveFileRequest) -> None:
     raise TemporaryError(msg("resource.no_store", "the store is not available"))
 
 
@@ -89,10 +89,10 @@ class DriverFactory:
     """Return why hasys must not manage an address, or "" if it may."""
     get_farm: Callable[[str], FarmSettings | None] = lambda group: None
     """Return the farm settings for a farm or one of its instances, or None for a group that runs on one node."""
-    get_volume_record: Callable[[pb.ReplicatedVolume], VolumeRecord] | None = None
+    get_volume_record: Callable[[pb.ReplicatedVolume], VolumeRecordStore] | None = None
     """Return access to the store's record of which replicas of a volume are in sync."""
 
-    save_file: Callable[[api_pb2.SaveFileRequest], Awaitable[None]] = _save_without_store
+    save_file: Callable[[api_pb2.SaveFileRequest], Awaitable[None]] = _raise_store_unavailable
     """Save the content of a ConfigFile to the store. Raise ``HasysError`` on failure."""
 
     quarantine: Quarantine | None = None

@@ -117,7 +117,7 @@ class NfsExporter(ShareExporter):
         self._exports = [f"{f'[{client}]' if ':' in client else client}:{spec.path}" for client in spec.clients]
 
     async def open(self) -> None:
-        if error := self._server_error():
+        if error := self._nfsd_not_running_error():
             raise PermanentError(error)
         for export in self._exports:
             await self._run("exportfs", "-o", self._options, export)
@@ -139,7 +139,7 @@ class NfsExporter(ShareExporter):
             return
         with suppress(OSError):  # NFSv3
             (self.NFSD_DIR / "unlock_filesystem").write_text(self._path)
-        marker = _superblock_marker(self._path, mount_table())
+        marker = _nfsd_superblock_id(self._path, mount_table())
         for client in self.NFSD_DIR.glob("clients/*") if marker else ():
             with suppress(OSError):  # The client has just gone.
                 if marker in (client / "states").read_text(errors="replace"):
@@ -150,12 +150,12 @@ class NfsExporter(ShareExporter):
             await self._run("exportfs", "-u", export)
 
     async def check(self) -> str:
-        if error := self._server_error():
+        if error := self._nfsd_not_running_error():
             return error
         exported = {line.split()[0] for line in (await self._run("exportfs", "-s")).splitlines() if line.strip()}
         return "" if self._path in exported else msg("share.not_exported", "{path} is not exported", path=self._path)
 
-    def _server_error(self) -> str:
+    def _nfsd_not_running_error(self) -> str:
         try:
             is_running = int((self.NFSD_DIR / "threads").read_text()) > 0
         except (OSError, ValueError):
@@ -170,7 +170,7 @@ class NfsExporter(ShareExporter):
         )
 
 
-def _superblock_marker(path: str, mounts: Iterable[Mount]) -> str:
+def _nfsd_superblock_id(path: str, mounts: Iterable[Mount]) -> str:
     """Return the text that identifies the file system in nfsd's lists of client state, or "" if it is not mounted."""
     parents = [mount for mount in mounts if is_below(path, mount.point)]
     if not parents:
@@ -230,15 +230,15 @@ class SmbExporter(ShareExporter):
         try:
             self._file.parent.mkdir(parents=True, exist_ok=True)
             replace_file(self._file, "\n".join(lines).encode(), PUBLIC_MODE)
-            self._write_index()
+            self._write_include_file()
         except OSError as e:
             raise TemporaryError(f"{self._file}: {e.strerror}") from None
 
     def _remove_config(self) -> None:
         self._file.unlink(missing_ok=True)
-        self._write_index()
+        self._write_include_file()
 
-    def _write_index(self) -> None:
+    def _write_include_file(self) -> None:
         files = sorted(self._file.parent.glob("*.conf"))
         replace_file(self._index_file, "".join(f"include = {file}\n" for file in files).encode(), PUBLIC_MODE)
 

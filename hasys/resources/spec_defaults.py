@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from google.protobuf.message import Message
 
-from hasys.model.addresses import strip_prefix
+from hasys.model.addresses import strip_prefix_length
 from hasys.model.text import msg
 from hasys.v1 import objects_pb2, rules_pb2
 
@@ -38,4 +38,4 @@ def no_interface_message(node: str) -> str:
 
 def address_of(spec: objects_pb2.VirtualIPSpec) -> str:
     """Return the address of a virtual IP in canonical form, without a prefix length."""
-    return strip_prefix(spec.address)
+    return strip_prefix_length(spec.address)

@@ -22,7 +22,7 @@ from google.protobuf.message import DecodeError
 from hasys.api.schema.kinds import ref_of, unwrap
 from hasys.api.schema.prose_fields import get_prose, set_prose
 from hasys.config import Member, NodeConfig
-from hasys.config.member_conversion import member_from
+from hasys.config.member_conversion import member_from_proto
 from hasys.model.errors import Refused
 from hasys.model.placement_records import RECOVERY_JUMP
 from hasys.model.text import msg
@@ -84,7 +84,7 @@ def restore(config: NodeConfig, backup: Backup) -> tuple[str, ...]:
 
     Raises ``Refused`` or ``OSError``.
     """
-    state = prepare_state(backup, config)
+    state = prepare_restored_state(backup, config)
     check_all_stopped(store_members(state, config), config.name)
     directory = LogDirectory(config.data_dir)
     try:
@@ -112,7 +112,7 @@ def restore(config: NodeConfig, backup: Backup) -> tuple[str, ...]:
         directory.close()
 
 
-def prepare_state(backup: Backup, config: NodeConfig) -> store_pb2.Snapshot:
+def prepare_restored_state(backup: Backup, config: NodeConfig) -> store_pb2.Snapshot:
     """Return the backup's state with its counters advanced. Raises ``Refused`` if no store could start from it."""
     if not config.me.is_voter:
         raise Refused(
@@ -148,7 +148,7 @@ def prepare_state(backup: Backup, config: NodeConfig) -> store_pb2.Snapshot:
     return state
 
 
-def list_managers(backup: Backup) -> tuple[str, ...]:
+def list_web_managers(backup: Backup) -> tuple[str, ...]:
     """Return the web managers that were enrolled at the time of the backup.
 
     A restore removes all of them, because one may have been revoked since.
@@ -202,7 +202,7 @@ def advance_generation(state: store_pb2.Snapshot, cause: str, *, outdated: bool,
 
 def check_all_stopped(members: Iterable[Member], local: str) -> None:
     """Raise ``Refused`` while the store of another member is running."""
-    running = _find_running(members, local)
+    running = _find_running_member(members, local)
     if running:
         raise Refused(
             msg(
@@ -214,7 +214,7 @@ def check_all_stopped(members: Iterable[Member], local: str) -> None:
         )
 
 
-def _find_running(members: Iterable[Member], local: str) -> str:
+def _find_running_member(members: Iterable[Member], local: str) -> str:
     """Return the name of another member whose store accepts connections, or "" if there is none."""
     for member in members:
         for address in member.addresses if member.name != local else ():
@@ -231,7 +231,7 @@ def store_members(state: store_pb2.Snapshot, config: NodeConfig | None = None) -
 
     The members in the backup may be newer than those in node.yaml.
     """
-    nodes = (member_from(obj.node.metadata.name, obj.node.spec) for obj in state.objects if obj.HasField("node"))
+    nodes = (member_from_proto(obj.node.metadata.name, obj.node.spec) for obj in state.objects if obj.HasField("node"))
     stores = tuple(m for m in nodes if m.has_store and (config is None or m.name != config.name))
     return stores if config is None else (config.me, *stores)
 
@@ -243,7 +243,7 @@ def _write_journal(config: NodeConfig, backup: Backup, state: store_pb2.Snapshot
     term = backup.header.term + RECOVERY_JUMP
     data = pack_snapshot(membership, state.SerializeToString(deterministic=True))
     journal = Journal(directory, secrets.randbits(64), voting=True)
-    journal.set_ballot(term, "")
+    journal.set_term_and_vote(term, "")
     journal.install(SnapshotFile(state.index, term, data))
     job = journal.take_job()
     assert job is not None

@@ -9,9 +9,9 @@ from typing import Any
 
 from hasys.api.schema import supported_level
 from hasys.api.schema.kinds import Ref, copy_object, wrap
-from hasys.api.schema.protobuf_conversion import duration, now, seconds, timing_message, timing_of
+from hasys.api.schema.protobuf_conversion import duration, now, seconds, timing_of, timing_to_proto
 from hasys.config import Member, NodeConfig
-from hasys.config.member_conversion import member_from, spec_of
+from hasys.config.member_conversion import member_from_proto, member_to_node_spec
 from hasys.model import cluster_level
 from hasys.model.timing import Timing
 from hasys.store.leader.decision_writer import cluster_event
@@ -21,7 +21,7 @@ from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2
 
 
-def sync_objects(
+def build_object_sync_command(
     config: NodeConfig,
     machine: ClusterStateMachine,
     stores: tuple[Member, ...] | None = None,
@@ -35,8 +35,8 @@ def sync_objects(
     """
     command = store_pb2.Command(id=secrets.token_hex(8), actor="controller", time=now())
     if machine.cluster() is None:
-        spec = pb.ClusterSpec(profile=config.profile, timing=timing_message(config.seed_timing()))
-        status = pb.ClusterStatus(level=supported_level.common_level(levels.values()))
+        spec = pb.ClusterSpec(profile=config.profile, timing=timing_to_proto(config.initial_cluster_timing()))
+        status = pb.ClusterStatus(level=supported_level.highest_common_level(levels.values()))
         cluster = pb.Cluster(metadata=pb.Metadata(name=config.cluster), spec=spec, status=status)
         command.mutations.add(put_spec=wrap(cluster), expect_absent=True)
         event = cluster_event("ClusterCreated", name=config.cluster, profile=config.profile)
@@ -47,41 +47,41 @@ def sync_objects(
     for member in config.stores if stores is None else stores:
         _sync_node(command, member, machine)
     if stores is not None:
-        _remove_departed(command, {m.name for m in stores}, machine)
+        _delete_removed_member_nodes(command, {m.name for m in stores}, machine)
     return command if command.mutations else None
 
 
 def _sync_node(command: store_pb2.Command, member: Member, machine: ClusterStateMachine) -> None:
     stored = machine.get(Ref("Node", "", member.name))
     if stored is None:
-        node = pb.Node(metadata=pb.Metadata(name=member.name), spec=spec_of(member))
+        node = pb.Node(metadata=pb.Metadata(name=member.name), spec=member_to_node_spec(member))
         command.mutations.add(put_spec=wrap(node), expect_absent=True)
         return
     desired = copy_object(stored)
-    desired.node.spec.CopyFrom(spec_of(member, drained=stored.node.spec.drained))
+    desired.node.spec.CopyFrom(member_to_node_spec(member, drained=stored.node.spec.drained))
     if desired != stored:
         command.mutations.add(put_spec=desired, expect_version=stored.node.metadata.resource_version)
         command.mutations.add(record=cluster_event("MembersChanged", node=member.name))
 
 
-def _remove_departed(command: store_pb2.Command, stores: set[str], machine: ClusterStateMachine) -> None:
+def _delete_removed_member_nodes(command: store_pb2.Command, stores: set[str], machine: ClusterStateMachine) -> None:
     """Delete the Node objects of members that were removed from the log's membership."""
     for obj in machine.list("Node"):
         name = obj.node.metadata.name
-        if member_from(name, obj.node.spec).has_store and name not in stores:
+        if member_from_proto(name, obj.node.spec).has_store and name not in stores:
             command.mutations.add(delete=pb.Key(kind="Node", name=name))
             command.mutations.add(record=cluster_event("MembersChanged", node=name))
 
 
-def record_cluster_id(config: NodeConfig, machine: ClusterStateMachine) -> store_pb2.Command | None:
+def build_cluster_id_command(config: NodeConfig, machine: ClusterStateMachine) -> store_pb2.Command | None:
     """Return the command that writes the cluster ID into the cluster's status, or None if it is already there."""
     cluster = machine.cluster()
     if cluster is None or cluster.status.cluster_id:
         return None
-    return _update_status(cluster, cluster_id=config.cluster_id)
+    return _build_cluster_status_command(cluster, cluster_id=config.cluster_id)
 
 
-def lower_ttl_max(machine: ClusterStateMachine) -> store_pb2.Command | None:
+def build_lower_ttl_max_command(machine: ClusterStateMachine) -> store_pb2.Command | None:
     """Return the second write of a timing change, which lowers ``ttl_max``, or None if it is not needed.
 
     The caller has established that all grants with a longer TTL have expired.
@@ -89,20 +89,20 @@ def lower_ttl_max(machine: ClusterStateMachine) -> store_pb2.Command | None:
     cluster = machine.cluster()
     if cluster is None or seconds(cluster.status.ttl_max) <= timing_of(cluster.spec).ttl:
         return None
-    return _update_status(cluster, ttl_max=duration(timing_of(cluster.spec).ttl))
+    return _build_cluster_status_command(cluster, ttl_max=duration(timing_of(cluster.spec).ttl))
 
 
-def record_generation_gap(machine: ClusterStateMachine, generations_behind: int) -> store_pb2.Command | None:
+def build_generation_gap_command(machine: ClusterStateMachine, generations_behind: int) -> store_pb2.Command | None:
     """Return the command that records a later cluster generation, which the next leader may no longer see."""
     cluster = machine.cluster()
     return (
-        _update_status(cluster, behind=generations_behind)
+        _build_cluster_status_command(cluster, behind=generations_behind)
         if cluster is not None and generations_behind > machine.generations_behind
         else None
     )
 
 
-def raise_level(
+def build_raise_level_command(
     config: NodeConfig, machine: ClusterStateMachine, stores: tuple[Member, ...] | None, levels: Mapping[str, int]
 ) -> store_pb2.Command | None:
     """Return the command that raises the cluster level once every member has reported a higher one, or None."""
@@ -110,15 +110,15 @@ def raise_level(
     if cluster is None or machine.level >= supported_level.LEVEL:
         return None
     names = {m.name for m in (config.stores if stores is None else stores)}
-    supported = supported_level.common_level(levels.get(name, cluster_level.BASE_LEVEL) for name in names)
+    supported = supported_level.highest_common_level(levels.get(name, cluster_level.BASE_LEVEL) for name in names)
     if supported <= machine.level:
         return None
-    command = _update_status(cluster, level=supported)
+    command = _build_cluster_status_command(cluster, level=supported)
     command.mutations.add(record=cluster_event("LevelRaised", name=cluster.metadata.name, level=str(supported)))
     return command
 
 
-def _update_status(cluster: pb.Cluster, **values: Any) -> store_pb2.Command:
+def _build_cluster_status_command(cluster: pb.Cluster, **values: Any) -> store_pb2.Command:
     """Return a command that sets fields of the cluster's status, provided that the object has not changed."""
     desired = wrap(cluster)
     set_fields(desired.cluster.status, values)
@@ -134,7 +134,7 @@ def current_timing(config: NodeConfig, machine: ClusterStateMachine) -> tuple[Ti
     """
     cluster = machine.cluster()
     if cluster is None:
-        timing = config.seed_timing()
+        timing = config.initial_cluster_timing()
         return timing, timing.ttl
     timing = timing_of(cluster.spec)
     return timing, max(timing.ttl, seconds(cluster.status.ttl_max))

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections import OrderedDict
 
 from hasys.api.schema.kinds import MEMBER_KINDS, Ref
-from hasys.api.schema.supported_level import common_level
-from hasys.model.addresses import strip_prefix
+from hasys.api.schema.supported_level import highest_common_level
+from hasys.model.addresses import strip_prefix_length
 from hasys.v1 import objects_pb2 as pb
 
 _MEMBER_KINDS = frozenset(MEMBER_KINDS)
@@ -19,7 +19,7 @@ class ObjectIndex:
         self.objects: dict[Ref, pb.Object] = {}
         self.total_bytes = 0
         """The encoded size of all objects, including events and operations."""
-        self.level = common_level(())
+        self.level = highest_common_level(())
         """The cluster level from the Cluster object, or this member's own level until that object exists."""
         self._by_kind: dict[str, dict[Ref, pb.Object]] = {"Event": OrderedDict()}
         """The objects by kind.
@@ -32,8 +32,8 @@ class ObjectIndex:
         self._by_group: dict[str, dict[Ref, pb.Object]] = {}
         self._by_address: dict[str, dict[Ref, None]] = {}
 
-    def _update_level(self) -> None:
-        self.level = common_level(obj.cluster.status.level for obj in self.by_kind("Cluster").values())
+    def _update_cluster_level(self) -> None:
+        self.level = highest_common_level(obj.cluster.status.level for obj in self.by_kind("Cluster").values())
 
     def by_kind(self, kind: str) -> dict[Ref, pb.Object]:
         return self._by_kind.get(kind, {})
@@ -49,11 +49,11 @@ class ObjectIndex:
 
     def by_address(self, address: str) -> tuple[Ref, ...]:
         """Return the virtual IPs that claim this address."""
-        return tuple(self._by_address.get(strip_prefix(address), ()))
+        return tuple(self._by_address.get(strip_prefix_length(address), ()))
 
     def put(self, ref: Ref, obj: pb.Object) -> None:
         if ref.kind == "VirtualIP" and ref not in self.objects:
-            self._by_address.setdefault(strip_prefix(obj.virtual_ip.spec.address), {})[ref] = None
+            self._by_address.setdefault(strip_prefix_length(obj.virtual_ip.spec.address), {})[ref] = None
         size = obj.ByteSize()
         self.total_bytes += size - self._sizes.get(ref, 0)
         self.objects[ref], self._sizes[ref] = obj, size
@@ -61,7 +61,7 @@ class ObjectIndex:
         if ref.kind in _MEMBER_KINDS:
             self._by_group.setdefault(ref.group, {})[ref] = obj
         elif ref.kind == "Cluster":
-            self._update_level()
+            self._update_cluster_level()
 
     def remove(self, ref: Ref) -> pb.Object:
         """Remove an object and return it. Raises ``KeyError`` if it does not exist."""
@@ -74,9 +74,9 @@ class ObjectIndex:
             if not members:
                 del self._by_group[ref.group]
         if ref.kind == "Cluster":
-            self._update_level()
+            self._update_cluster_level()
         if ref.kind == "VirtualIP":
-            address = strip_prefix(old.virtual_ip.spec.address)
+            address = strip_prefix_length(old.virtual_ip.spec.address)
             claims = self._by_address[address]
             del claims[ref]
             if not claims:

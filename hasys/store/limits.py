@@ -21,7 +21,7 @@ MAX_MUTATIONS = 10_000
 """Maximum number of mutations in one command."""
 
 
-def set_event_codes(event: pb.Event, *texts: str) -> None:
+def set_message_codes_if_they_fit(event: pb.Event, *texts: str) -> None:
     """Set the codes of an event's texts, unless the event would then be too large. Call this after setting all fields.
 
     The store refuses the whole command that contains an oversized event, so codes must never cause that.

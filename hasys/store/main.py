@@ -36,11 +36,11 @@ from hasys.store.leader.assignment_cache import AssignmentCache
 from hasys.store.leader.controllers import Controllers
 from hasys.store.leader.guard_reachability import ReachabilityMonitor
 from hasys.store.leader.lease_server import LeaseServer
-from hasys.store.leader.link_down_leader_check import is_stranded
+from hasys.store.leader.link_down_leader_check import is_isolated_by_own_link_failure
 from hasys.store.leader.status import StatusBuilder
 from hasys.store.log.file_operations import LogDirectory
 from hasys.store.log.shutdown_reasons import DiskFailed, TakeOverAsSite, YieldToSite
-from hasys.store.member_list_resolution import MemberDirectory
+from hasys.store.member_list_resolution import MemberRegistry
 from hasys.store.metrics import StoreMetrics
 from hasys.store.raft.engine import RaftEngine
 from hasys.store.sites import generations
@@ -81,9 +81,9 @@ class Store:
             config, self.machine, self.engine, self.leases, self.assigned, self.controllers, self._clock, metrics
         )
         self.hub = WatchHub(self.machine)
-        self.directory = MemberDirectory(config, self.machine, self.engine)
+        self.directory = MemberRegistry(config, self.machine, self.engine)
         self.api = ApiServer(
-            config, self.engine, self.machine, self.hub, self.status.fill, self._extra_methods,
+            config, self.engine, self.machine, self.hub, self.status.fill, self._extra_rpc_methods,
             self.status.metrics,
         )  # fmt: skip
         self.controllers.set_authorizer(self.api.denial_reason)
@@ -95,7 +95,7 @@ class Store:
         )  # fmt: skip
         self.status.get_lost_paths = lambda node: self.leadership.lost_paths.from_node(node)
         self.directory.subscribe(self._on_members_change)
-        self.engine.on_change(self.assigned.check_awaited_members)
+        self.engine.on_change(self.assigned.invalidate_if_awaited_changed)
         self.engine.on_change(lambda: config.store_error_file.unlink(missing_ok=True))
         self._watchdogs: dict[str, float] = {}
         self._is_successor = asyncio.Event()
@@ -110,7 +110,7 @@ class Store:
             "API": self.api.run,
             "controllers": self.controllers.run,
             "leadership": lambda: self.leadership.run(lambda: self._timing.heartbeat / 2, self._on_lease_change),
-            "takeover": self._take_over,
+            "takeover": self._raise_if_named_successor,
             "liveness": self._notify_liveness,
         }
 
@@ -118,7 +118,7 @@ class Store:
         """Tell systemd or the supervisor that the API is ready, and then that the event loop is still running."""
         notifier = Notifier.from_environment()
         await self.api.listening.wait()
-        await notifier.run_pings(asyncio.sleep)
+        await notifier.run_watchdog_pings(asyncio.sleep)
         await asyncio.Event().wait()
 
     # ------------------------------------------------------------ notifications between components
@@ -137,15 +137,17 @@ class Store:
                 or (not config.me.runs_groups and self.leases.probes.is_isolated(self._clock()))
             ),
             has_successor=lambda: bool(machine.successor),
-            is_leader_stranded=lambda leader, unreachable: is_stranded(machine, leader, config.name, unreachable),
+            is_leader_stranded=lambda leader, unreachable: is_isolated_by_own_link_failure(
+                machine, leader, config.name, unreachable
+            ),
         )
 
     def _on_lease_change(self) -> None:
-        self._update_watchdogs()
+        self._refresh_watchdog_timeouts()
         self.controllers.wake()
         self.api.notify_status_change()
 
-    def _extra_methods(self, writer: CommandWriter) -> Iterable[RpcMethod]:
+    def _extra_rpc_methods(self, writer: CommandWriter) -> Iterable[RpcMethod]:
         maintenance = MaintenanceService(
             self.config, self.machine, self.engine, self.directory, writer, lambda: self.status.view(self._clock())
         )
@@ -177,7 +179,7 @@ class Store:
         self.engine.set_timing(timing)
         self.leases.set_timing(timing, ttl_max)
 
-    async def _take_over(self) -> None:
+    async def _raise_if_named_successor(self) -> None:
         """Raise ``TakeOverAsSite`` once the log names this member as the successor.
 
         The entry must be on disk first, because the next process reads it there to start the next cluster generation.
@@ -195,7 +197,7 @@ class Store:
     def _watchdog_timeout(self, node: str) -> float:
         return self._watchdogs.get(node, 0.0)
 
-    def _update_watchdogs(self) -> None:
+    def _refresh_watchdog_timeouts(self) -> None:
         """Refresh the timeouts of armed watchdogs. They delay a takeover, so the grantor must know them."""
         watchdogs = self.leases.grantor.watchdog_timeouts()
         if watchdogs != self._watchdogs:
@@ -226,7 +228,7 @@ async def serve(config: NodeConfig, stop: asyncio.Event) -> None:
     each component can still await its graceful shutdown.
     """
     store = Store(config)
-    with memory_lock.freeze_survivors(lambda: store.engine.status().leader == config.name):
+    with memory_lock.freeze_gc_survivors(lambda: store.engine.status().leader == config.name):
         async with asyncio.TaskGroup() as group:
             tasks = [
                 group.create_task(run_until_cancelled(name, component), name=name)
@@ -283,7 +285,7 @@ def _report_failure(config: NodeConfig, failed: Sequence[BaseException]) -> None
         if isinstance(error, TakeOverAsSite):
             generations.schedule_takeover(LogDirectory(config.data_dir), config, planned=True)
     text = join_texts("; ", map(str, failed))
-    _write_failure_note(
+    _write_failure_reason_for_guard(
         config, f"{DISK_FAILURE_PREFIX}{text}" if any(isinstance(error, DiskFailed) for error in failed) else text
     )
 
@@ -301,7 +303,7 @@ def _raise_priority() -> None:
             Path("/proc/self/autogroup").write_text(str(NICE))
 
 
-def _write_failure_note(config: NodeConfig, text: str) -> None:
+def _write_failure_reason_for_guard(config: NodeConfig, text: str) -> None:
     """Leave the reason for the guard, which keeps running and reports it, so that the status shows why the store is
     down.
     """

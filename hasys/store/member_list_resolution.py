@@ -10,13 +10,13 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from hasys.config import Member, NodeConfig
-from hasys.config.member_conversion import member_from
+from hasys.config.member_conversion import member_from_proto
 from hasys.store.interfaces import ConsensusEngine
 from hasys.store.state_machine import ClusterStateMachine, ObjectChange
 from hasys.v1.api_pb2 import WatchResponse
 
 
-class MemberDirectory:
+class MemberRegistry:
     """The current list of members. Subscribers are notified when it changes."""
 
     def __init__(self, config: NodeConfig, machine: ClusterStateMachine, engine: ConsensusEngine) -> None:
@@ -56,7 +56,7 @@ class MemberDirectory:
         if self._machine.cluster() is None:
             return tuple(member for member in self._config.members if not member.has_store)
         nodes = [obj.node for obj in self._machine.list("Node")]
-        self._stored = {node.metadata.name: member_from(node.metadata.name, node.spec) for node in nodes}
+        self._stored = {node.metadata.name: member_from_proto(node.metadata.name, node.spec) for node in nodes}
         return tuple(member for member in self._stored.values() if not member.has_store)
 
     def _on_change(self, index: int, changes: Sequence[ObjectChange]) -> None:
@@ -68,4 +68,6 @@ class MemberDirectory:
         if change.ref.kind != "Node":
             return change.ref.kind == "Cluster"
         deleted = change.type == WatchResponse.DELETED
-        return deleted or self._stored.get(change.ref.name) != member_from(change.ref.name, change.object.node.spec)
+        return deleted or self._stored.get(change.ref.name) != member_from_proto(
+            change.ref.name, change.object.node.spec
+        )

@@ -12,7 +12,7 @@ from collections.abc import AsyncGenerator, Iterable, Iterator, Mapping, Sequenc
 from dataclasses import dataclass, field
 from typing import TypeVar
 
-from hasys.api.schema.kinds import Ref, executor_of, group_of, metadata, ref_of
+from hasys.api.schema.kinds import Ref, executing_node_of, group_of, metadata, ref_of
 from hasys.config import SMALL_CLUSTER_MEMBERS
 from hasys.model.errors import Unavailable
 from hasys.model.text import msg
@@ -64,7 +64,7 @@ class _TopicIndex:
         previous = self._topics.pop(ref, set())
         if topics:
             self._topics[ref] = topics
-        _reindex(self._refs, ref, previous, topics)
+        _move_between_topics(self._refs, ref, previous, topics)
         return previous | topics
 
 
@@ -111,7 +111,7 @@ class NodeWatches:
             raise Unavailable(watcher.end_reason)
         finally:
             self._watchers.remove(watcher)
-            _reindex(self._subscribers, watcher, watcher.topics, set())
+            _move_between_topics(self._subscribers, watcher, watcher.topics, set())
 
     def _on_change(self, index: int, changes: Sequence[ObjectChange]) -> None:
         if not changes:
@@ -133,9 +133,9 @@ class NodeWatches:
     def _take_changes(self, watcher: _Watcher) -> list[Change]:
         """Return the changes since the watcher's last response, and update its subscriptions."""
         previous, topics = watcher.sent, set[Ref]()
-        relevant = ((ref, self._machine.get(ref)) for ref in self._relevant_refs(watcher, topics))
+        relevant = ((ref, self._machine.get(ref)) for ref in self._refs_relevant_to_node(watcher, topics))
         watcher.sent = current = {ref: obj for ref, obj in relevant if obj is not None and watcher.wants_kind(ref.kind)}
-        _reindex(self._subscribers, watcher, watcher.topics, topics)
+        _move_between_topics(self._subscribers, watcher, watcher.topics, topics)
         watcher.topics = topics
         changed = {ref: obj for ref, obj in current.items() if previous.get(ref) is not obj}
         modified = {
@@ -149,7 +149,7 @@ class NodeWatches:
             changes.append(Change(type=WatchResponse.ADDED, object=watcher.events.popleft()))
         return changes
 
-    def _relevant_refs(self, watcher: _Watcher, topics: set[Ref]) -> Iterator[Ref]:
+    def _refs_relevant_to_node(self, watcher: _Watcher, topics: set[Ref]) -> Iterator[Ref]:
         """Yield the objects that concern the watcher's node, and add the topics that were consulted to ``topics``.
 
         A group follows its resources and monitors, because its status names the version of them that is in effect.
@@ -167,7 +167,12 @@ class NodeWatches:
         yield from lookup(_CLUSTER)
         own_groups = [ref.name for ref in lookup(Ref("Groups", "", watcher.node))]
         nodes = {watcher.node, *(ref.name for ref in lookup(_VOTERS))}
-        nodes.update(node for name in own_groups if (group := self._machine.group(name)) for node in _nodes_of(group))
+        nodes.update(
+            node
+            for name in own_groups
+            if (group := self._machine.group(name))
+            for node in _nodes_that_may_run_group(group)
+        )
         for name in sorted(nodes):
             topics.add(Ref("Node", "", name))
             yield from (Ref("Node", "", name), Ref("Fencing", "", name))
@@ -208,13 +213,13 @@ def _topics_of(obj: pb.Object) -> set[Ref]:
             return {_VOTERS}
         case "group":
             farm = {Ref("Seats", "", obj.group.metadata.owner)} if obj.group.metadata.owner else set()
-            return farm | {Ref("Groups", "", node) for node in _nodes_of(obj.group)}
-        case "operation" if node := executor_of(obj.operation.spec):
+            return farm | {Ref("Groups", "", node) for node in _nodes_that_may_run_group(obj.group)}
+        case "operation" if node := executing_node_of(obj.operation.spec):
             return {Ref("Operations", "", node)}
     return set()
 
 
-def _nodes_of(group: pb.Group) -> set[str]:
+def _nodes_that_may_run_group(group: pb.Group) -> set[str]:
     """Return the nodes on which the group may run or on which some of its resources may still be active."""
     assignment = group.status.assignment
     return {
@@ -225,7 +230,7 @@ def _nodes_of(group: pb.Group) -> set[str]:
     } - {""}
 
 
-def _reindex(table: dict[Ref, set[_Item]], item: _Item, before: set[Ref], after: set[Ref]) -> None:
+def _move_between_topics(table: dict[Ref, set[_Item]], item: _Item, before: set[Ref], after: set[Ref]) -> None:
     """Move an item from the topics in ``before`` to the topics in ``after``."""
     for topic in before - after:
         table[topic].remove(item)

@@ -51,7 +51,10 @@ def group_record(status: pb.GroupStatus) -> placement_records.GroupRecord:
             earlier=tuple((holder.node, holder.epoch) for holder in assignment.earlier),
         ),
         phase=placement_records.Phase(status.phase or "Stopped"),
-        failures={node: _from_message(placement_records.Failure, failure) for node, failure in status.failures.items()},
+        failures={
+            node: _from_message(placement_records.GroupFailureRecord, failure)
+            for node, failure in status.failures.items()
+        },
         failovers=tuple(status.failovers),
         paused_until=status.paused_until.seconds,
         copies={name: replica_record_of(stored) for name, stored in status.copies.items()},

@@ -180,12 +180,12 @@ class ClusterStateMachine:
         self._event_serial = transaction.event_serial
         self._min_epoch = transaction.min_epoch
         changes = [self._commit(ref, new, index) for ref, new in transaction.staged.items()]
-        self._track_finished(transaction.staged)
+        self._track_finished_operations(transaction.staged)
         changes.extend(self._evict_operations(index))
         self._evict_events()
         effective = [change for change in changes if change is not None]
         if effective:
-            self._notify(index, effective)
+            self._notify_listeners(index, effective)
         return store_pb2.Outcome(done=True, resource_version=index)
 
     def _commit(self, ref: Ref, new: pb.Object | None, index: int) -> ObjectChange | None:
@@ -198,7 +198,7 @@ class ClusterStateMachine:
         self._store.put(ref, new)
         return ObjectChange(WatchResponse.MODIFIED if old is not None else WatchResponse.ADDED, ref, new)
 
-    def _track_finished(self, staged: Mapping[Ref, pb.Object | None]) -> None:
+    def _track_finished_operations(self, staged: Mapping[Ref, pb.Object | None]) -> None:
         """Track newly finished operations, in sorted order so that a restored member evicts them in the same order."""
         for ref in sorted([ref for ref in staged if ref.kind == "Operation"]):
             if (obj := staged[ref]) is not None and obj.operation.status.state in FINISHED_STATES:
@@ -231,7 +231,7 @@ class ClusterStateMachine:
         """
         head = store_pb2.Snapshot(index=self._index, event_serial=self._event_serial, epoch_floor=self._min_epoch)
         events = list(self._store.by_kind("Event").values())
-        return _encode_parts(head, dict(self._store.objects), events, list(self._outcomes.items()))
+        return _encode_snapshot_parts(head, dict(self._store.objects), events, list(self._outcomes.items()))
 
     def restore(self, index: int, data: bytes) -> None:
         """Replace the state with a snapshot. Raises ``ValueError``, with nothing changed, if it cannot be decoded."""
@@ -260,14 +260,14 @@ class ClusterStateMachine:
         self._min_epoch = snapshot.epoch_floor
         self._finished = OrderedDict((ref, None) for _, ref in sorted(finished))
         self._outcomes = OrderedDict((cached.id, cached.outcome.SerializeToString()) for cached in snapshot.recent)
-        self._notify(self._index, ())
+        self._notify_listeners(self._index, ())
 
-    def _notify(self, index: int, changes: Sequence[ObjectChange]) -> None:
+    def _notify_listeners(self, index: int, changes: Sequence[ObjectChange]) -> None:
         for listener in tuple(self._listeners):
             listener(index, changes)
 
 
-def _encode_parts(
+def _encode_snapshot_parts(
     head: store_pb2.Snapshot,
     objects: Mapping[Ref, pb.Object],
     events: Sequence[pb.Object],

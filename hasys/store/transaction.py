@@ -9,12 +9,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from hasys.api.schema.cycle_detection import find_cycle
-from hasys.api.schema.farm_expansion import forbidden_change, runs_directly
-from hasys.api.schema.kinds import KINDS, Ref, Resource, copy_object, has_same_labels, ref_of, resource_in, unwrap
+from hasys.api.schema.farm_expansion import forbidden_changed_field, is_run_by_group_itself
+from hasys.api.schema.kinds import KINDS, Ref, Resource, copy_object, has_same_labels, ref_of, unwrap, unwrap_resource
 from hasys.api.schema.protobuf_conversion import duration, seconds, timing_of
 from hasys.api.schema.resource_claims import are_both_farms
 from hasys.model import cluster_level
-from hasys.model.addresses import strip_prefix
+from hasys.model.addresses import strip_prefix_length
 from hasys.model.farm_names import farm_of
 from hasys.model.text import msg
 from hasys.model.timing import InvalidTiming
@@ -85,7 +85,7 @@ class Transaction:
             else:
                 raise CommandRefused("Invalid", msg("transaction.unknown_change", "unknown kind of change"))
         for group in self._grown_groups if self._store.level >= cluster_level.GROUP_SIZE_LIMIT else ():
-            if len(self._members(group)) > MAX_GROUP_MEMBERS:
+            if len(self._group_resources_and_monitors(group)) > MAX_GROUP_MEMBERS:
                 raise CommandRefused(
                     "TooLarge",
                     msg(
@@ -108,7 +108,7 @@ class Transaction:
         obj = self._get(Ref("Group", "", name))
         return obj.group if obj is not None else None
 
-    def _members(self, group: str) -> Mapping[Ref, pb.Object]:
+    def _group_resources_and_monitors(self, group: str) -> Mapping[Ref, pb.Object]:
         """Return the resources and monitors that a group will have after this transaction."""
         members = dict(self._store.by_group(group))
         for ref, obj in self.staged.items():
@@ -195,9 +195,9 @@ class Transaction:
         meta.resource_version = self._index
         meta.created.CopyFrom(self._command.time)
         meta.ClearField("deleting")
-        res = resource_in(new)
+        res = unwrap_resource(new)
         if KINDS[ref.kind].grouped:
-            self._check_new_member(ref, res)
+            self._check_can_add_to_group(ref, res)
             getattr(new, KINDS[ref.kind].field).ClearField("status")
         elif ref.kind == "Group":
             new.group.ClearField("status")
@@ -205,7 +205,7 @@ class Transaction:
             new.group.status.assignment.epoch = self.min_epoch
             new.group.status.resources_version = self._index
         elif ref.kind == "Cluster":
-            self._keep_longest_ttl(new.cluster, None)
+            self._update_ttl_max(new.cluster, None)
         self.staged[ref] = new
         if ref.group and KINDS[ref.kind].grouped:
             self._grown_groups[ref.group] = None
@@ -234,7 +234,7 @@ class Transaction:
         labels_changed = not has_same_labels(current, requested)
         if not spec_changed and not labels_changed:
             return
-        if field := forbidden_change(old, desired, self._store.level):
+        if field := forbidden_changed_field(old, desired, self._store.level):
             subject = (
                 msg("transaction.the_virtual_ip", "the virtual IP")
                 if ref.kind == "VirtualIP"
@@ -262,15 +262,15 @@ class Transaction:
         if ref.kind == "Group" and spec_changed:
             new.group.status.resources_version = self._index
         elif ref.kind == "Cluster" and spec_changed:
-            self._keep_longest_ttl(new.cluster, old.cluster)
+            self._update_ttl_max(new.cluster, old.cluster)
         self.staged[ref] = new
-        res, old_res = resource_in(new), resource_in(old)
+        res, old_res = unwrap_resource(new), unwrap_resource(old)
         if res is not None and old_res is not None and spec_changed:
             self._bump_resources_version(ref.group)
             if res.spec.after != old_res.spec.after:
                 self._reordered_groups[ref.group] = None
 
-    def _keep_longest_ttl(self, new: pb.Cluster, old: pb.Cluster | None) -> None:
+    def _update_ttl_max(self, new: pb.Cluster, old: pb.Cluster | None) -> None:
         """Set ``ttl_max`` to the longest TTL so far.
 
         It applies until the leader records that the old grants have expired.
@@ -285,7 +285,7 @@ class Transaction:
         new.status.timing_version = self._index
 
     # ------------------------------------------------------------ resources of a group
-    def _check_new_member(self, ref: Ref, res: Resource | None) -> None:
+    def _check_can_add_to_group(self, ref: Ref, res: Resource | None) -> None:
         group = self._group(ref.group)
         if group is None:
             raise CommandRefused(
@@ -316,9 +316,9 @@ class Transaction:
                     ),
                 )
         if isinstance(res, pb.VirtualIP):
-            self._check_address(ref, res, group)
+            self._check_address_valid_and_unclaimed(ref, res, group)
 
-    def _check_address(self, ref: Ref, res: pb.VirtualIP, group: pb.Group) -> None:
+    def _check_address_valid_and_unclaimed(self, ref: Ref, res: pb.VirtualIP, group: pb.Group) -> None:
         """Raise :class:`CommandRefused` if the address is invalid or another virtual IP claims it."""
         try:
             claims = self._store.by_address(res.spec.address)
@@ -336,7 +336,7 @@ class Transaction:
         staged = [
             other for other, obj in self.staged.items()
             if obj is not None and other.kind == "VirtualIP" and other != ref
-            and strip_prefix(obj.virtual_ip.spec.address) == strip_prefix(res.spec.address)
+            and strip_prefix_length(obj.virtual_ip.spec.address) == strip_prefix_length(res.spec.address)
         ]  # fmt: skip
         for other in (*claims, *staged):
             if self._get(other) is None or (other.group != ref.group and farm_of(other.group) == farm_of(ref.group)):
@@ -366,8 +366,8 @@ class Transaction:
     def _check_start_order(self, group: str) -> None:
         """Check that every ``after`` names a resource that is not being deleted, and that there is no cycle."""
         dependencies: dict[str, Iterable[str]] = {}
-        for obj in self._members(group).values():
-            res = resource_in(obj)
+        for obj in self._group_resources_and_monitors(group).values():
+            res = unwrap_resource(obj)
             if res is not None and not res.metadata.HasField("deleting"):
                 dependencies[res.metadata.name] = res.spec.after
         for name, after in sorted(dependencies.items()):
@@ -423,7 +423,7 @@ class Transaction:
             return
         target.metadata.resource_version = self._index
         self.staged[ref] = new
-        res = resource_in(new)
+        res = unwrap_resource(new)
         if res is not None and self._is_released(res):
             self.staged[ref] = None
         elif ref.kind == "Group" and is_unassigned(new.group) and new.group.metadata.HasField("deleting"):
@@ -435,7 +435,7 @@ class Transaction:
         """Raise :class:`CommandRefused` if the new status would go back in epoch or break a rule of the object's
         kind.
         """
-        res, requested = resource_in(old), resource_in(desired)
+        res, requested = unwrap_resource(old), unwrap_resource(desired)
         if res is not None and requested is not None:
             if requested.status.epoch < res.status.epoch:
                 raise CommandRefused(
@@ -522,16 +522,16 @@ class Transaction:
         if ref.kind == "Group":
             self._delete_group(ref, old, purge=mutation.purge)
         elif KINDS[ref.kind].grouped:
-            self._delete_member(ref, old, purge=mutation.purge)
-            if resource_in(old) is not None:
+            self._delete_resource_or_monitor(ref, old, purge=mutation.purge)
+            if unwrap_resource(old) is not None:
                 self._reordered_groups[ref.group] = None
         else:
             self.staged[ref] = None
 
     def _delete_group(self, ref: Ref, old: pb.Object, *, purge: bool) -> None:
         purge = purge or is_unassigned(old.group)
-        for member, obj in sorted(self._members(ref.name).items()):
-            self._delete_member(member, obj, purge=purge)
+        for member, obj in sorted(self._group_resources_and_monitors(ref.name).items()):
+            self._delete_resource_or_monitor(member, obj, purge=purge)
         if purge:
             self.min_epoch = max(self.min_epoch, old.group.status.assignment.epoch)
             self.staged[ref] = None
@@ -547,14 +547,14 @@ class Transaction:
 
         That report may have come earlier, while a previous node could still have had the resource.
         """
-        for member, obj in sorted(self._members(group).items()):
-            res = resource_in(obj)
+        for member, obj in sorted(self._group_resources_and_monitors(group).items()):
+            res = unwrap_resource(obj)
             if res is not None and res.metadata.HasField("deleting") and (unassigned or self._is_released(res)):
                 self.staged[member] = None
 
-    def _delete_member(self, ref: Ref, old: pb.Object, *, purge: bool) -> None:
+    def _delete_resource_or_monitor(self, ref: Ref, old: pb.Object, *, purge: bool) -> None:
         group = self._group(ref.group)
-        if resource_in(old) is None or not runs_directly(group, old):  # nothing of it remains on any node
+        if unwrap_resource(old) is None or not is_run_by_group_itself(group, old):  # nothing of it remains on any node
             self.staged[ref] = None
             return
         marked = unwrap(old).metadata.HasField("deleting")

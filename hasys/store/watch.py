@@ -125,7 +125,7 @@ class WatchHub:
         """End all open watches. New watches may start immediately."""
         self._generation += 1
         self._end_reason = reason
-        self._wake()
+        self._wake_waiters()
 
     @property
     def first_position(self) -> int:
@@ -147,9 +147,9 @@ class WatchHub:
         while len(self._history) > self._limit or self._bytes > self._limit_bytes:
             self._oldest_version, _, size = self._history.popleft()
             self._bytes -= size
-        self._wake()
+        self._wake_waiters()
 
-    def _wake(self) -> None:
+    def _wake_waiters(self) -> None:
         waiting, self._waiters = self._waiters, set()
         for future in waiting:
             if not future.done():
@@ -241,7 +241,7 @@ class WatchHub:
                     )
                 )
             if position < self._next_position:
-                position, version, response = self._collect(position, version, selector)
+                position, version, response = self._build_next_response(position, version, selector)
                 if response.changes:
                     last_sent_at = loop.time()
                     yield response
@@ -253,7 +253,9 @@ class WatchHub:
             else:
                 await self._wait_for_change(last_sent_at + PROGRESS_SECONDS)
 
-    def _collect(self, position: int, version: int, selector: _WatchFilter) -> tuple[int, int, WatchResponse]:
+    def _build_next_response(
+        self, position: int, version: int, selector: _WatchFilter
+    ) -> tuple[int, int, WatchResponse]:
         """Build the next response from ``position``, and return the new position, the version and the response.
 
         The response carries a version whose changes it completes. If it ends within a large command, that is the
@@ -276,7 +278,7 @@ class WatchHub:
         loop = asyncio.get_running_loop()
         future: asyncio.Future[None] = loop.create_future()
         self._waiters.add(future)
-        timer = loop.call_at(deadline, _resolve, future)
+        timer = loop.call_at(deadline, _complete_future_if_pending, future)
         try:
             await future
         finally:
@@ -284,6 +286,6 @@ class WatchHub:
             self._waiters.discard(future)
 
 
-def _resolve(future: asyncio.Future[None]) -> None:
+def _complete_future_if_pending(future: asyncio.Future[None]) -> None:
     if not future.done():
         future.set_result(None)

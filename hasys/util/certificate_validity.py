@@ -32,14 +32,14 @@ class Validity:
 def read_validity(certificate: Path) -> Validity:
     """Return the validity period of a PEM certificate. Raise ``ConfigRefused``, naming the file, on failure."""
     try:
-        der = _der(certificate.read_text("ascii"))
-        _, body, _ = _read_element(der, 0)
-        tag, offset, end = _read_element(der, body)  # the signed part
-        tag, _, end = _read_element(der, offset)
+        der = _first_certificate_der(certificate.read_text("ascii"))
+        _, body, _ = _read_der_element(der, 0)
+        tag, offset, end = _read_der_element(der, body)  # the signed part
+        tag, _, end = _read_der_element(der, offset)
         fields = 3 if tag == _VERSION else 2  # serial number, algorithm, issuer
         for _ in range(fields):
-            _, _, end = _read_element(der, end)
-        _, offset, _ = _read_element(der, end)
+            _, _, end = _read_der_element(der, end)
+        _, offset, _ = _read_der_element(der, end)
         not_before, next_offset = _read_time(der, offset)
         return Validity(not_before, _read_time(der, next_offset)[0])
     except OSError as e:
@@ -81,13 +81,13 @@ def wrong_clock_message(certificate: Path) -> str:
     )
 
 
-def _der(pem: str) -> bytes:
+def _first_certificate_der(pem: str) -> bytes:
     """Decode the first certificate of a PEM file. The ssl module could, but it would delay the start of the guard."""
     body = pem.split("-----BEGIN CERTIFICATE-----")[1]
     return binascii.a2b_base64(body[: body.index("-----END CERTIFICATE-----")])
 
 
-def _read_element(der: bytes, offset: int) -> tuple[int, int, int]:
+def _read_der_element(der: bytes, offset: int) -> tuple[int, int, int]:
     """Return the tag of the DER element at ``offset``, and the offsets at which its content begins and ends."""
     tag, length, begin = der[offset], der[offset + 1], offset + 2
     if length & 0x80:
@@ -98,7 +98,7 @@ def _read_element(der: bytes, offset: int) -> tuple[int, int, int]:
 
 def _read_time(der: bytes, offset: int) -> tuple[float, int]:
     """Return the time at ``offset``, and the offset of the next element."""
-    tag, begin, end = _read_element(der, offset)
+    tag, begin, end = _read_der_element(der, offset)
     text = der[begin:end].decode("ascii")
     if tag == _UTC_TIME:
         text = f"{'19' if text[:2] >= '50' else '20'}{text}"

@@ -47,7 +47,9 @@ def _wire_name(cls: Any) -> str:
 def _to_json(value: Any) -> Any:
     if is_dataclass(value) and not isinstance(value, type):
         members = {f.name: _to_json(getattr(value, f.name)) for f in fields(value)}
-        codes = encode_codes(*(text for member in members.values() for text in _strings_of(member)))
+        codes = encode_codes(
+            *(text for member in members.values() for text in _strings_outside_nested_dataclasses(member))
+        )
         return {_TYPE_KEY: _wire_name(type(value)), **members, **({_CODES_KEY: codes} if codes else {})}
     if isinstance(value, Mapping):
         return {key: _to_json(item) for key, item in value.items()}
@@ -56,12 +58,12 @@ def _to_json(value: Any) -> Any:
     return value
 
 
-def _strings_of(member: object) -> list[str]:
+def _strings_outside_nested_dataclasses(member: object) -> list[str]:
     """Return the strings in a JSON member, except those of nested dataclasses, which have their own codes."""
     if isinstance(member, dict) and _TYPE_KEY not in member:
         member = list(member.values())
     if isinstance(member, list):
-        return [text for item in member for text in _strings_of(item)]
+        return [text for item in member for text in _strings_outside_nested_dataclasses(item)]
     return [member] if isinstance(member, str) else []
 
 

@@ -55,7 +55,7 @@ def replace_files(contents: Mapping[Path, tuple[bytes, int]]) -> None:
             temporary = path.with_name(f".{path.name}.new")
             temporary.unlink(missing_ok=True)  # also removes a planted symbolic link
             staged[temporary] = path
-            write_new(temporary, content, mode)
+            create_and_sync_file(temporary, content, mode)
         for temporary, path in staged.items():
             temporary.replace(path)
     except OSError:
@@ -67,7 +67,7 @@ def replace_files(contents: Mapping[Path, tuple[bytes, int]]) -> None:
         sync_directory(directory)
 
 
-def write_new(path: Path, content: bytes | str, mode: int = 0o600) -> None:
+def create_and_sync_file(path: Path, content: bytes | str, mode: int = 0o600) -> None:
     """Create a file that has ``mode`` from the start, and write and sync its content. May raise ``OSError``."""
     descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, mode)
     with open(descriptor, "wb") as file:  # unlike os.write, this writes everything or raises

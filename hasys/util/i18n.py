@@ -52,9 +52,9 @@ class Catalog:
     def translate(self, text: str) -> str:
         """Return the translation of a message or a label. Unknown text, names and program output stay unchanged."""
         if not isinstance(text, CodedText):
-            return self._labels.get(text) or self._translate_uncoded(text)
+            return self._labels.get(text) or self._translate_by_template_match(text)
         if not text.code:
-            return "".join(piece if _is_name(piece) else self.translate(piece) for _, piece in text.pieces)
+            return "".join(piece if _may_be_object_name(piece) else self.translate(piece) for _, piece in text.pieces)
         if text.code == PROGRAM_OUTPUT:
             return self._fallback.translate_output(str.__str__(text))
         arguments = {
@@ -67,7 +67,7 @@ class Catalog:
             return "".join(arguments[name] if name else piece for name, piece in text.pieces)
         return PLACEHOLDER.sub(lambda placeholder: arguments[placeholder[1]], translation)
 
-    def _translate_uncoded(self, text: str) -> str:
+    def _translate_by_template_match(self, text: str) -> str:
         return self._fallback.translate(text) if any(map(str.isalpha, text)) else text
 
     @cached_property
@@ -85,10 +85,10 @@ def _is_recognizable(template: str) -> bool:
     """Return whether a text that matches the template is unlikely to be anything else, such as the name of a group."""
     if PLACEHOLDER.search(template):
         return len(PLACEHOLDER.sub("", template)) >= _MIN_TEMPLATE_CHARS
-    return not _is_name(template)
+    return not _may_be_object_name(template)
 
 
-def _is_name(piece: str) -> bool:
+def _may_be_object_name(piece: str) -> bool:
     """Return whether a part of a concatenation may be a name, which must stay as it is even if it equals a label."""
     return not isinstance(piece, CodedText) and " " not in piece.strip() and not piece[:1].isupper()
 

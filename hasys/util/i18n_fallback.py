@@ -106,9 +106,11 @@ class TemplateMatcher:
         if not min_weight and (output_prefix := _OUTPUT_PREFIX.search(text)):
             before, after = text[: output_prefix.end()], text[output_prefix.end() :]
             return f"{self.translate(before.removesuffix(': '))}: {self.translate_output(after)}"
-        return self._translate_whole(text, min_weight) or next(self._translate_parts(text, min_weight), text)
+        return self._translate_as_single_message(text, min_weight) or next(
+            self._translate_parts(text, min_weight), text
+        )
 
-    def _translate_whole(self, text: str, min_weight: int) -> str | None:
+    def _translate_as_single_message(self, text: str, min_weight: int) -> str | None:
         if text in self._exact:
             return self._exact[text] if len(text) >= min_weight else None
         candidates = [template for word in {"", *_WORD.findall(text)} for template in self._templates.get(word, ())]

@@ -76,7 +76,7 @@ class Quarantine:
         continues with the same entry. Raises :class:`NoSpace` before it changes anything, and ``OSError``.
         """
         present = {name: path for name, path in sources.items() if os.path.lexists(path)}
-        device = _nearest_existing(parent).stat().st_dev
+        device = _nearest_existing_ancestor(parent).stat().st_dev
         entry = self.begin(origin, parent, sum(disk_usage(p) for p in present.values() if p.lstat().st_dev != device))
         for name, source in present.items():
             target = _unused_name(entry.location / name)
@@ -133,12 +133,12 @@ class Quarantine:
 
     def entries(self) -> list[QuarantineEntry]:
         """Return every readable entry, the oldest first."""
-        entries = [entry for file in self._index.glob("*.json") if (entry := _read(file))]
+        entries = [entry for file in self._index.glob("*.json") if (entry := _read_entry_record(file))]
         return sorted(entries, key=lambda entry: (entry.created, entry.id))
 
     def damaged(self) -> list[Path]:
         """Return the records that cannot be read. The data that they describe is still on the disk."""
-        return sorted(file for file in self._index.glob("*.json") if _read(file) is None and file.exists())
+        return sorted(file for file in self._index.glob("*.json") if _read_entry_record(file) is None and file.exists())
 
     def get(self, entry_id: str) -> QuarantineEntry:
         """Return the entry with this ID. Raises :class:`NotFound`."""
@@ -169,7 +169,7 @@ class Quarantine:
 
     def _delete_record(self, entry: QuarantineEntry) -> None:
         self._record_path(entry).unlink(missing_ok=True)
-        self._reported_path(entry).unlink(missing_ok=True)
+        self._reported_marker_path(entry).unlink(missing_ok=True)
         sync_directory(self._index)
 
     def unreported(self, generation: int = 0) -> list[QuarantineEntry]:
@@ -177,22 +177,26 @@ class Quarantine:
 
         A takeover by another site or a restore starts a new generation, whose log may lack the earlier events.
         """
-        return [entry for entry in self.entries() if entry.complete and self._reported_in(entry) != str(generation)]
+        return [
+            entry
+            for entry in self.entries()
+            if entry.complete and self._reported_cluster_generation(entry) != str(generation)
+        ]
 
     def mark_reported(self, entry: QuarantineEntry, generation: int = 0) -> None:
         """Record that this generation of the cluster has accepted the event about the entry."""
-        replace_file(self._reported_path(entry), str(generation).encode())
+        replace_file(self._reported_marker_path(entry), str(generation).encode())
 
-    def _reported_in(self, entry: QuarantineEntry) -> str | None:
+    def _reported_cluster_generation(self, entry: QuarantineEntry) -> str | None:
         try:
-            return self._reported_path(entry).read_text("ascii", "replace")
+            return self._reported_marker_path(entry).read_text("ascii", "replace")
         except FileNotFoundError:
             return None
 
     def _record_path(self, entry: QuarantineEntry) -> Path:
         return self._index / f"{entry.id}.json"
 
-    def _reported_path(self, entry: QuarantineEntry) -> Path:
+    def _reported_marker_path(self, entry: QuarantineEntry) -> Path:
         return self._index / f"{entry.id}.reported"
 
     def _write(self, entry: QuarantineEntry) -> QuarantineEntry:
@@ -220,7 +224,7 @@ def check_space(parent: Path, needed: int, source: str) -> None:
 
 def has_space(directory: Path, needed: int) -> bool:
     """Return whether ``needed`` bytes fit on the file system of ``directory`` and leave the reserve free."""
-    usage = shutil.disk_usage(_nearest_existing(directory))
+    usage = shutil.disk_usage(_nearest_existing_ancestor(directory))
     return not needed or usage.free >= needed + min(usage.total // 20, MAX_RESERVE_BYTES)
 
 
@@ -289,7 +293,7 @@ def _unused_name(path: Path) -> Path:
     return candidate
 
 
-def _nearest_existing(path: Path) -> Path:
+def _nearest_existing_ancestor(path: Path) -> Path:
     return next(candidate for candidate in (path, *path.parents) if candidate.exists())
 
 
@@ -297,7 +301,7 @@ def _new_id() -> str:
     return f"{time.strftime('%Y%m%d-%H%M%S', time.gmtime())}-{os.urandom(2).hex()}"
 
 
-def _read(file: Path) -> QuarantineEntry | None:
+def _read_entry_record(file: Path) -> QuarantineEntry | None:
     """Return the entry in a record, or None if the record is damaged. Fields of later releases are ignored."""
     try:
         record: dict[str, Any] = json.loads(file.read_bytes())

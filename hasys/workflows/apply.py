@@ -30,7 +30,7 @@ async def apply_manifests(
         try:
             response = await cluster.apply(manifests.objects, dry_run=dry_run, prune=prune, in_steps=True)
         except Invalid as error:
-            raise Refused(_format_faults(error, manifests)) from None
+            raise Refused(_format_validation_errors(error, manifests)) from None
         for result in response.results:
             ref = Ref.of_key(result.key)
             if result.action != "waiting" and ref not in reported:
@@ -39,10 +39,10 @@ async def apply_manifests(
         blockers = {Ref.of_key(entry.waits_for) for entry in response.results if entry.HasField("waits_for")}
         if not blockers:
             return
-        await _wait_for_release(cluster, blockers, timeout)
+        await _wait_for_old_group_to_release(cluster, blockers, timeout)
 
 
-async def _wait_for_release(cluster: Client, blockers: Collection[Ref], timeout: float) -> None:
+async def _wait_for_old_group_to_release(cluster: Client, blockers: Collection[Ref], timeout: float) -> None:
     """Wait until the objects that another group gives up are gone.
 
     Raises ``TimedOut``, in which case only a part of the input is stored.
@@ -59,12 +59,12 @@ async def _wait_for_release(cluster: Client, blockers: Collection[Ref], timeout:
         ) from None
 
 
-def _format_faults(error: Invalid, manifests: Manifests) -> str:
+def _format_validation_errors(error: Invalid, manifests: Manifests) -> str:
     """Return the validation errors that the server found, each with its file and line."""
     return join_texts("\n", map(manifests.format_fault, error.faults)) or str(error)
 
 
-async def fetch_current(cluster: Client, refs: Iterable[Ref]) -> dict[Ref, pb.Object]:
+async def fetch_stored_objects(cluster: Client, refs: Iterable[Ref]) -> dict[Ref, pb.Object]:
     """Return the stored objects of every kind and group that occurs in ``refs``."""
     responses = [await cluster.list(kind, group) for kind, group in sorted({(ref.kind, ref.group) for ref in refs})]
     return {ref_of(obj): obj for response in responses for obj in response.objects}
@@ -78,7 +78,7 @@ async def delete_objects(cluster: Client, refs: Sequence[Ref], timeout: float) -
     """
     groups = {ref.name for ref in refs if ref.kind == "Group"}
     cascaded = [ref for ref in refs if KINDS[ref.kind].grouped and ref.group in groups]
-    existing = await fetch_current(cluster, cascaded)
+    existing = await fetch_stored_objects(cluster, cascaded)
     cascaded_existing = [ref for ref in cascaded if ref in existing]
     not_found = [
         msg("apply_workflow.not_found_in_group", "{ref}: no such object in group {group}", ref=ref, group=ref.group)

@@ -221,7 +221,7 @@ async def _evacuate(client: Client, name: str, on_progress: ProgressCallback) ->
             )
         )
     deadline = asyncio.get_running_loop().time() + RELEASE_TIMEOUT_SECONDS
-    while held := [g for g in await _list_groups(client) if _may_hold(g.status.assignment, name)]:
+    while held := [g for g in await _list_groups(client) if _may_still_hold_group(g.status.assignment, name)]:
         if asyncio.get_running_loop().time() > deadline:
             raise TimedOut(
                 msg(
@@ -256,6 +256,6 @@ async def _list_groups(client: Client) -> list[pb.Group]:
     return [o.group for o in (await client.list("Group")).objects]
 
 
-def _may_hold(assignment: pb.Assignment, name: str) -> bool:
+def _may_still_hold_group(assignment: pb.Assignment, name: str) -> bool:
     """Return whether the node is assigned the group or has not yet been proven to have released it."""
     return name in (assignment.node, assignment.previous_node, *(holder.node for holder in assignment.earlier))

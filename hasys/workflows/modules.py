@@ -19,7 +19,7 @@ from hasys.workflows.apply import apply_manifests
 from hasys.workflows.manifest_warnings import find_warnings
 from hasys.workflows.per_site_virtual_ips import GroupAddresses, parse_virtual_address, resolve_addresses
 from hasys.workflows.progress import ProgressCallback, ignore_progress
-from hasys.workflows.server_selection import check_servers, eligible_nodes
+from hasys.workflows.server_selection import check_server_requirements, eligible_nodes
 from hasys.workflows.volumes import module_volume_setup
 from hasys.workflows.wait import wait_until_running
 
@@ -60,7 +60,7 @@ class InstallPlan:
     is_upgrade: bool
 
 
-async def select_nodes(
+async def select_nodes_and_saved_values(
     cluster: Client, group: str, requested: Sequence[str], local_node: str, *, is_upgrade: bool
 ) -> tuple[list[str], dict[str, str]]:
     """Return the nodes of the group and its saved parameter values. Raises :class:`Refused`.
@@ -128,8 +128,8 @@ async def plan_install(
     }
     steps = [_render_command(step.run, variables) for step in definition.prepare if is_condition_met(step.when, values)]
     if not is_upgrade:
-        requirements |= _free_address_checks(definition, values, addresses)
-    await check_servers(cluster, nodes, requirements, READY_TIMEOUT_SECONDS)
+        requirements |= _address_conflict_checks(definition, values, addresses)
+    await check_server_requirements(cluster, nodes, requirements, READY_TIMEOUT_SECONDS)
     volume = None
     if templates.needs_new_volume(values):
         if is_upgrade or manifest_only:
@@ -174,7 +174,7 @@ async def execute_install(
             pass
     if plan.volume is not None:
         await module_volume_setup.create_volume(cluster, plan.volume, on_progress)
-    await check_servers(
+    await check_server_requirements(
         cluster,
         plan.nodes,
         {step: msg("module_install.step_failed", "command failed: {command}", command=step) for step in plan.steps},
@@ -210,7 +210,7 @@ async def _resolve_addresses(
     return await resolve_addresses(cluster, nodes, parse_virtual_address(address), site_addresses)
 
 
-def _free_address_checks(
+def _address_conflict_checks(
     definition: Module, values: Mapping[str, str], addresses: GroupAddresses | None
 ) -> dict[str, str]:
     """Return commands that check that no host uses the group's addresses, each with its error message.
@@ -238,4 +238,4 @@ def load_manifest(definition: Module, text: str) -> Manifests:
 
 
 def _render_command(argv: Sequence[str], values: Mapping[str, str]) -> str:
-    return shlex.join(templates.substitute(argument, values) for argument in argv)
+    return shlex.join(templates.substitute_placeholders(argument, values) for argument in argv)

@@ -101,7 +101,7 @@ class GroupAddresses:
     def sites(self) -> Sequence[str]:
         return tuple(dict.fromkeys(self.remote_nodes.values()))
 
-    def report_hints(self, on_hint: ProgressCallback, file: object = "") -> None:
+    def report_site_address_hints(self, on_hint: ProgressCallback, file: object = "") -> None:
         """Report the client address at each other site, or how to add a missing one.
 
         ``file`` is the manifest that contains an example address.

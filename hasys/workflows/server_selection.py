@@ -34,7 +34,7 @@ async def eligible_nodes(cluster: Client) -> Sequence[str]:
     ]
 
 
-async def check_servers(
+async def check_server_requirements(
     cluster: Client, names: Sequence[str], requirements: Mapping[str, str], timeout: int = CHECK_TIMEOUT_SECONDS
 ) -> None:
     """Run each command of ``requirements`` on each server, with ``timeout`` in seconds.
@@ -85,6 +85,6 @@ async def select_replica_nodes(cluster: Client, local_node: str) -> list[str]:
     return [local_node, *(node for node in nodes if node != local_node)]
 
 
-def format_priorities(nodes: Sequence[str]) -> str:
+def format_nodes_with_priorities(nodes: Sequence[str]) -> str:
     """Return the nodes as manifest entries in descending priority, so that the first is preferred."""
     return ", ".join(f"{{name: {name}, priority: {100 - 10 * n}}}" for n, name in enumerate(nodes))

@@ -66,7 +66,7 @@ async def surviving_servers_if_behind(context_path: Path, yielding_servers: tupl
     return others if status is not None and status.cluster.behind else ()
 
 
-async def run_on_servers(
+async def run_with_client_for_servers(
     context_path: Path, servers: tuple[str, ...], task: Callable[[Client], Awaitable[_Result]]
 ) -> _Result:
     """Run ``task`` with a client that is configured with only the given servers."""

@@ -31,7 +31,7 @@ FIRST_SITE_LABEL = msg("site_switchover.first_site", "the first site")
 
 
 @dataclass(frozen=True, slots=True)
-class MovePlan:
+class SiteSwitchoverPlan:
     """A site move to which the leader has found no obstacle."""
 
     status: api.StatusResponse
@@ -59,12 +59,14 @@ async def advance_generation(cluster: Client, timeout: float, on_progress: Progr
             lambda: msg("site_switchover.other_site_serving", "the other site is still serving"),
         )
     ).cluster.leader
-    await execute_move(cluster, await plan_move(cluster, leader), STOP_TIMEOUT_SECONDS, timeout, on_progress)
+    await execute_site_switchover(
+        cluster, await plan_site_switchover(cluster, leader), STOP_TIMEOUT_SECONDS, timeout, on_progress
+    )
 
 
-async def execute_move(
+async def execute_site_switchover(
     cluster: Client,
-    plan: MovePlan,
+    plan: SiteSwitchoverPlan,
     stop_timeout: float,
     timeout: float,
     on_progress: ProgressCallback = ignore_progress,
@@ -73,7 +75,7 @@ async def execute_move(
     target = plan.leader
     await _sync_replicas(cluster, target.name)
     groups = [group for group in (await cluster.status()).groups if not should_stay_stopped(group)]
-    await _stop_and_move(cluster, target.name, [group.name for group in groups], stop_timeout)
+    await _stop_groups_and_move_leadership(cluster, target.name, [group.name for group in groups], stop_timeout)
     on_progress(
         msg(
             "site_switchover.now_primary",
@@ -107,7 +109,7 @@ async def _sync_replicas(cluster: Client, target: str) -> None:
         await asyncio.sleep(_POLL_SECONDS)
 
 
-async def plan_move(cluster: Client, site: str) -> MovePlan:
+async def plan_site_switchover(cluster: Client, site: str) -> SiteSwitchoverPlan:
     """Plan the move without changing anything. Raises ``Refused`` when something prevents it."""
     status = await cluster.status()
     site_name = next((node.site for node in status.nodes if node.name == site), site)
@@ -146,7 +148,7 @@ async def plan_move(cluster: Client, site: str) -> MovePlan:
                 obstacles[node.name] = str(error)
                 continue
             if not response.waits:
-                return MovePlan(status, node, dict(response.destinations))
+                return SiteSwitchoverPlan(status, node, dict(response.destinations))
             obstacles[node.name] = join_texts("; ", get_prose(response, "waits"))
         if clock() >= deadline:
             raise Refused(
@@ -159,7 +161,9 @@ async def plan_move(cluster: Client, site: str) -> MovePlan:
         await asyncio.sleep(_POLL_SECONDS)
 
 
-async def _stop_and_move(cluster: Client, target: str, names: Sequence[str], stop_timeout: float) -> None:
+async def _stop_groups_and_move_leadership(
+    cluster: Client, target: str, names: Sequence[str], stop_timeout: float
+) -> None:
     """Stop the groups and move the leadership to ``target``.
 
     Each stop has a time limit, so the groups run again even if this client disappears. Raises ``Refused`` if the move
@@ -178,7 +182,7 @@ async def _stop_and_move(cluster: Client, target: str, names: Sequence[str], sto
             spec.lasts.CopyFrom(duration(stop_timeout + _AUTO_RESTART_MARGIN_SECONDS))
             stopped.append(name)
             await cluster.create_operation(spec)
-        while (obstacles := await _try_move(cluster, target, clock() < retry_deadline)) != "":
+        while (obstacles := await _request_site_switchover(cluster, target, clock() < retry_deadline)) != "":
             if await _are_all_stopped(cluster, names):  # No replica catches up now, so waiting only extends the outage.
                 deadline = min(deadline, clock() + _READY_TIMEOUT_SECONDS)
             if clock() >= deadline and obstacles is not None:
@@ -206,7 +210,7 @@ async def _are_all_stopped(cluster: Client, names: Sequence[str]) -> bool:
     )
 
 
-async def _try_move(cluster: Client, target: str, can_retry: bool) -> str | None:
+async def _request_site_switchover(cluster: Client, target: str, can_retry: bool) -> str | None:
     """Request the move, and return what it is waiting for or "" if it is complete.
 
     With ``can_retry``, a lost response yields None, so that the caller repeats the request.
@@ -257,7 +261,7 @@ async def _wait_until_running(cluster: Client, site: str, names: Sequence[str], 
     await with_timeout(timeout, poll(), lambda: join_texts("; ", obstacles))
 
 
-async def stop_and_yield(cluster: Client, timeout: float) -> api.YieldSiteResponse:
+async def stop_groups_and_step_down(cluster: Client, timeout: float) -> api.YieldSiteResponse:
     """Stop the groups gracefully, so that their data is consistent, and then make the site step down.
 
     On any error the groups are started again. If the site has meanwhile stepped down by itself, the other site answers,

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, NamedTuple
 
 from hasys.api.schema.farm_expansion import has_same_config
-from hasys.api.schema.kinds import MEMBER_KINDS, Ref, ref_of, resource_in
+from hasys.api.schema.kinds import MEMBER_KINDS, Ref, ref_of, unwrap_resource
 from hasys.api.schema.prose_fields import get_prose
 from hasys.model.errors import Refused, TimedOut, Unavailable, Unknown
 from hasys.model.farm_names import instance_name
@@ -53,7 +53,7 @@ async def wait_until_running(cluster: Client, applied: Iterable[Ref], timeout: f
         reasons = [item for ref in groups if unmet and ref not in refs for item in unmet_conditions(ref, objects)]
         return [item.line for item in (*reasons, *unmet) if item.is_informative] or [item.line for item in unmet]
 
-    objects = await _wait_for(
+    objects = await _watch_groups_until(
         cluster,
         condition,
         timeout,
@@ -79,7 +79,7 @@ async def wait_until_gone(cluster: Client, deleted: Iterable[Ref], timeout: floa
     unconfirmed = msg(
         "object_wait.deletion_unconfirmed", "the deletion is stored, but cannot confirm that it is complete"
     )
-    await _wait_for(
+    await _watch_groups_until(
         cluster,
         lambda objects: [_describe_pending_deletion(ref, objects) for ref in refs if ref in objects],
         timeout,
@@ -91,7 +91,7 @@ def _describe_pending_deletion(ref: Ref, objects: ObjectCache) -> str:
     """Describe what a deletion waits for: its node to stop the resource, and the group's previous node to release
     it.
     """
-    member, group = resource_in(objects[ref]), objects.get(Ref("Group", "", ref.group))
+    member, group = unwrap_resource(objects[ref]), objects.get(Ref("Group", "", ref.group))
     detail = (
         (": " + _format_state_on_node(member.status.state or "Stopped", member.status.node))
         if member and member.status.node
@@ -138,7 +138,7 @@ def unmet_conditions(ref: Ref, objects: ObjectCache) -> list[UnmetCondition]:
             if group_status.phase == "Running"
             else [_describe_state(ref, group_status.phase, get_prose(group_status, "reason"))]
         )
-    member = resource_in(obj)
+    member = unwrap_resource(obj)
     if member is None:
         return []
     farm = objects.get(Ref("Group", "", ref.group))
@@ -222,7 +222,9 @@ def _describe_state(ref: Ref, state: str, reason: str) -> UnmetCondition:
     )
 
 
-async def _wait_for(cluster: Client, condition: WaitCondition, timeout: float, unconfirmed: str) -> ObjectCache:
+async def _watch_groups_until(
+    cluster: Client, condition: WaitCondition, timeout: float, unconfirmed: str
+) -> ObjectCache:
     """Watch the groups and their members until ``condition`` is met, and return the objects.
 
     ``unconfirmed`` begins the error for unreachable servers. That error is also ``TimedOut``, because the change is
@@ -236,7 +238,7 @@ async def _wait_for(cluster: Client, condition: WaitCondition, timeout: float, u
         synced = False
         try:
             async for response in cluster.watch(_WATCHED_KINDS):
-                synced |= _apply_changes(response, objects)
+                synced |= _apply_watch_response(response, objects)
                 if not synced:
                     continue
                 lines = condition(objects)
@@ -251,7 +253,7 @@ async def _wait_for(cluster: Client, condition: WaitCondition, timeout: float, u
     return objects
 
 
-def _apply_changes(response: api.WatchResponse, objects: ObjectCache) -> bool:
+def _apply_watch_response(response: api.WatchResponse, objects: ObjectCache) -> bool:
     """Apply a watch response to ``objects``. Return True if it marks the end of the initial listing."""
     synced = False
     for change in response.changes:

@@ -24,7 +24,7 @@ from hasys.api.schema.errors import REASON, Fault, Invalid, NotAMember, UnknownK
 from hasys.api.schema.kinds import Ref
 from hasys.api.schema.render import to_json
 from hasys.api.schema.user_roles import Permissions
-from hasys.api.server.editor_permissions import editor_faults
+from hasys.api.server.editor_permissions import check_editor_changes
 from hasys.api.server.forwarding import _relay_error
 from hasys.api.server.resources_service import _unknown_kind
 from hasys.cli.commands.check import find_problems
@@ -43,7 +43,7 @@ from hasys.model.network_faults import LARGE_PACKETS_LOST
 from hasys.model.timing import PROFILES
 from hasys.monitors.network_monitor import NetworkMonitor
 from hasys.node.doctor.connectivity import has_path_fault
-from hasys.reconciler.replicas.directory.worker_supervisor import Verification
+from hasys.reconciler.replicas.directory.worker_supervisor import ReplicaVerification
 from hasys.resources.driver import DriverContext, ResourceInstance, State
 from hasys.resources.virtual_ip import farm_driver
 from hasys.resources.virtual_ip.farm_driver import is_sending_probes
@@ -77,7 +77,7 @@ def disk_driver(mounts: Mock) -> tuple[SharedDiskDriver, Mock]:
 def check_risks(driver: SharedDiskDriver, mounts: Mock, *blockers: str, renamed: str = "") -> None:
     mounts.unmount_blockers.return_value, mounts.mounted_by_others.return_value = blockers, ()
     mounts.rename_warning.return_value = renamed
-    driver._check_risks()
+    driver._report_failover_risks()
     driver._set_running()
 
 
@@ -133,7 +133,7 @@ async def test_older_agent_sees_that_instance_probes(monkeypatch: pytest.MonkeyP
         Mock(instance=ResourceInstance("n1", "web@n1", "ip", 1)), spec, addresses, farm_driver.FarmSettings(7)
     )
     monkeypatch.setattr(driver, "_link_checker", Mock(check=lambda now: ("", 0.0)))
-    monkeypatch.setattr(driver, "_silent_nodes", lambda link, now: "n2")
+    monkeypatch.setattr(driver, "_probe_and_list_unreachable_nodes", lambda link, now: "n2")
     await driver._reconcile(anyio.current_time())
     assert (driver.condition.probing, driver.condition.message.startswith("deaf: ")) == (True, True)
     driver.set_state(State.STARTING, "waiting")
@@ -199,7 +199,7 @@ def test_state_file_is_read_with_and_without_adopted_flag() -> None:
 
 
 def is_identical(event: Event) -> bool:
-    verification = Verification(["n2"])
+    verification = ReplicaVerification(["n2"])
     verification.on_message(Event("DirectoryCopies", "the copy on n2 has everything"))
     assert not verification.is_done
     verification.on_message(event)
@@ -371,6 +371,6 @@ async def test_denial_comes_from_text_of_older_server() -> None:
 def test_older_web_page_recognizes_denials() -> None:
     group = pb.Object(group=pb.Group(metadata=pb.Metadata(name="web", labels={"team": "shop"})))
     group.group.spec.failover.reboot_failed_node = True
-    faults = list(editor_faults(group, None, cast(Permissions, Mock()), ["team"]))
+    faults = list(check_editor_changes(group, None, cast(Permissions, Mock()), ["team"]))
     assert {fault.field.partition(".")[0] for fault in faults} == {"spec", "metadata"}
     assert all(f.code == "AdministratorOnly" and f.message.endswith("an administrator writes it") for f in faults)

@@ -16,7 +16,7 @@ from hasys.guard.fence_plan_entries import (
     FuseEntry,
     MountEntry,
     RelayEntry,
-    SharedEntry,
+    SharedAddressEntry,
 )
 from hasys.model.network_faults import FaultLevel, InterfaceFault
 from tests import ROOT
@@ -28,7 +28,7 @@ ENTRIES = (
     CgroupEntry("/sys/fs/cgroup/hasys/web", "app"),
     MountEntry("/dev/sdb", "/srv/web", "disk", "8:16", 2),
     FuseEntry("/srv/files", "files"),
-    SharedEntry("eth0", "192.0.2.11", "farm", 6, True, True),
+    SharedAddressEntry("eth0", "192.0.2.11", "farm", 6, True, True),
     RelayEntry("eth0", "192.0.2.12", "relay", True),
 )
 REQUESTS: list[protocol.Request] = [
@@ -37,17 +37,17 @@ REQUESTS: list[protocol.Request] = [
     protocol.FilterAddresses((Address("eth0", "192.0.2.10"),)),
     protocol.Stores((protocol.StoreEndpoint("n1", ("192.0.2.1", "198.51.100.1"), 7413),), 17),
     protocol.Plan("web", 3, 41, ENTRIES, 2.5),
-    protocol.Networks((FAULT,)),
+    protocol.ReportNetworkFaults((FAULT,)),
     protocol.Standby({"web": protocol.StandbyGroup(4, 1.5)}),
     protocol.Permit("web", 3),
     protocol.Release("web", 3),
     protocol.Status(),
-    protocol.Alive(),
+    protocol.PingReply(),
     protocol.StartOverride("web", 5, "root: n2 is off"),
     protocol.EndOverride("web", "root: n2 is back"),
     protocol.AckOverrideReports(8),
     protocol.AckFenceReports(9),
-    protocol.Serving("web", 3, True),
+    protocol.ReportServing("web", 3, True),
     protocol.SetStandalone("web", True),
 ]
 """The request on each line of the golden file. Its ID is the line number."""

@@ -34,7 +34,7 @@ from hasys.placement.decision import Event
 from hasys.placement.operations import DRILL_COMMAND_PREFIX
 from hasys.resources.dns_name import nameserver
 from hasys.resources.load_balancer.driver import DRAINING_MESSAGE
-from hasys.resources.postgresql import control_data, settings, slots, upstream
+from hasys.resources.postgresql import control_data, primary_queries, settings, slots
 from hasys.v1 import objects_pb2 as pb
 
 
@@ -59,7 +59,7 @@ from hasys.v1 import objects_pb2 as pb
         (settings._START_CONF_MARKER, "# hasys starts and stops this cluster"),
         (settings._WAS_MANUAL, "# previous mode: manual\n"),
         (slots._COMMENT_PREFIX, "hasys slots: "),
-        (upstream.RELEASE_REQUEST_PREFIX, "hasys leaves: "),
+        (primary_queries.RELEASE_REQUEST_PREFIX, "hasys leaves: "),
     ],
 )
 def test_token_is_unchanged(token: str, expected: str) -> None:

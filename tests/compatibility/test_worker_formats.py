@@ -77,6 +77,6 @@ def test_golden_metadata_file_yields_newer_of_its_two_slots(tmp_path: Path) -> N
 
 
 def test_socket_paths_and_greeting_are_unchanged() -> None:
-    assert control_protocol.control_socket(Path("/run"), "shop") == Path("/run/directories/shop.sock")
-    assert control_protocol.handoff_socket(Path("/run"), "shop") == Path("/run/directories/shop.door")
+    assert control_protocol.control_socket_path(Path("/run"), "shop") == Path("/run/directories/shop.sock")
+    assert control_protocol.handoff_socket_path(Path("/run"), "shop") == Path("/run/directories/shop.door")
     assert control_protocol.greeting("shop") == b"hasys directories 1 shop\n"

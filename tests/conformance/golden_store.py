@@ -153,7 +153,7 @@ def write_store(directory: Path) -> None:
     journal = open_journal(disk).journal
     for index, payload in enumerate([b"old", *filled_commands(filler)], start=2):
         journal.append(payload, index, 1)
-    journal.set_ballot(7, "n2")
+    journal.set_term_and_vote(7, "n2")
     journal.become_voter()
     journal.compact(SnapshotFile(2, 1, snapshot), keep=0)
     while (job := journal.take_job()) is not None:

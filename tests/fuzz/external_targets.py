@@ -122,7 +122,7 @@ def drbd_status(data: bytes) -> None:
     with suppress(model_drbd_status.StatusParseError):
         model_drbd_status.major_version(text)
     with suppress(model_drbd_status.StatusParseError):
-        _check_volume(model_drbd_status.from_proc(text, 0, 65536))
+        _check_volume(model_drbd_status.parse_proc_drbd(text, 0, 65536))
     with suppress(model_drbd_status.StatusParseError):
         _check_volume(model_drbd_status.from_json(text, "r0", 0))
 

@@ -20,7 +20,7 @@ from hasys.api.server.stream_limits import StreamLimiter
 from hasys.config import Member, NodeConfig
 from hasys.model.errors import HasysError
 from hasys.store.log.membership import Membership
-from hasys.store.member_list_resolution import MemberDirectory
+from hasys.store.member_list_resolution import MemberRegistry
 from hasys.store.metrics import StoreMetrics
 from hasys.store.node_watches import NodeWatches
 from hasys.store.state_machine import ClusterStateMachine
@@ -95,7 +95,7 @@ def _methods(machine: ClusterStateMachine, config: NodeConfig) -> list[RpcMethod
     resources = ResourcesService(
         machine, WatchHub(machine), NodeWatches(machine), writer, StreamLimiter(), StoreMetrics(lambda: 1.0)
     )
-    members = MaintenanceService(config, machine, engine, MemberDirectory(config, machine, engine), writer)
+    members = MaintenanceService(config, machine, engine, MemberRegistry(config, machine, engine), writer)
     methods = [
         *service_methods(resources, "Resources"), *service_methods(OperationsService(machine, writer), "Operations"),
         *service_methods(members, "Maintenance"),

@@ -25,7 +25,7 @@ from hasys.api.client.caller_authentication import Caller
 from hasys.api.schema import field_rules, manifest
 from hasys.api.schema.errors import TooLarge
 from hasys.api.schema.validation import check_objects
-from hasys.api.server.agent_reports import plan_report
+from hasys.api.server.agent_reports import plan_report_mutations
 from hasys.config import node_yaml_parser as config
 from hasys.guard import crash_log, json_fields, ownership_tokens, protocol
 from hasys.guard import state_file as guard_plan
@@ -37,7 +37,7 @@ from hasys.model.timing import PROFILES
 from hasys.monitors import ping
 from hasys.reconciler import persistent_object_cache
 from hasys.resources.adoption_records import RuntimeRecords
-from hasys.store.backup_restore import Backup, decode_backup, encode_backup, prepare_state
+from hasys.store.backup_restore import Backup, decode_backup, encode_backup, prepare_restored_state
 from hasys.store.log import file_format
 from hasys.store.log.connections import FrameReader, PeerRejected, Receiver, ReceiverOwner, encode_frame
 from hasys.store.raft import journal
@@ -253,7 +253,7 @@ def apply_or_report(data: bytes) -> None:
     with suppress(DecodeError, TooLarge):
         if data[:1] == b"\0":
             report = api_pb2.ReportRequest.FromString(data[1:])
-            _, mutations = plan_report(report, Caller("node", report.node), machine)
+            _, mutations = plan_report_mutations(report, Caller("node", report.node), machine)
         else:
             objects = api_pb2.ApplyRequest.FromString(data[1:]).objects
             for obj in objects:
@@ -309,7 +309,7 @@ def backup_file(data: bytes) -> None:
     raw = data[1:] if data[:1] == b"\0" else encode_backup(Backup(header, data[1:]))
     with suppress(Refused):
         backup = decode_backup(raw)
-        state = prepare_state(backup, _config())
+        state = prepare_restored_state(backup, _config())
         ClusterStateMachine().restore(state.index, state.SerializeToString())
 
 

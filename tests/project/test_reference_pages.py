@@ -6,7 +6,7 @@ import re
 import subprocess
 import sys
 
-from hasys.placement.role_table import Situation
+from hasys.placement.role_table import GroupSituation
 from tests import ROOT
 from tools import decisions
 
@@ -20,7 +20,7 @@ def test_reference_pages_are_up_to_date() -> None:
 
 
 def test_decisions_page_shows_every_situation_of_role_table() -> None:
-    assert decisions.classify_situations() == {situation: situation for situation in Situation}
+    assert decisions.classify_situations() == {situation: situation for situation in GroupSituation}
 
 
 def test_every_move_on_decisions_page_ends_grants_of_old_holder() -> None:

@@ -37,10 +37,10 @@ from pathlib import Path
 
 from hasys.model.cluster_view import Candidate, FailoverLimit, Group, Operation, OperationType, Resource, Role
 from hasys.model.database_replica_record import ReplicaRecord
-from hasys.model.network_faults import FaultLevel, InterfaceFault, LostNetworks
+from hasys.model.network_faults import FaultLevel, InterfaceFault, InterfaceLossPolicy
 from hasys.model.placement_records import Assignment, GroupRecord, Phase
 from hasys.placement import what_if
-from hasys.placement.farms import to_percent
+from hasys.placement.farms import bucket_mask_to_percent
 from hasys.placement.node_conditions import condition_of
 from hasys.placement.roles import role_of
 from tests.scenarios.world import World
@@ -139,7 +139,7 @@ class Interpreter:
             tuple(candidates),
             manual="manual" in args,
             interfaces={c.node: frozenset({"eth0"}) for c in candidates},
-            lost_networks=LostNetworks.NEVER if "net=Never" in args else LostNetworks.ANY,
+            lost_networks=InterfaceLossPolicy.NEVER if "net=Never" in args else InterfaceLossPolicy.ANY,
             needs_gateway="gateway=Ignore" not in args,
             stop_timeout=parse_duration(stops[0][5:]) if stops else 60.0,
             limit=FailoverLimit(int(limits[0][0]), parse_duration(limits[0][1]), parse_duration(limits[0][2]))
@@ -185,7 +185,9 @@ class Interpreter:
 
     def _clients(self, args: list[str], line: str) -> None:
         """Print the share of the farm's clients that each node serves."""
-        parts = (f"{node} {to_percent(buckets)} %" for node, buckets in self.world.open_buckets(args[0]).items())
+        parts = (
+            f"{node} {bucket_mask_to_percent(buckets)} %" for node, buckets in self.world.open_buckets(args[0]).items()
+        )
         self.world.log(f"clients of {args[0]}: {', '.join(parts)}")
 
     def _replicas(self, args: list[str], line: str) -> None:

@@ -226,7 +226,7 @@ class World:
         if machine.unreachable or not self.has_leader:
             return
         grant = self._grantor.on_keepalive(keepalive, self.now, self._leadership_proof(), self._assignments)
-        if self._grantor.take_facts_changed():
+        if self._grantor.pop_facts_changed():
             self._next_reconcile = self.now
         if grant is not None and not machine.drops_incoming:
             self._apply_effects(machine, holder, holder.on_grant(grant, self.now))
@@ -249,7 +249,7 @@ class World:
                 holder.on_released(effect.group, effect.epoch, self.now)
             elif isinstance(effect, SetBuckets):
                 # One client stays connected.
-                holder.instances.record_open(effect.group, effect.owned, 0 if effect.owned else 1)
+                holder.instances.record_open_buckets(effect.group, effect.owned, 0 if effect.owned else 1)
             elif isinstance(effect, TokenAcquired):
                 self.tokens[machine.name][effect.group] = effect.epoch
             elif isinstance(effect, TokenDropped):

@@ -10,14 +10,14 @@ from pathlib import Path
 import pytest
 
 from hasys.node.pki import CertificateAuthority
-from hasys.store.log.connections import describe_validity_error, tls_context
+from hasys.store.log.connections import certificate_validity_advice, tls_context
 from hasys.util.certificate_validity import read_validity
 from tests.support.messages import starts_with_message
 
 
 def write_tls_files(path: Path, issuer: CertificateAuthority, name: str) -> tuple[Path, Path, Path]:
     path.mkdir()
-    issued = issuer.issue_node(name, ["192.0.2.1"])
+    issued = issuer.issue_node_certificate(name, ["192.0.2.1"])
     files = path / "ca.crt", path / "node.crt", path / "node.key"
     for file, content in zip(
         files, (issuer.issued.certificate_pem, issued.certificate_pem, issued.key_pem), strict=True
@@ -57,7 +57,7 @@ def test_slow_clock_at_cluster_creation_does_not_shorten_certificate_lifetime(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     now = time.time() + 3 * 365 * 86_400
-    monkeypatch.setattr("hasys.node.pki._program_mtime", lambda: now)
+    monkeypatch.setattr("hasys.node.pki._current_time_lower_bound", lambda: now)
     ca, certificate, _ = write_tls_files(tmp_path / "n1", CertificateAuthority.create("shop", "shop-1"), "n1")
     assert read_validity(certificate).not_after > now + 700 * 86_400
     assert read_validity(ca).not_after > now + 3600 * 86_400
@@ -91,8 +91,8 @@ def test_both_ends_describe_certificate_date_error(tmp_path: Path, monkeypatch: 
     client_end.do_handshake()  # With TLS 1.3 the client finishes before the server has checked its certificate.
     with pytest.raises(ssl.SSLError) as refusal:
         server_end.do_handshake()
-    assert starts_with_message(describe_validity_error(refusal.value), "store_transport.peer_certificate_expired")
+    assert starts_with_message(certificate_validity_advice(refusal.value), "store_transport.peer_certificate_expired")
     with pytest.raises(ssl.SSLError) as alert:
         client_end.read(1)
-    assert starts_with_message(describe_validity_error(alert.value), "store_transport.own_certificate_expired")
-    assert describe_validity_error(ConnectionResetError()) == describe_validity_error(None) == ""
+    assert starts_with_message(certificate_validity_advice(alert.value), "store_transport.own_certificate_expired")
+    assert certificate_validity_advice(ConnectionResetError()) == certificate_validity_advice(None) == ""

@@ -24,7 +24,7 @@ from hasys.api.join.token import JoinToken
 from hasys.model.errors import HasysError, Refused, Unreached
 from hasys.node import invitations, join_server
 from hasys.node.init_validation import parse_member, plan_cluster
-from hasys.node.member_directories import write_cluster
+from hasys.node.member_directories import write_cluster_directories
 from tests.proofs import proves
 from tests.support.messages import pattern
 
@@ -70,7 +70,7 @@ async def listening(serve: Callable[[socket.socket], Any]) -> AsyncIterator[int]
 @pytest.fixture
 async def server(tmp_path: Path) -> AsyncIterator[InvitedServer]:
     members = [parse_member(f"n{i}=127.0.0.{i}", "Voter") for i in (1, 2, 3)]
-    write_cluster(plan_cluster("demo", members, "default"), tmp_path)
+    write_cluster_directories(plan_cluster("demo", members, "default"), tmp_path)
     async with listening(join_server.JoinServer(tmp_path).listen) as port:
         invited = InvitedServer(tmp_path, join_token.create_token("127.0.0.1", port))
         invited.invite()

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from hasys.api.client.caller_authentication import Caller
-from hasys.api.server.agent_reports import plan_report
+from hasys.api.server.agent_reports import plan_report_mutations
 from hasys.config.node_yaml_parser import load
 from hasys.lease.wire import parse_secret
 from hasys.model.errors import Refused
@@ -73,7 +73,7 @@ def test_traceback_is_logged_on_one_line() -> None:
 @proves("T66")
 def test_event_reported_by_node_is_stored_without_control_characters() -> None:
     request = api_pb2.ReportRequest(node="n1", events=[pb.Event(reason="Started", message=HOSTILE_TEXT)])
-    _, mutations = plan_report(request, Caller("node", "n1"), ClusterStateMachine())
+    _, mutations = plan_report_mutations(request, Caller("node", "n1"), ClusterStateMachine())
     assert mutations[0].record.message.isprintable()
 
 

@@ -11,7 +11,7 @@ import random
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 
-from hasys.model.timing import PROFILES, RHO, Timing, with_drift
+from hasys.model.timing import PROFILES, RHO, Timing, add_clock_drift_margin
 from hasys.store.interfaces import ApplyResult
 from hasys.store.raft.core import RaftCore
 from hasys.store.raft.journal import WriteJob, open_journal
@@ -311,7 +311,11 @@ class World:
         """Check that no earlier leader had a proof later than the time that this leader assumes, ``silent_since``."""
         proof = machine.to_true(t_q)
         assert proof <= self.now + 1e-9
-        slack = with_drift(self.timing.ttl) * (1 - RHO) - self.timing.ttl * (1 + RHO) + 2 * RHO * self.timing.ttl
+        slack = (
+            add_clock_drift_margin(self.timing.ttl) * (1 - RHO)
+            - self.timing.ttl * (1 + RHO)
+            + 2 * RHO * self.timing.ttl
+        )
         if term not in self.silent_since:
             self.silent_since[term] = since = machine.to_true(silent_since)
             for earlier, at in self.latest_proofs.items():

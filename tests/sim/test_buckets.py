@@ -10,7 +10,7 @@ import pytest
 
 from hasys.lease.bucket_ownership import BucketTracker
 from hasys.model.buckets import ALL_BUCKETS
-from hasys.model.timing import with_drift
+from hasys.model.timing import add_clock_drift_margin
 from hasys.placement.bucket_distribution import distribute_buckets
 from tests.proofs import proves
 from tests.sim.grants.world import Clock, NetworkConditions, Violation, World
@@ -109,7 +109,11 @@ class Leader:
         self.clock = farm.world.drifting_clock()
         self.number = 0
         self.deposed_at: float | None = None
-        earlier = self.clock.to_local(silent_since) + with_drift(TTL) if farm.rules.waits_for_earlier_leaders else 0.0
+        earlier = (
+            self.clock.to_local(silent_since) + add_clock_drift_margin(TTL)
+            if farm.rules.waits_for_earlier_leaders
+            else 0.0
+        )
         self.tracker = (BucketTracker if farm.rules.counts_unconfirmed_grants else IgnoresUnconfirmedGrants)(earlier)
         self.tracker.add_nodes(frozenset(NODES))
         self.latest_keepalives: dict[str, tuple[int, int]] = {}
@@ -126,7 +130,7 @@ class Leader:
         if now - proof_time >= TTL:
             return
         self.number += 1
-        expires_at = proof_time + with_drift(TTL)
+        expires_at = proof_time + add_clock_drift_margin(TTL)
         share = self.farm.shares.get(keepalive.node, 0)
         buckets = self.tracker.grant(keepalive.node, self.number, share, now, expires_at)
         grant = Grant(keepalive.boot, keepalive.sent_at, now - proof_time, self.term, self.number, buckets)
@@ -203,7 +207,7 @@ def test_buckets_of_dead_node_open_elsewhere_after_its_lease_expires() -> None:
     farm.world.run(5.0)
     farm.guards["n2"].frozen = True
     farm.shares = distribute_buckets(farm.shares, {"n1": 1, "n3": 1})
-    farm.world.run(5.0 + with_drift(TTL) + 2 * KEEPALIVE_INTERVAL)
+    farm.world.run(5.0 + add_clock_drift_margin(TTL) + 2 * KEEPALIVE_INTERVAL)
     assert farm.guards["n1"].active_buckets() | farm.guards["n3"].active_buckets() == ALL_BUCKETS
 
 

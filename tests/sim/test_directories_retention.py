@@ -120,7 +120,7 @@ def test_checkpoint_during_a_comparison_does_not_erase_the_difference(
 ) -> None:
     """The replica gets a checkpoint that is newer than the primary's records before the primary disconnects it."""
     if not replica_records_it:  # Behave like an earlier release.
-        monkeypatch.setattr(verification_mismatches, "records_for_listing", lambda *_: [])
+        monkeypatch.setattr(verification_mismatches, "build_listing_mismatch_records", lambda *_: [])
     world = _cluster()
     _corrupt(world, "n2")
     primary = world.app().primary
@@ -196,7 +196,7 @@ def test_in_sync_replica_keeps_a_file_that_replaced_a_replicated_one() -> None:
 def test_random_faults_back_up_nothing_when_log_explains_every_difference(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    keeps_everything, retention = set[str](), ReceiverSession._decide_retention
+    keeps_everything, retention = set[str](), ReceiverSession._decide_if_resync_preserves_all
 
     def record_retention(session: ReceiverSession, request: StartResync) -> tuple[bool, str]:
         keep, timeline = retention(session, request)
@@ -210,7 +210,7 @@ def test_random_faults_back_up_nothing_when_log_explains_every_difference(
             if node.primary is not None and not node.primary.stop_reason and node.process.alive and node.is_reachable():
                 node.primary.verify()
 
-    monkeypatch.setattr(ReceiverSession, "_decide_retention", record_retention)
+    monkeypatch.setattr(ReceiverSession, "_decide_if_resync_preserves_all", record_retention)
     comparisons = 0
     for seed in seed_range(6):
         keeps_everything.clear()
@@ -276,7 +276,7 @@ def test_replica_forced_to_be_primary_backs_up_its_staged_files() -> None:
     receiver, reported = world.nodes["n2"].receiver, list[str]()
     assert receiver is not None
     receiver.on_backup = reported.extend
-    receiver.back_up_staged()
+    receiver.back_up_staged_objects()
     assert (world.backup_text("n2"), len(reported)) == (SMALL_TEXT, 1)
 
 

@@ -168,7 +168,7 @@ class IgnoresPeerClaims(AggressiveLocks):
     def on_round(self, disk_round: DiskRound, now: float) -> Any:
         peer = disk_round.peer
         if peer is not None:
-            claims = {g: c for g, c in peer.claims.items() if not self.claim_table.is_owned(g)}
+            claims = {g: c for g, c in peer.claims.items() if not self.claim_table.is_lock_held(g)}
             disk_round = replace(disk_round, peer=replace(peer, claims=claims))
         return super().on_round(disk_round, now)
 

@@ -16,7 +16,7 @@ from hasys.lease.bucket_ownership import BucketTracker
 from hasys.lease.grantor import Grantor
 from hasys.lease.holder import LeaseHolder
 from hasys.model.buckets import ALL_BUCKETS
-from hasys.model.timing import with_drift
+from hasys.model.timing import add_clock_drift_margin
 from tests.proofs import proves
 from tests.sim.grants.arbiter import FastArbiterHolder
 from tests.sim.grants.farms import (
@@ -179,7 +179,7 @@ def test_clients_of_dead_node_are_served_by_others_within_failover_bound() -> No
         # Its application stays healthy, so only this keeps its buckets from returning after the reboot.
         farm.weights["n2"] = 0
         farm.reboot("n2")
-        assert outages.measure(2.5) <= with_drift(farm.ttl) + 0.1
+        assert outages.measure(2.5) <= add_clock_drift_margin(farm.ttl) + 0.1
 
 
 def test_moved_bucket_is_unserved_for_less_than_100_ms() -> None:

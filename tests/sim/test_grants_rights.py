@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from hasys.lease.group_hold_rules import RULES_BY_POLICY, ExtendedBy, OnExpiry, OnProbe, Right
+from hasys.lease.group_hold_rules import RULES_BY_POLICY, ExpiryAction, HoldBasis, ProbeEffect, RenewalSource
 from hasys.lease.holder import LeaseHolder
 from tests.proofs import proves
 from tests.sim.grants.arbiter import ArbiterSimulation, FastArbiterHolder
@@ -19,7 +19,7 @@ from tests.sim.grants.world import Violation
 pytestmark = proves("S1a")
 
 
-def holder_with_rule(holder_class: type[LeaseHolder], right: Right, **changes: Any) -> Callable[..., LeaseHolder]:
+def holder_with_rule(holder_class: type[LeaseHolder], right: HoldBasis, **changes: Any) -> Callable[..., LeaseHolder]:
     """Return a factory of lease holders whose table of rights differs in one rule."""
 
     def make(*args: Any, **kwargs: Any) -> LeaseHolder:
@@ -40,22 +40,22 @@ def run_seeds(simulation_class: type[LeaseSimulation], components: Components) -
     [
         (
             LeaseSimulation,
-            holder_with_rule(LeaseHolder, Right.GRANT, on_expiry=OnExpiry.BLOCK),
+            holder_with_rule(LeaseHolder, HoldBasis.GRANT, on_expiry=ExpiryAction.BLOCK),
             "the grant of .* ended without a fence",
         ),
         (
             OverrideSimulation,
-            holder_with_rule(LeaseHolder, Right.OVERRIDE, on_expiry=OnExpiry.BLOCK),
+            holder_with_rule(LeaseHolder, HoldBasis.OVERRIDE, on_expiry=ExpiryAction.BLOCK),
             "the oath of .* ended without a fence",
         ),
         (
             ArbiterSimulation,
-            holder_with_rule(FastArbiterHolder, Right.TOKEN, extended_by=ExtendedBy.GRANTS | ExtendedBy.SELF),
+            holder_with_rule(FastArbiterHolder, HoldBasis.TOKEN, extended_by=RenewalSource.GRANTS | RenewalSource.SELF),
             "a keep-alive extended the token",
         ),
         (
             ArbiterSimulation,
-            holder_with_rule(FastArbiterHolder, Right.TAKEOVER, on_probe=OnProbe.REVOKE),
+            holder_with_rule(FastArbiterHolder, HoldBasis.TAKEOVER, on_probe=ProbeEffect.REVOKE),
             "a probe ended the takeover",
         ),
     ],

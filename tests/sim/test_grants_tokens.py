@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from hasys.lease.grantor import Grantor, GrantRecord
-from hasys.lease.group_hold_rules import FreedBy
+from hasys.lease.group_hold_rules import ReassignmentCondition
 from hasys.lease.holder import LeaseHolder
 from hasys.lease.holder_actions import Effect, TokenDropped
 from hasys.lease.wire import Grant
@@ -89,7 +89,7 @@ class FreesOnExpiry(Grantor):
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
-        self.freed_by = FreedBy.EXPIRY
+        self.freed_by = ReassignmentCondition.EXPIRY
 
 
 class AssumesUnreachableHasNoToken(Grantor):

@@ -15,7 +15,7 @@ from hasys.config import Member, NodeConfig
 from hasys.model.errors import NotFound, Refused, Unavailable
 from hasys.store.interfaces import ReconfigurableEngine
 from hasys.store.log.membership import Membership, pack_snapshot, unpack_snapshot
-from hasys.store.member_list_resolution import MemberDirectory
+from hasys.store.member_list_resolution import MemberRegistry
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import api_pb2
 from tests.proofs import proves
@@ -43,7 +43,7 @@ def maintenance_service(world: World, leader: str) -> MaintenanceService:
         SimpleNamespace(
             members=lambda: core.membership.members,
             on_members_change=lambda callback: None,
-            is_membership_committed=core.changer.is_committed,
+            is_membership_committed=core.changer.is_latest_change_committed,
             live_voters=core.live_voters,
             check_removal=lambda name: core.check_removal(machine.to_local(world.now), name),
             transfer_leadership=transfer_leadership,
@@ -52,7 +52,7 @@ def maintenance_service(world: World, leader: str) -> MaintenanceService:
     voters = tuple(Member(name, "Voter", ()) for name in world.machines)
     config = cast(NodeConfig, SimpleNamespace(members=voters, voters=voters, name=leader, policy=""))
     state = ClusterStateMachine()
-    directory = MemberDirectory(config, state, engine)
+    directory = MemberRegistry(config, state, engine)
     directory.refresh()
     return MaintenanceService(config, state, engine, directory, cast(CommandWriter, None))
 
@@ -342,7 +342,7 @@ async def test_retried_removal_is_not_reported_as_done_before_it_is_committed() 
     maintenance = maintenance_service(world, leader)
     with pytest.raises(Unavailable, match=pattern("api.membership_change_pending")):
         await maintenance.remove_member(api_pb2.RemoveMemberRequest(name=removed), ADMIN)
-    world.run_until(core.changer.is_committed, 5)
+    world.run_until(core.changer.is_latest_change_committed, 5)
     with pytest.raises(NotFound):
         await maintenance.remove_member(api_pb2.RemoveMemberRequest(name=removed), ADMIN)
 

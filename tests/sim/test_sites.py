@@ -80,9 +80,9 @@ def test_rolling_restart_needs_no_answer_from_unreachable_remote_site(seed: int)
 def test_takeover_check_expires() -> None:
     world = start_two_sites(1)
     core = core_of(world, "n2")
-    assert core.competitors.check_age is not None
+    assert core.competitors.takeover_check_age is not None
     core.now += CHECK_VALID_SECONDS + 1
-    assert core.competitors.check_age is None
+    assert core.competitors.takeover_check_age is None
 
 
 @pytest.mark.parametrize(

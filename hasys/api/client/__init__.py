@@ -92,7 +92,9 @@ class Client(ServerPool):
 
         With ``stale``, return the server's local copy, however old it is.
         """
-        request = api_pb2.GetRequest(key=pb.Key(kind=kind, group=group, name=name), consistency=_consistency(stale))
+        request = api_pb2.GetRequest(
+            key=pb.Key(kind=kind, group=group, name=name), consistency=_read_consistency_level(stale)
+        )
         return await self.call("/hasys.v1.Resources/Get", request, pb.Object, timeout)
 
     async def list(
@@ -112,8 +114,13 @@ class Client(ServerPool):
         responds from its local state, which needs neither a leader nor quorum.
         """
         request = api_pb2.ListRequest(
-            kind=kind, group=group, limit=limit, consistency=_consistency(stale), events=events, labels=labels
-        )  # fmt: skip
+            kind=kind,
+            group=group,
+            limit=limit,
+            consistency=_read_consistency_level(stale),
+            events=events,
+            labels=labels,
+        )
         return await self.call("/hasys.v1.Resources/List", request, api_pb2.ListResponse, timeout)
 
     async def delete(self, ref: Ref, *, version: int = 0, timeout: float = TIMEOUT) -> api_pb2.DeleteResponse:
@@ -367,5 +374,5 @@ class Client(ServerPool):
                 yield response if merger is None else merger.merge(response)
 
 
-def _consistency(stale: bool) -> api_pb2.Consistency.ValueType:
+def _read_consistency_level(stale: bool) -> api_pb2.Consistency.ValueType:
     return api_pb2.Stale if stale else api_pb2.Linearizable

@@ -165,9 +165,9 @@ class Authenticator:
         ``subject`` is the certificate's subject in RFC 2253 form, and ``pem`` is the whole certificate. The remaining
         arguments are the metadata values with which a store or a manager acts for another caller.
         """
-        caller = self._from_certificate(subject, pem)
+        caller = self._caller_from_certificate(subject, pem)
         if forwarded is not None:
-            caller = self._from_forwarded(caller, forwarded, certificate)
+            caller = self._caller_from_forwarded_request(caller, forwarded, certificate)
         if on_behalf is None:
             return caller
         if caller.role not in (ADMIN, MANAGER):
@@ -180,7 +180,7 @@ class Authenticator:
             )
         return replace(caller, user=decode_user(on_behalf))
 
-    def _from_certificate(self, subject: bytes | None, pem: bytes | None) -> Caller:
+    def _caller_from_certificate(self, subject: bytes | None, pem: bytes | None) -> Caller:
         if subject is None:
             raise Denied(
                 msg("authentication.no_certificate", "no client certificate: use the one that 'hasys init' created")
@@ -199,7 +199,7 @@ class Authenticator:
             )
         return _make_caller(role, name, _fingerprint(pem) if role == MANAGER and pem else "")
 
-    def _from_forwarded(self, store: Caller, forwarded: str, certificate: str) -> Caller:
+    def _caller_from_forwarded_request(self, store: Caller, forwarded: str, certificate: str) -> Caller:
         """Return the original caller of a request that ``store`` forwarded."""
         if store.role != NODE or not self._members[store.name]:
             raise Denied(

@@ -16,11 +16,11 @@ import yaml
 from hasys.api.client.context import targets_of
 from hasys.api.join.client import JoinHandler, JoinOffer, fetch_files
 from hasys.api.join.token import parse_token
-from hasys.config.member_conversion import member_from
+from hasys.config.member_conversion import member_from_proto
 from hasys.config.node_yaml_parser import read_yaml
 from hasys.model.errors import Refused, TimedOut, Unreached
 from hasys.model.text import msg
-from hasys.util.files import PUBLIC_MODE, read_text, replace_file, sync_directory, write_new
+from hasys.util.files import PUBLIC_MODE, create_and_sync_file, read_text, replace_file, sync_directory
 
 if TYPE_CHECKING:
     from hasys.api.client import Client
@@ -59,17 +59,17 @@ async def keep_servers(client: Client, folder: Path) -> None:
     Over the years, all of the original servers may be replaced. The servers of a remote site are listed last; they are
     the only ones that respond if the primary site is lost. Raise ``HasysError`` or ``OSError`` on failure.
     """
-    members = [member_from(member.name, member) for member in (await client.members()).members]
+    members = [member_from_proto(member.name, member) for member in (await client.members()).members]
     targets = targets_of(
         sorted((member for member in members if member.has_store), key=lambda member: not member.is_voter)
     )
     if not targets or set(targets) == set(client.context.servers):
         return
     client.set_servers(targets)
-    await asyncio.to_thread(_write_servers, folder, targets)
+    await asyncio.to_thread(_save_server_addresses, folder, targets)
 
 
-def _write_servers(directory: Path, servers: Sequence[str]) -> None:
+def _save_server_addresses(directory: Path, servers: Sequence[str]) -> None:
     settings = read_yaml(read_text(directory / "client.yaml"))
     text = yaml.safe_dump({**settings, "servers": list(servers)}, sort_keys=False, default_flow_style=None)
     replace_file(
@@ -122,7 +122,7 @@ class _Enrollment:
         try:
             for name, text in files.items():
                 file = staging / name.removeprefix("client/")
-                write_new(file, text, 0o600 if file.suffix == ".key" else PUBLIC_MODE)
+                create_and_sync_file(file, text, 0o600 if file.suffix == ".key" else PUBLIC_MODE)
             owner = directory.parent.stat()  # root may enroll a manager that runs as another user
             for path in (staging, *staging.iterdir()):
                 os.chown(path, owner.st_uid, owner.st_gid)

@@ -63,7 +63,7 @@ class ServerPool:
         self.context = context
         self._lasting = lasting
         self._identity = TlsIdentity(context.ca, context.certificate, context.key)
-        self.servers = [self._new_server(target) for target in context.servers]
+        self.servers = [self._create_server_connection(target) for target in context.servers]
         self._by_target = {server.target: server for server in self.servers}
         self.preferred = self.servers[0]
         self.closed = False
@@ -72,7 +72,7 @@ class ServerPool:
         self._closing: set[asyncio.Task[None]] = set()
         """The tasks that close connections to servers that are no longer used."""
 
-    def _new_server(self, target: str) -> ServerConnection:
+    def _create_server_connection(self, target: str) -> ServerConnection:
         return ServerConnection(target, self._identity, long_lived=self._lasting, timeout_scale=self._timeout_scale)
 
     def _timeout_scale(self) -> float:
@@ -106,7 +106,7 @@ class ServerPool:
     def set_servers(self, targets: Sequence[str]) -> None:
         """Replace the list of servers, in order of preference. Calls in progress on a removed server finish there."""
         dropped = [server for target, server in self._by_target.items() if target not in targets]
-        self.servers = [self._by_target.get(target) or self._new_server(target) for target in targets]
+        self.servers = [self._by_target.get(target) or self._create_server_connection(target) for target in targets]
         self._by_target = {server.target: server for server in self.servers}
         if self.preferred not in self.servers or not self.context.follow_leader:
             self.preferred = self.servers[0]
@@ -133,7 +133,7 @@ class ServerPool:
         response does not prove that nothing changed, so it is raised as ``TimedOut``. A response that fails the
         ``best`` test is returned only if no other server gives a better one.
         """
-        _check_size(request)
+        _check_request_size(request)
         metadata = (*self.metadata, (REQUEST_ID_KEY, secrets.token_hex(12))) if changes else self.metadata
         loop = asyncio.get_running_loop()
         started = loop.time()
@@ -260,7 +260,7 @@ class ServerPool:
             try:
                 server, responded = await self.find(), False
                 call = server.stream(path, response)(request(), metadata=self.metadata)
-                local_watch, leader_watch = self._watch_local_server(server, call), None
+                local_watch, leader_watch = self._switch_to_local_when_available(server, call), None
                 idle_timer = _start_idle_timer(server, call, quiet)
                 try:
                     async for message in call:
@@ -270,7 +270,7 @@ class ServerPool:
                         responded = True
                         first_response.on_response()
                         if leader_watch is None and not best(message):
-                            leader_watch = asyncio.ensure_future(self._switch_to_quorum(server, call))
+                            leader_watch = asyncio.ensure_future(self._switch_to_server_with_quorum(server, call))
                         yield message
                         idle_timer = _start_idle_timer(server, call, quiet)
                 except grpc.aio.AioRpcError as e:
@@ -315,7 +315,7 @@ class ServerPool:
                     self.preferred = self._by_target[target]
                     return
 
-    def _watch_local_server(self, server: ServerConnection, call: Any) -> asyncio.Task[None] | None:
+    def _switch_to_local_when_available(self, server: ServerConnection, call: Any) -> asyncio.Task[None] | None:
         """Start a task that cancels a stream from ``server`` as soon as this node's own server is available again.
 
         The local server is the first to notice the loss of a network or of the leader. Return None if there is no
@@ -333,7 +333,7 @@ class ServerPool:
 
         return asyncio.ensure_future(cancel_when_ready())
 
-    async def _switch_to_quorum(self, server: ServerConnection, call: Any) -> None:
+    async def _switch_to_server_with_quorum(self, server: ServerConnection, call: Any) -> None:
         """Cancel a stream from a server without quorum as soon as another server knows a leader."""
         while True:
             await asyncio.sleep(LEADER_POLL_SECONDS)
@@ -401,7 +401,7 @@ def _start_idle_timer(server: ServerConnection, call: Any, timeout: float | None
     return None if timeout is None else asyncio.get_running_loop().call_later(timeout, on_timeout)
 
 
-def _check_size(request: Message) -> None:
+def _check_request_size(request: Message) -> None:
     """Raise ``TooLarge`` if no server would accept the request. gRPC's own message for this case is unhelpful.
 
     The codes of messages are optional, so they are first removed from a request that is too large.

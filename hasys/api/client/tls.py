@@ -38,7 +38,7 @@ class TlsIdentity:
         """Read the files. Raise ``ConfigRefused`` if they are missing or do not match each other."""
         self._files = (("tls.ca", ca), ("tls.certificate", certificate), ("tls.key", key))
         self._lock = threading.Lock()
-        self._last_signature = self._signature()
+        self._last_signature = self._file_change_signatures()
         self._pems = self._read()
         self.version = 1
         """A counter that increases with every renewal."""
@@ -49,7 +49,7 @@ class TlsIdentity:
         Keep the previous certificate if the files are unusable, as they are in the middle of a renewal.
         """
         with self._lock:
-            current = self._signature()
+            current = self._file_change_signatures()
             if current == self._last_signature:
                 return False
             try:
@@ -58,7 +58,7 @@ class TlsIdentity:
                 log.warning("keeping the previous certificate: %s", e)
                 self._last_signature = current
                 return False
-            if current != self._signature():  # replaced during the read; retry next time
+            if current != self._file_change_signatures():  # replaced during the read; retry next time
                 return False
             self._last_signature, self._pems = current, pems
             self.version += 1
@@ -68,10 +68,10 @@ class TlsIdentity:
         """Return server credentials that require a client certificate from the cluster's CA and follow renewals."""
 
         def fetch() -> grpc.ServerCertificateConfiguration | None:
-            return self._configuration() if self.reload() else None
+            return self._server_certificate_config() if self.reload() else None
 
         return grpc.dynamic_ssl_server_credentials(
-            self._configuration(),
+            self._server_certificate_config(),
             fetch,  # type: ignore[arg-type]  # the stubs omit None, which means unchanged
             require_client_authentication=True,
         )
@@ -81,11 +81,11 @@ class TlsIdentity:
         ca, certificate, key = self._pems
         return grpc.ssl_channel_credentials(root_certificates=ca, private_key=key, certificate_chain=certificate)
 
-    def _configuration(self) -> grpc.ServerCertificateConfiguration:
+    def _server_certificate_config(self) -> grpc.ServerCertificateConfiguration:
         ca, certificate, key = self._pems
         return grpc.ssl_server_certificate_configuration([(key, certificate)], root_certificates=ca)
 
-    def _signature(self) -> tuple[tuple[int, int, int] | None, ...]:
+    def _file_change_signatures(self) -> tuple[tuple[int, int, int] | None, ...]:
         return tuple(signature(path) for _, path in self._files)
 
     def _read(self) -> tuple[bytes, bytes, bytes]:

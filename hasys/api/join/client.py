@@ -67,7 +67,7 @@ async def fetch_files(token: JoinToken, handler: JoinHandler) -> None:
     reader, writer = await _connect(token, server)
     try:
         async with asyncio.timeout(EXCHANGE_TIMEOUT):
-            await _exchange(token, reader, writer, handler)
+            await _run_join_protocol(token, reader, writer, handler)
     except TimeoutError:
         raise TimedOut(
             msg("join_client.timed_out", "{server} stopped responding: run the same command again", server=server)
@@ -151,7 +151,7 @@ _RESTARTED_HINT = msg(
 )
 
 
-async def _exchange(
+async def _run_join_protocol(
     token: JoinToken, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, handler: JoinHandler
 ) -> None:
     certificate = writer.get_extra_info("ssl_object").getpeercert(binary_form=True)

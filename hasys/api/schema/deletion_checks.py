@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from hasys.api.schema import farm_expansion, group_dependencies
 from hasys.api.schema.errors import Fault
-from hasys.api.schema.kinds import KINDS, Ref, resource_in
+from hasys.api.schema.kinds import KINDS, Ref, unwrap_resource
 from hasys.api.schema.resource_claims import StateReader
 from hasys.model.text import msg
 from hasys.v1 import objects_pb2 as pb
@@ -24,11 +24,11 @@ def check_deletion(ref: Ref, view: StateReader) -> list[Fault]:
             )
         ]
     if not KINDS[ref.kind].grouped:
-        return group_dependencies.check_not_needed(ref, view) if ref.kind == "Group" else []
+        return group_dependencies.check_no_dependents(ref, view) if ref.kind == "Group" else []
     dependents = [
         other.name
         for other, obj in sorted(view.members_of(ref.group).items())
-        if (member := resource_in(obj)) is not None
+        if (member := unwrap_resource(obj)) is not None
         and ref.name in member.spec.after
         and not member.metadata.HasField("deleting")
     ]

@@ -14,9 +14,9 @@ from google.protobuf.message import DecodeError
 from hasys.api.schema.kinds import Ref
 from hasys.model import compat
 from hasys.model.errors import Conflict, HasysError, NoMajority, NotFound, Refused, TimedOut, Unavailable, Unknown
-from hasys.model.log_format import one_line
+from hasys.model.log_format import escape_to_one_line
 from hasys.model.message_codes import Code
-from hasys.model.text import concat, encode_codes, join_texts, map_pieces, msg, restore_codes
+from hasys.model.text import concat, encode_codes, join_texts, msg, restore_codes, transform_keeping_codes
 from hasys.v1 import api_pb2
 
 FAULTS = "hasys-faults-bin"
@@ -58,7 +58,7 @@ class Fault:
         return api_pb2.Fault(key=self.ref.key(), field=self.field, message=self.message, code=self.code, codes=codes)
 
     def __str__(self) -> str:
-        return one_line(join_texts(": ", filter(None, (str(self.ref), self.field, self.message))))
+        return escape_to_one_line(join_texts(": ", filter(None, (str(self.ref), self.field, self.message))))
 
 
 class Invalid(Refused):
@@ -118,8 +118,8 @@ def to_status(error: HasysError) -> tuple[grpc.StatusCode, str, Trailing]:
         trailing.append((NOTHING_CHANGED, "1"))
     if isinstance(error, NoMajority):
         trailing.append((NO_MAJORITY, "1"))
-    text = _truncate(str(error))
-    faults = _select_faults(error.faults if isinstance(error, Invalid) else ())
+    text = _truncate_error_details(str(error))
+    faults = _faults_that_fit_trailer(error.faults if isinstance(error, Invalid) else ())
     free = _MAX_TRAILERS_BYTES - len(quote(text, safe=punctuation + " ")) - faults.ByteSize() * 4 // 3
     if 0 < len(codes := encode_codes(text)) <= free:
         trailing.append((CODES, codes))
@@ -161,7 +161,7 @@ def from_status(error: grpc.aio.AioRpcError) -> HasysError:
                 cause=text,
             )
         )
-    reason, _, argument = str(trailing.get(REASON) or compat.parse_reason(text)).partition("/")
+    reason, _, argument = str(trailing.get(REASON) or compat.parse_grpc_error_reason(text)).partition("/")
     match code:
         case grpc.StatusCode.PERMISSION_DENIED if reason == Code.NOT_A_MEMBER:
             return NotAMember(text)
@@ -185,10 +185,10 @@ def from_status(error: grpc.aio.AioRpcError) -> HasysError:
     return kind(text)
 
 
-def _truncate(text: str) -> str:
+def _truncate_error_details(text: str) -> str:
     data = text.encode("utf-8", "replace")
     if len(data) <= _MAX_DETAILS_BYTES:
-        return map_pieces(text, lambda piece: piece.encode("utf-8", "replace").decode("utf-8"))
+        return transform_keeping_codes(text, lambda piece: piece.encode("utf-8", "replace").decode("utf-8"))
     head = data[:_MAX_DETAILS_BYTES].decode("utf-8", "ignore").rpartition("\n")[0] or data[:_MAX_DETAILS_BYTES].decode(
         "utf-8", "ignore"
     )
@@ -200,7 +200,7 @@ def _truncate(text: str) -> str:
     )
 
 
-def _select_faults(faults: Sequence[Fault]) -> api_pb2.Faults:
+def _faults_that_fit_trailer(faults: Sequence[Fault]) -> api_pb2.Faults:
     """Return as many faults as fit into the trailer, without their codes."""
     message, size = api_pb2.Faults(), 0
     for fault in faults:

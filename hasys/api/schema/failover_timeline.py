@@ -118,7 +118,7 @@ class Timeline:
         """Whether the timeline ended with the group serving."""
         return any(mark.reason in SERVING_REASONS for mark in self.marks if mark.reason in END_REASONS)
 
-    def first_end(self, reason: str) -> float | None:
+    def end_of_first_mark(self, reason: str) -> float | None:
         """Return the end time of the first mark with this reason, or None."""
         return next((mark.end for mark in self.marks if mark.reason == reason), None)
 
@@ -144,7 +144,7 @@ def _group_name(event: pb.Event) -> str:
 def build_timeline(begin: pb.Event, events: Sequence[pb.Event]) -> Timeline:
     """Return the timeline that starts with the event ``begin``. ``events`` are the group's events around that time."""
     decided, cause = _time_ns(begin), restore_codes(begin.cause, begin.codes)
-    old_node, _ = _previous_holder(begin, events)
+    old_node, _ = _previous_active_and_epoch(begin, events)
     related = related_events(begin, events)
     detected = decided - nanoseconds(begin.duration)
     start_ns = min(detected, *(_time_ns(event) - _step_duration_ns(event) for event in related), decided)
@@ -183,8 +183,8 @@ def build_timeline(begin: pb.Event, events: Sequence[pb.Event]) -> Timeline:
 
 def related_events(begin: pb.Event, events: Sequence[pb.Event]) -> list[pb.Event]:
     """Return the group's events that led to the starting event ``begin`` or followed from it."""
-    old_node, old_epoch = _previous_holder(begin, events)
-    related = [event for event in events if _is_related(event, begin, old_node, old_epoch)]
+    old_node, old_epoch = _previous_active_and_epoch(begin, events)
+    related = [event for event in events if _belongs_to_timeline(event, begin, old_node, old_epoch)]
     ended = min((_time_ns(event) for event in related if event.reason in END_REASONS), default=None)
     if ended is None:
         return related
@@ -192,7 +192,7 @@ def related_events(begin: pb.Event, events: Sequence[pb.Event]) -> list[pb.Event
     return [e for e in related if _time_ns(e) <= (ended if e.reason in END_REASONS else latest)]
 
 
-def _previous_holder(begin: pb.Event, events: Sequence[pb.Event]) -> tuple[str, int]:
+def _previous_active_and_epoch(begin: pb.Event, events: Sequence[pb.Event]) -> tuple[str, int]:
     """Return the node that had the group before, and the newest earlier epoch that any event mentions."""
     earlier = [
         e for e in events if 0 < e.epoch < begin.epoch and e.node and e.reason in (*START_REASONS, *_NEW_EPOCH_REASONS)
@@ -203,7 +203,7 @@ def _previous_holder(begin: pb.Event, events: Sequence[pb.Event]) -> tuple[str, 
     return last.node, last.epoch
 
 
-def _is_related(event: pb.Event, begin: pb.Event, old_node: str, old_epoch: int) -> bool:
+def _belongs_to_timeline(event: pb.Event, begin: pb.Event, old_node: str, old_epoch: int) -> bool:
     if event.epoch == begin.epoch:
         return event.reason in _NEW_EPOCH_REASONS
     if event.epoch != old_epoch or event.node != old_node or event.reason not in _OLD_EPOCH_REASONS:

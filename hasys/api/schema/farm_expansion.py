@@ -10,7 +10,7 @@ from typing import cast
 from google.protobuf.message import Message
 
 from hasys.api.schema.field_rules import Problem, fields_of
-from hasys.api.schema.kinds import Ref, Resource, copy_object, ref_of, resource_in, resource_kind, spec_of, unwrap
+from hasys.api.schema.kinds import Ref, Resource, copy_object, ref_of, resource_kind, spec_of, unwrap, unwrap_resource
 from hasys.model.cluster_level import FARM_STICKY_CHANGES
 from hasys.model.farm_names import MAX_INSTANCES_PER_NODE, farm_of, instance_name, is_instance
 from hasys.model.placement_records import Phase
@@ -83,7 +83,7 @@ def check_instance_limit(farm: pb.Group, others: Iterable[pb.Group]) -> Iterator
             )
 
 
-def check_member(member: Resource, group: pb.Group) -> Iterator[Problem]:
+def check_resource_fits_mode(member: Resource, group: pb.Group) -> Iterator[Problem]:
     """Yield the problems of a resource that does not fit its group's mode."""
     obstacle, name = resource_kind(member).farm_obstacle, group.metadata.name
     if group.spec.mode != pb.GroupSpec.Farm:
@@ -126,7 +126,7 @@ def _is_stopped(group: pb.Group) -> bool:
     return stopped_by_operator or bool(group.metadata.owner)
 
 
-def forbidden_change(old: pb.Object, new: pb.Object, level: int) -> str:
+def forbidden_changed_field(old: pb.Object, new: pb.Object, level: int) -> str:
     """Return the path of a field that changed although it may not change now, or "". ``level`` is the cluster level."""
     if old.virtual_ip.spec.address != new.virtual_ip.spec.address:
         return "spec.address"
@@ -138,14 +138,14 @@ def forbidden_change(old: pb.Object, new: pb.Object, level: int) -> str:
     )
 
 
-def runs_directly(group: pb.Group | None, member: pb.Object | Resource) -> bool:
+def is_run_by_group_itself(group: pb.Group | None, member: pb.Object | Resource) -> bool:
     """Return whether the group itself runs this member on its assigned node.
 
     A farm runs only the relay of its addresses. Its instances run everything else.
     """
     if group is None or group.spec.mode != pb.GroupSpec.Farm:
         return True
-    candidate = resource_in(member) if isinstance(member, pb.Object) else member
+    candidate = unwrap_resource(member) if isinstance(member, pb.Object) else member
     return isinstance(candidate, pb.VirtualIP) and candidate.spec.way_in != pb.Balancer
 
 
@@ -181,7 +181,7 @@ def interrupts_clients(old: pb.Object, new: pb.Object | None) -> bool:
 
     ``new`` is None if the object is deleted.
     """
-    before, after = resource_in(old), resource_in(new) if new is not None else None
+    before, after = unwrap_resource(old), unwrap_resource(new) if new is not None else None
     if before is None or after is None:
         return before is not None
     return any(

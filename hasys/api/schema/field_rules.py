@@ -64,7 +64,7 @@ def fields_of(descriptor: Descriptor) -> tuple[FieldInfo, ...]:
 
 
 @cache
-def unions_of(descriptor: Descriptor) -> tuple[tuple[tuple[str, ...], bool], ...]:
+def exclusive_field_sets(descriptor: Descriptor) -> tuple[tuple[tuple[str, ...], bool], ...]:
     """Return the sets of mutually exclusive fields, each with a flag that says whether one of them is required."""
     return tuple((tuple(union.fields), union.required) for union in descriptor.GetOptions().Extensions[rules_pb2.union])
 
@@ -124,7 +124,7 @@ def _fields_with_defaults(descriptor: Descriptor) -> tuple[FieldInfo, ...]:
 def fill_defaults(message: Message) -> None:
     """Set every absent field that has a default, recursively."""
     present = dict(message.ListFields())
-    for descriptor, field, fill in _fillers(message.DESCRIPTOR):
+    for descriptor, field, fill in _default_setters(message.DESCRIPTOR):
         value = present.get(descriptor)
         if value is None or (isinstance(value, str) and not value):
             if fill is not None:
@@ -135,11 +135,13 @@ def fill_defaults(message: Message) -> None:
 
 
 @cache
-def _fillers(descriptor: Descriptor) -> tuple[tuple[FieldDescriptor, FieldInfo, Callable[[Message], None] | None], ...]:
-    return tuple((field.descriptor, field, _filler(field)) for field in _fields_with_defaults(descriptor))
+def _default_setters(
+    descriptor: Descriptor,
+) -> tuple[tuple[FieldDescriptor, FieldInfo, Callable[[Message], None] | None], ...]:
+    return tuple((field.descriptor, field, _make_default_setter(field)) for field in _fields_with_defaults(descriptor))
 
 
-def _filler(field: FieldInfo) -> Callable[[Message], None] | None:
+def _make_default_setter(field: FieldInfo) -> Callable[[Message], None] | None:
     """Return a function that sets the field's default.
 
     Return None if the field has no default, or if the default is its zero value, such as the first value of an enum.
@@ -171,10 +173,13 @@ def _cached_duration(default: str) -> Duration:
 
 def check(message: Message, path: str) -> list[Problem]:
     """Return every rule violation in a message that is located at ``path``. This function never raises."""
-    return [(f"{path}{subpath}" if path else subpath.removeprefix("."), error) for subpath, error in _problems(message)]
+    return [
+        (f"{path}{subpath}" if path else subpath.removeprefix("."), error)
+        for subpath, error in _rule_violations(message)
+    ]
 
 
-def _problems(message: Message) -> list[Problem]:
+def _rule_violations(message: Message) -> list[Problem]:
     """Return the rule violations, with paths relative to the message.
 
     Paths are built only for violations, because nearly all fields are valid.
@@ -192,7 +197,7 @@ def _problems(message: Message) -> list[Problem]:
         if errors := checker(value, field):
             problems += [(segment + subpath, error) for subpath, error in errors]
     for members, required in unions:
-        problems += _check_union(
+        problems += _check_exclusive_fields(
             [name for member, name in members.items() if member in present], members.values(), required
         )
     return problems
@@ -215,7 +220,7 @@ def _compiled_checks(
     ]
     unions = [
         ({fields[name].descriptor: fields[name].json_name for name in names}, required)
-        for names, required in unions_of(descriptor)
+        for names, required in exclusive_field_sets(descriptor)
     ]
     return checks, unions
 
@@ -227,7 +232,7 @@ def _checker_for(field: FieldInfo) -> _Checker:
 
 
 def _check_map(value: Any, field: FieldInfo) -> list[Problem]:
-    problems = _check_count(len(value), field)
+    problems = _check_item_count(len(value), field)
     for key in sorted(value):
         problem = field.check_key_format(key) if field.check_key_format else _check_text(key, 256)
         for subpath, error in (*_as_problems(problem), *_check_item(value[key], field)):
@@ -236,7 +241,7 @@ def _check_map(value: Any, field: FieldInfo) -> list[Problem]:
 
 
 def _check_list(value: Any, field: FieldInfo) -> list[Problem]:
-    problems = _check_count(len(value), field)
+    problems = _check_item_count(len(value), field)
     for index, item in enumerate(value[: DEFAULT_MAX_ITEMS + 1]):
         for subpath, error in _check_item(item, field):
             problems.append((f"[{index}]{subpath}", error))
@@ -245,7 +250,7 @@ def _check_list(value: Any, field: FieldInfo) -> list[Problem]:
 
 def _check_item(item: Any, field: FieldInfo) -> list[Problem]:
     if field.message is not None:
-        return _problems(item)
+        return _rule_violations(item)
     return (
         _as_problems(_check_text(item, DEFAULT_MAX_CHARS) or _check_format(field.check_format, item))
         if isinstance(item, str)
@@ -257,7 +262,7 @@ def _as_problems(error: str) -> list[Problem]:
     return [("", error)] if error else []
 
 
-def _check_count(count: int, field: FieldInfo) -> list[Problem]:
+def _check_item_count(count: int, field: FieldInfo) -> list[Problem]:
     maximum, minimum = field.max_length or DEFAULT_MAX_ITEMS, max(field.rule.min_items, field.required)
     if count > maximum:
         return _as_problems(
@@ -284,7 +289,7 @@ def _check_message(value: Any, field: FieldInfo) -> list[Problem]:
         return _as_problems(msg("field.missing", "is missing")) if field.required else []
     if field.duration:
         return _check_duration(value, field)
-    return _problems(value) if field.message is not None else []
+    return _rule_violations(value) if field.message is not None else []
 
 
 def _check_duration(value: Duration, field: FieldInfo) -> list[Problem]:
@@ -367,7 +372,7 @@ def _check_format(check_format: Callable[[str], str] | None, text: str) -> str:
     return check_format(text) if check_format is not None else ""
 
 
-def _check_union(present: Sequence[str], members: Iterable[str], required: bool) -> list[Problem]:
+def _check_exclusive_fields(present: Sequence[str], members: Iterable[str], required: bool) -> list[Problem]:
     if len(present) > 1:
         return _as_problems(
             msg("field.conflicting_fields", "has more than one of {names}: specify only one", names=", ".join(present))
@@ -393,7 +398,7 @@ def _immutable_fields(descriptor: Descriptor) -> tuple[FieldInfo, ...]:
     )
 
 
-def immutable_changes(old: Message, new: Message, path: str) -> Iterator[Problem]:
+def check_immutable_fields(old: Message, new: Message, path: str) -> Iterator[Problem]:
     """Yield a problem for each immutable field that differs between two messages of the same type."""
     for field in _immutable_fields(old.DESCRIPTOR):
         field_path = f"{path}.{field.json_name}"
@@ -407,4 +412,4 @@ def immutable_changes(old: Message, new: Message, path: str) -> Iterator[Problem
                     ),
                 )
         elif field.message is not None and not field.repeated:
-            yield from immutable_changes(getattr(old, field.name), getattr(new, field.name), field_path)
+            yield from check_immutable_fields(getattr(old, field.name), getattr(new, field.name), field_path)

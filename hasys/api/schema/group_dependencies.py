@@ -12,7 +12,9 @@ from hasys.model.text import msg
 from hasys.v1 import objects_pb2 as pb
 
 
-def check_needs(ref: Ref, group: pb.Group, view: StateReader, applied: Mapping[Ref, pb.Object]) -> Iterator[Fault]:
+def check_dependencies(
+    ref: Ref, group: pb.Group, view: StateReader, applied: Mapping[Ref, pb.Object]
+) -> Iterator[Fault]:
     """Yield the faults in the group's dependencies, taking into account the objects that are applied with it."""
     if not group.spec.needs:
         return
@@ -53,7 +55,7 @@ def check_needs(ref: Ref, group: pb.Group, view: StateReader, applied: Mapping[R
         )
 
 
-def check_not_needed(ref: Ref, view: StateReader) -> list[Fault]:
+def check_no_dependents(ref: Ref, view: StateReader) -> list[Fault]:
     """Return a fault if other groups still depend on the group that is to be deleted."""
     dependents = [
         obj.group.metadata.name

@@ -217,7 +217,7 @@ def inventory_json(inventory: api.InventoryResponse) -> dict[str, Any]:
         "node": inventory.node,
         "time": format_time(inventory.time),
         **{
-            _json_name(name): [_entry_json(entry, fields) for entry in getattr(inventory, name)]
+            _json_name(name): [_inventory_entry_json(entry, fields) for entry in getattr(inventory, name)]
             for name, fields in _JSON_LIST_FIELDS.items()
         },
         "users": list(inventory.users),
@@ -231,6 +231,6 @@ def _json_name(name: str) -> str:
     return api.InventoryResponse.DESCRIPTOR.fields_by_name[name].json_name
 
 
-def _entry_json(entry: Message, fields: Sequence[str]) -> dict[str, Any]:
+def _inventory_entry_json(entry: Message, fields: Sequence[str]) -> dict[str, Any]:
     values = pick_fields(entry, *fields)
     return {name: list(value) if name == "addresses" else value for name, value in values.items()}

@@ -19,13 +19,13 @@ from google.protobuf.message import Message
 from hasys.api.schema import field_rules, yaml_tree
 from hasys.api.schema.errors import Fault
 from hasys.api.schema.kinds import API_VERSION, KINDS, Kind, Ref, ref_of, wrap
-from hasys.api.schema.manifest_hints import suggest_list, suggest_name
+from hasys.api.schema.manifest_hints import did_you_mean_suffix, suggest_yaml_list
 from hasys.api.schema.protobuf_conversion import parse_duration
 from hasys.api.schema.render import to_json, to_yaml
 from hasys.api.schema.validation import check_object
 from hasys.api.schema.yaml_tree import Scalar, YamlList, YamlMapping, YamlSyntaxError, YamlValue, scalar_type
 from hasys.model.errors import Refused
-from hasys.model.log_format import one_line
+from hasys.model.log_format import escape_to_one_line
 from hasys.model.text import concat, join_texts, msg
 from hasys.v1 import objects_pb2 as pb
 
@@ -57,7 +57,9 @@ class ManifestFault:
     message: str
 
     def __str__(self) -> str:
-        return one_line(concat(self.file, f":{self.line}: ", f"{self.field}: " if self.field else "", self.message))
+        return escape_to_one_line(
+            concat(self.file, f":{self.line}: ", f"{self.field}: " if self.field else "", self.message)
+        )
 
 
 class InvalidManifest(Refused):
@@ -74,7 +76,7 @@ class InvalidManifest(Refused):
 
 
 @dataclass(frozen=True, slots=True)
-class _Origin:
+class _SourceLocation:
     """The source location of an object: its file, its first line and the line of each field."""
 
     file: str
@@ -95,7 +97,7 @@ class Manifests:
     """The parsed objects, in source order."""
 
     objects: list[pb.Object] = field(default_factory=list)
-    _origins: dict[Ref, _Origin] = field(default_factory=dict)
+    _origins: dict[Ref, _SourceLocation] = field(default_factory=dict)
 
     def format_fault(self, fault: Fault) -> str:
         """Format a fault that the server reported as ``FILE:LINE: field: message``."""
@@ -103,7 +105,7 @@ class Manifests:
         if origin is None:
             return str(fault)
         detail = concat(fault.field, ": ", fault.message) if fault.field else fault.message
-        return one_line(concat(origin.file, ":", origin.line_of(fault.field), ": ", detail))
+        return escape_to_one_line(concat(origin.file, ":", origin.line_of(fault.field), ": ", detail))
 
 
 def load(sources: Sequence[tuple[str, str]], *, names_only: bool = False) -> Manifests:
@@ -163,7 +165,7 @@ class _Parser:
         self._bad_paths.add(path)
         self.faults.append(ManifestFault(self._file, line, self._ref, path, message))
 
-    def parse_objects(self, text: str) -> Iterator[tuple[pb.Object, _Origin]]:
+    def parse_objects(self, text: str) -> Iterator[tuple[pb.Object, _SourceLocation]]:
         """Yield the objects that have no faults, each with its source location."""
         try:
             for document in yaml_tree.parse(text):
@@ -172,8 +174,8 @@ class _Parser:
         except YamlSyntaxError as e:
             self.add_fault(e.line, "", e.message)
 
-    def _parse_document(self, value: YamlValue) -> Iterator[tuple[pb.Object, _Origin]]:
-        if isinstance(value, YamlMapping) and self._text_at(value, "kind") == "List":
+    def _parse_document(self, value: YamlValue) -> Iterator[tuple[pb.Object, _SourceLocation]]:
+        if isinstance(value, YamlMapping) and self._scalar_field_text(value, "kind") == "List":
             items = value.entries.get("items")
             if isinstance(items, YamlList):
                 for item in items.items:
@@ -181,7 +183,7 @@ class _Parser:
                 return
         yield from self._parse_object(value)
 
-    def _parse_object(self, value: YamlValue) -> Iterator[tuple[pb.Object, _Origin]]:
+    def _parse_object(self, value: YamlValue) -> Iterator[tuple[pb.Object, _SourceLocation]]:
         if not isinstance(value, YamlMapping):
             self.add_fault(
                 value.line,
@@ -192,9 +194,10 @@ class _Parser:
         fault_count, self._lines, self._bad_paths = len(self.faults), {}, set()
         metadata = value.entries.get("metadata")
         group, name = (
-            self._text_at(metadata, entry) if isinstance(metadata, YamlMapping) else "" for entry in ("group", "name")
+            self._scalar_field_text(metadata, entry) if isinstance(metadata, YamlMapping) else ""
+            for entry in ("group", "name")
         )
-        self._ref = Ref(self._text_at(value, "kind"), group, name)
+        self._ref = Ref(self._scalar_field_text(value, "kind"), group, name)
         kind = self._parse_kind(value)
         if kind is None:
             return
@@ -212,7 +215,7 @@ class _Parser:
                 self.add_fault(
                     value.lines[name],
                     name,
-                    msg("manifest.unknown_field", "unknown field{hint}", hint=suggest_name(name, known)),
+                    msg("manifest.unknown_field", "unknown field{hint}", hint=did_you_mean_suffix(name, known)),
                 )
         for entry in field_rules.fields_of(message.DESCRIPTOR):
             if entry.json_name in value.entries and entry.name != "status":
@@ -220,12 +223,12 @@ class _Parser:
                 self._parse_field(message, entry, value.entries[entry.json_name], entry.json_name)
         for name in _OUTPUT_ONLY_METADATA:
             message.metadata.ClearField(name)  # type: ignore[attr-defined]
-        obj, origin = wrap(message), _Origin(self._file, value.line, self._lines)  # type: ignore[arg-type]
+        obj, origin = wrap(message), _SourceLocation(self._file, value.line, self._lines)  # type: ignore[arg-type]
         self._validate(obj, origin, has_parse_faults=bool(self._bad_paths))
         if len(self.faults) == fault_count:
             yield obj, origin
 
-    def _validate(self, obj: pb.Object, origin: _Origin, *, has_parse_faults: bool) -> None:
+    def _validate(self, obj: pb.Object, origin: _SourceLocation, *, has_parse_faults: bool) -> None:
         """Apply the schema rules, omitting faults that merely follow from a field that could not be parsed."""
         for fault in check_object(obj):
             if self._names_only and not fault.field.startswith("metadata"):
@@ -237,7 +240,7 @@ class _Parser:
                 self.add_fault(origin.line_of(fault.field), fault.field, fault.message)
 
     def _parse_kind(self, value: YamlMapping) -> Kind | None:
-        version = self._text_at(value, "apiVersion")
+        version = self._scalar_field_text(value, "apiVersion")
         if version != API_VERSION:
             line = value.lines.get("apiVersion", value.line)
             self.add_fault(
@@ -252,7 +255,7 @@ class _Parser:
                 if version
                 else msg("manifest.api_version_missing", "is missing: use {expected}", expected=API_VERSION),
             )
-        name = self._text_at(value, "kind")
+        name = self._scalar_field_text(value, "kind")
         kind = KINDS.get(name)
         if kind is None:
             line = value.lines.get("kind", value.line)
@@ -270,7 +273,7 @@ class _Parser:
         return kind if version == API_VERSION else None
 
     @staticmethod
-    def _text_at(value: YamlMapping, name: str) -> str:
+    def _scalar_field_text(value: YamlMapping, name: str) -> str:
         entry = value.entries.get(name)
         return entry.text if isinstance(entry, Scalar) else ""
 
@@ -293,7 +296,7 @@ class _Parser:
                 if "name" in fields and isinstance(value, Scalar)
                 else ""
             )
-            self.add_fault(value.line, path, (_type_mismatch(expected, value) + example))
+            self.add_fault(value.line, path, (_type_mismatch_message(expected, value) + example))
             return
         message.SetInParent()
         spellings = {field_info.json_name: field_info for field_info in fields.values()}
@@ -305,7 +308,7 @@ class _Parser:
                 self.add_fault(
                     value.lines[name],
                     child_path[:200],
-                    msg("manifest.unknown_field", "unknown field{hint}", hint=suggest_name(name, spellings)),
+                    msg("manifest.unknown_field", "unknown field{hint}", hint=did_you_mean_suffix(name, spellings)),
                 )
                 continue
             self._lines[child_path] = value.lines[name]
@@ -337,11 +340,15 @@ class _Parser:
     def _parse_list(self, message: Message, field_info: field_rules.FieldInfo, value: YamlValue, path: str) -> None:
         if not isinstance(value, YamlList):
             example = (
-                msg("manifest.example", ": use {example}", example=suggest_list(value.text[:200], field_info.json_name))
+                msg(
+                    "manifest.example",
+                    ": use {example}",
+                    example=suggest_yaml_list(value.text[:200], field_info.json_name),
+                )
                 if isinstance(value, Scalar)
                 else ""
             )
-            self.add_fault(value.line, path, (_type_mismatch(msg("manifest.list", "a list"), value) + example))
+            self.add_fault(value.line, path, (_type_mismatch_message(msg("manifest.list", "a list"), value) + example))
             return
         target: Any = getattr(message, field_info.name)
         for index, item in enumerate(value.items):
@@ -356,7 +363,7 @@ class _Parser:
         """Parse a scalar value. Return None after recording a fault."""
         field_type = field_info.descriptor.type
         if not isinstance(value, Scalar):
-            self.add_fault(value.line, path, _type_mismatch(_describe_expected(field_info), value))
+            self.add_fault(value.line, path, _type_mismatch_message(_describe_expected(field_info), value))
             return None
         if field_type == FieldDescriptor.TYPE_MESSAGE:
             return None  # timestamps are output only
@@ -372,7 +379,7 @@ class _Parser:
 
     def _parse_map(self, message: Message, field_info: field_rules.FieldInfo, value: YamlValue, path: str) -> None:
         if not isinstance(value, YamlMapping):
-            self.add_fault(value.line, path, _type_mismatch(msg("manifest.mapping", "a mapping"), value))
+            self.add_fault(value.line, path, _type_mismatch_message(msg("manifest.mapping", "a mapping"), value))
             return
         self._report_duplicates(value, path)
         target: Any = getattr(message, field_info.name)
@@ -382,7 +389,7 @@ class _Parser:
             if field_info.message is not None:
                 self._parse_message(target[name], item, child_path)
             elif not isinstance(item, Scalar):
-                self.add_fault(item.line, child_path, _type_mismatch(msg("manifest.text", "text"), item))
+                self.add_fault(item.line, child_path, _type_mismatch_message(msg("manifest.text", "text"), item))
             elif (text := self._parse_string(item, child_path)) is not None:
                 target[name] = text
 
@@ -390,7 +397,7 @@ class _Parser:
     def _parse_bool(self, value: Scalar, path: str) -> bool | None:
         if value.plain and scalar_type(value.text) == "truth":
             return value.text.lower() == "true"
-        self.add_fault(value.line, path, _type_mismatch(msg("manifest.boolean", "true or false"), value))
+        self.add_fault(value.line, path, _type_mismatch_message(msg("manifest.boolean", "true or false"), value))
         return None
 
     def _parse_string(self, value: Scalar, path: str) -> str | None:
@@ -434,7 +441,7 @@ class _Parser:
 
     def _parse_integer(self, field_info: field_rules.FieldInfo, value: Scalar, path: str) -> int | None:
         if not value.plain or not _INTEGER.fullmatch(value.text):
-            self.add_fault(value.line, path, _type_mismatch(msg("manifest.integer", "an integer"), value))
+            self.add_fault(value.line, path, _type_mismatch_message(msg("manifest.integer", "an integer"), value))
             return None
         minimum, maximum = _RANGES[field_info.descriptor.type]
         if len(value.text) > 20 or not minimum <= int(value.text) <= maximum:
@@ -457,7 +464,7 @@ def _is_null(value: Scalar) -> bool:
     return value.plain and scalar_type(value.text) == "nothing"
 
 
-def _type_mismatch(expected: str, value: YamlValue) -> str:
+def _type_mismatch_message(expected: str, value: YamlValue) -> str:
     return msg(
         "manifest.type_mismatch", "expected {expected}, got {actual}", expected=expected, actual=_describe_value(value)
     )

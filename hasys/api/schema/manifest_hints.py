@@ -17,7 +17,7 @@ _FOREIGN_FIELDS = {"namespace": "group", "dependsOn": "after", "requires": "afte
 """Field names from other tools, mapped to their hasys equivalents."""
 
 
-def suggest_list(text: str, field: str) -> str:
+def suggest_yaml_list(text: str, field: str) -> str:
     """Return a YAML list, such as ``[python3, -m, http.server, "8080"]``, for a value written as one string."""
     if field != "command":
         words = [word for word in re.split(r"[,\s]+", text) if word]
@@ -38,7 +38,7 @@ def _quote_item(word: str) -> str:
     return f'"{escaped}"'
 
 
-def suggest_name(name: str, known: Collection[str]) -> str:
+def did_you_mean_suffix(name: str, known: Collection[str]) -> str:
     """Return a message suffix such as ``; did you mean 'after'?``.
 
     If no known name is close, list the known names, unless there are too many.

@@ -41,15 +41,15 @@ def check(spec: mpb.MonitorSpec) -> Iterator[Problem]:
     path = f"spec.{kind}"
     match kind:
         case "process":
-            yield from _check_not_empty(
+            yield from _check_has_target(
                 path, msg("validation.process_targets", "names or patterns"), spec.process.names, spec.process.patterns
             )
-            yield from _check_lengths(f"{path}.names", spec.process.names)
-            yield from _check_lengths(f"{path}.patterns", spec.process.patterns)
+            yield from _check_pattern_lengths(f"{path}.names", spec.process.names)
+            yield from _check_pattern_lengths(f"{path}.patterns", spec.process.patterns)
         case "processCount":
             yield from _check_bounds(path, spec.process_count)
         case "network":
-            yield from _check_not_empty(
+            yield from _check_has_target(
                 path,
                 msg("validation.network_targets", "interfaces or addresses"),
                 spec.network.interfaces,
@@ -114,17 +114,17 @@ def check_references(spec: mpb.MonitorSpec, resources: Mapping[str, str]) -> Ite
     """Yield a problem for each reference to a resource that the group lacks. ``resources`` maps names to kinds."""
     restarted = spec.restart.resource
     if restarted and restarted not in resources:
-        yield "spec.restart.resource", _unknown_resource(restarted, sorted(resources))
+        yield "spec.restart.resource", _unknown_resource_message(restarted, sorted(resources))
     addresses = sorted(name for name, kind in resources.items() if kind == "VirtualIP")
     for index, name in enumerate(spec.virtual_ip.resources):
         if name not in addresses:
-            yield f"spec.virtualIP.resources[{index}]", _unknown_resource(name, addresses)
+            yield f"spec.virtualIP.resources[{index}]", _unknown_resource_message(name, addresses)
     volumes = sorted(name for name, kind in resources.items() if kind == "ReplicatedVolume")
     if spec.HasField("replication") and spec.replication.volume not in volumes:
-        yield "spec.replication.volume", _unknown_resource(spec.replication.volume, volumes)
+        yield "spec.replication.volume", _unknown_resource_message(spec.replication.volume, volumes)
 
 
-def _unknown_resource(name: str, known: Sequence[str]) -> str:
+def _unknown_resource_message(name: str, known: Sequence[str]) -> str:
     return msg(
         "validation.monitor_resource_unknown",
         "the group has no {name!r} (available: {names})",
@@ -175,12 +175,12 @@ def _check_action(spec: mpb.MonitorSpec) -> Iterator[Problem]:
         )
 
 
-def _check_not_empty(path: str, names: str, *lists: Sequence[str]) -> Iterator[Problem]:
+def _check_has_target(path: str, names: str, *lists: Sequence[str]) -> Iterator[Problem]:
     if not any(lists):
         yield path, msg("validation.monitor_without_target", "has nothing to check: set {names}", names=names)
 
 
-def _check_lengths(path: str, texts: Sequence[str]) -> Iterator[Problem]:
+def _check_pattern_lengths(path: str, texts: Sequence[str]) -> Iterator[Problem]:
     for index, text in enumerate(texts):
         if not text or len(text) > MAX_PATTERN_CHARS:
             yield (

@@ -109,7 +109,7 @@ def check_operation(ref: Ref, spec: pb.OperationSpec, view: StateReader) -> list
             Fault(ref, "spec.group", msg("validation.run_with_group", "a command runs on a node: omit the group"))
         )
     if spec.type == pb.OperationSpec.RestartProcess:
-        faults.extend(_restart_faults(ref, spec))
+        faults.extend(_check_process_restart(ref, spec))
     if sum(len(word.encode()) for word in spec.command) > MAX_COMMAND_BYTES:
         faults.append(
             Fault(
@@ -179,7 +179,7 @@ def check_operation(ref: Ref, spec: pb.OperationSpec, view: StateReader) -> list
     return faults
 
 
-def _restart_faults(ref: Ref, spec: pb.OperationSpec) -> Iterator[Fault]:
+def _check_process_restart(ref: Ref, spec: pb.OperationSpec) -> Iterator[Fault]:
     if spec.role not in ("", *_PROCESSES):
         yield Fault(
             ref,

@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping
 
 from hasys.api.schema.field_rules import Problem
-from hasys.api.schema.kinds import RESOURCES, Ref, Resource, ref_of, resource_in
+from hasys.api.schema.kinds import RESOURCES, Ref, Resource, ref_of, unwrap_resource
 from hasys.api.schema.resource_claims import (
     StateReader,
-    claims_of,
+    can_share_node,
+    exclusive_claims_of,
     is_going_away,
     mount_point_of,
     mount_points_overlap,
-    share_a_node,
 )
 from hasys.model.farm_names import is_instance
 from hasys.model.text import msg
@@ -48,7 +48,7 @@ class PendingState:
         """Return the resources that the group will have, with those of the input first."""
         members: dict[Ref, Resource] = {}
         for ref, obj in (*self._applied.items(), *self.stored.members_of(group).items()):
-            member = resource_in(obj)
+            member = unwrap_resource(obj)
             if ref.group != group or member is None or ref in members or ref in self._removed:
                 continue
             if ref in self._applied or not member.metadata.HasField("deleting"):
@@ -85,7 +85,7 @@ class PendingState:
             else ""
         )
 
-    def check_group_node(self, ref: Ref, node: str, field: str) -> Iterator[Problem]:
+    def check_node_in_group(self, ref: Ref, node: str, field: str) -> Iterator[Problem]:
         """Check that ``node``, the value of ``field``, is empty or one of the nodes of the resource's group."""
         if node and (group := self.group(ref.group)) is not None:
             nodes = [candidate.name for candidate in group.spec.nodes]
@@ -101,11 +101,11 @@ class PendingState:
                     ),
                 )
 
-    def check_exclusive(self, ref: Ref, member: Resource) -> Iterator[Problem]:
+    def check_no_conflicting_claims(self, ref: Ref, member: Resource) -> Iterator[Problem]:
         """Check that no other resource of this kind that can run on the same node has the same claims."""
-        for other, theirs in self._neighbors(ref, ref.kind):
-            for field, value in claims_of(member).items():
-                if claims_of(theirs).get(field) == value:
+        for other, theirs in self._resources_sharing_a_node(ref, ref.kind):
+            for field, value in exclusive_claims_of(member).items():
+                if exclusive_claims_of(theirs).get(field) == value:
                     message = msg(
                         "validation.already_claimed",
                         "{value} is already used by {other} of group {group!r}",
@@ -115,11 +115,11 @@ class PendingState:
                     )
                     yield f"spec.{field}", message + self.prune_hint(other, ref)
 
-    def check_mount(self, ref: Ref, member: Resource, field: str) -> Iterator[Problem]:
+    def check_no_mount_conflict(self, ref: Ref, member: Resource, field: str) -> Iterator[Problem]:
         """Check that no device is mounted twice, and that the mount point in ``field`` overlaps no other on a node."""
-        for other, theirs in self._neighbors(ref, *_MOUNTED_KINDS):
-            for claim, value in claims_of(member).items():
-                if claims_of(theirs).get(claim) == value:
+        for other, theirs in self._resources_sharing_a_node(ref, *_MOUNTED_KINDS):
+            for claim, value in exclusive_claims_of(member).items():
+                if exclusive_claims_of(theirs).get(claim) == value:
                     message = msg(
                         "validation.already_claimed",
                         "{value} is already used by {other} of group {group!r}",
@@ -150,12 +150,12 @@ class PendingState:
                     ),
                 )
 
-    def _neighbors(self, ref: Ref, *kinds: str) -> Iterator[tuple[Ref, Resource]]:
+    def _resources_sharing_a_node(self, ref: Ref, *kinds: str) -> Iterator[tuple[Ref, Resource]]:
         """Yield the other resources of these kinds that can run on the same node as ``ref``."""
         if (group := self.group(ref.group)) is None:
             return
         for other, obj in self.objects(*kinds):
-            if other != ref and share_a_node(group, self.group(other.group)):
-                resource = resource_in(obj)
+            if other != ref and can_share_node(group, self.group(other.group)):
+                resource = unwrap_resource(obj)
                 assert resource is not None
                 yield other, resource

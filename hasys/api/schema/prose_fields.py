@@ -29,43 +29,51 @@ def prose_fields(descriptor: Descriptor) -> tuple[str, ...]:
 def get_prose(message: Message, field: str) -> Any:
     """Return the value of a prose field with its codes: a string, a list or a dictionary, depending on the field."""
     codes = getattr(message, CODES_FIELD)
-    return _map_value(getattr(message, field), lambda text: restore_codes(text, codes))
+    return _transform_texts(getattr(message, field), lambda text: restore_codes(text, codes))
 
 
 def set_prose(message: Message, /, **values: Any) -> None:
     """Replace the values of prose fields, and update the codes. The other prose fields keep theirs."""
     current = {name: get_prose(message, name) for name in prose_fields(message.DESCRIPTOR) if name not in values}
-    values = {name: _map_value(value, str) for name, value in values.items()}  # A value may be the field itself.
+    values = {name: _transform_texts(value, str) for name, value in values.items()}  # A value may be the field itself.
     for name, value in values.items():
         _assign(message, name, value)
-    setattr(message, CODES_FIELD, encode_codes(*(t for value in (current | values).values() for t in _texts(value))))
+    setattr(
+        message,
+        CODES_FIELD,
+        encode_codes(*(t for value in (current | values).values() for t in _texts_in_field_value(value))),
+    )
 
 
 def all_prose(message: Message) -> Iterator[tuple[str, str]]:
     """Yield the full field name and the text, with its codes, of all non-empty prose in a message, at any depth."""
-    for part in _with_descendants(message):
+    for part in _walk_messages(message):
         for name in prose_fields(part.DESCRIPTOR):
-            yield from ((f"{part.DESCRIPTOR.name}.{name}", text) for text in _texts(get_prose(part, name)) if text)
+            yield from (
+                (f"{part.DESCRIPTOR.name}.{name}", text)
+                for text in _texts_in_field_value(get_prose(part, name))
+                if text
+            )
 
 
 def replace_prose(message: Message, function: Callable[[str], str]) -> None:
     """Replace all prose in a message, at any depth, with ``function(text)``. The function gets the text with codes."""
-    for part in _with_descendants(message):
+    for part in _walk_messages(message):
         names = [name for name in prose_fields(part.DESCRIPTOR) if getattr(part, name)]
         if names:
-            set_prose(part, **{name: _map_value(get_prose(part, name), function) for name in names})
+            set_prose(part, **{name: _transform_texts(get_prose(part, name), function) for name in names})
         elif prose_fields(part.DESCRIPTOR):
             part.ClearField(CODES_FIELD)
 
 
 def clear_codes(message: Message) -> None:
     """Remove all codes from a message, at any depth. The texts stay as they are."""
-    for part in _with_descendants(message):
+    for part in _walk_messages(message):
         if prose_fields(part.DESCRIPTOR):
             part.ClearField(CODES_FIELD)
 
 
-def _with_descendants(message: Message) -> Iterator[Message]:
+def _walk_messages(message: Message) -> Iterator[Message]:
     yield message
     for field, value in message.ListFields():
         if field.type == FieldDescriptor.TYPE_MESSAGE:
@@ -74,10 +82,10 @@ def _with_descendants(message: Message) -> Iterator[Message]:
             )
             for child in children:
                 if isinstance(child, Message):
-                    yield from _with_descendants(child)
+                    yield from _walk_messages(child)
 
 
-def _map_value(value: Any, function: Callable[[str], str]) -> Any:
+def _transform_texts(value: Any, function: Callable[[str], str]) -> Any:
     if isinstance(value, str):
         return function(value)
     if isinstance(value, Mapping):
@@ -85,7 +93,7 @@ def _map_value(value: Any, function: Callable[[str], str]) -> Any:
     return [function(text) for text in value]
 
 
-def _texts(value: Any) -> list[str]:
+def _texts_in_field_value(value: Any) -> list[str]:
     return [value] if isinstance(value, str) else list(value.values() if isinstance(value, Mapping) else value)
 
 

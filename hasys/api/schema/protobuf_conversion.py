@@ -33,7 +33,7 @@ def seconds(value: Duration) -> float:
     return nanoseconds(value) / 1e9  # adding the two fields as floats could change the last digit
 
 
-def seconds_of(message: Message, name: str) -> float:
+def duration_field_seconds(message: Message, name: str) -> float:
     """Return a duration field in seconds. An unset field has its schema default, or 0 if there is none."""
     return seconds(getattr(message, name)) if message.HasField(name) else _default_seconds(message.DESCRIPTOR, name)
 
@@ -49,7 +49,7 @@ def nanoseconds(value: Duration | Timestamp) -> int:
 
 
 def duration(value: float) -> Duration:
-    return _from_nanoseconds(round(value * 1e9))
+    return _duration_from_nanoseconds(round(value * 1e9))
 
 
 def parse_duration(text: str) -> Duration:
@@ -73,7 +73,7 @@ def parse_duration(text: str) -> Duration:
     total = int(sum(Decimal(number) * _UNITS[unit] for number, unit in _DURATION_TERM.findall(text)))
     if total > _MAX_DURATION_NS:
         raise ValueError(msg("format.duration_too_long", "{text!r} is too long", text=text))
-    return _from_nanoseconds(total)
+    return _duration_from_nanoseconds(total)
 
 
 def format_duration(value: Duration) -> str:
@@ -100,10 +100,10 @@ def _format_nanoseconds(total: int) -> str:
 
 def now() -> Timestamp:
     """Return the wall-clock time. It is for display only and must not be compared or waited for."""
-    return _timestamp(time.time_ns())
+    return _timestamp_from_nanoseconds(time.time_ns())
 
 
-def _timestamp(total: int) -> Timestamp:
+def _timestamp_from_nanoseconds(total: int) -> Timestamp:
     secs, nanos = divmod(total, 1_000_000_000)
     return Timestamp(seconds=secs, nanos=nanos)
 
@@ -131,7 +131,7 @@ class EventClock:
         if now - self._last >= self.IDLE_NS or now - self._synced_at >= self.MAX_BURST_NS:
             self._offset, self._synced_at = self._wall() - now, now
         self._last = now
-        return _timestamp(now + self._offset)
+        return _timestamp_from_nanoseconds(now + self._offset)
 
 
 _EVENT_CLOCK = EventClock()
@@ -165,7 +165,7 @@ def requested_timing(spec: pb.ClusterSpec) -> Timing:
 
     Raise ``InvalidTiming`` if it is inconsistent.
     """
-    return resolve_profile(spec.profile or "default", _timing_overrides(spec)).check_new()
+    return resolve_profile(spec.profile or "default", _timing_overrides(spec)).check_new_values()
 
 
 def expand_timing(spec: pb.ClusterSpec, stored: pb.ClusterSpec | None) -> None:
@@ -178,15 +178,15 @@ def expand_timing(spec: pb.ClusterSpec, stored: pb.ClusterSpec | None) -> None:
     if stored is not None and spec.profile != stored.profile and spec.timing == stored.timing:
         spec.ClearField("timing")
     with suppress(InvalidTiming):
-        spec.timing.CopyFrom(timing_message(requested_timing(spec)))
+        spec.timing.CopyFrom(timing_to_proto(requested_timing(spec)))
 
 
-def timing_message(timing: Timing) -> pb.Timing:
+def timing_to_proto(timing: Timing) -> pb.Timing:
     names = [field.name for field in fields(timing)]
     return pb.Timing(**{field: duration(getattr(timing, field)) for field in names})
 
 
-def _from_nanoseconds(total: int) -> Duration:
+def _duration_from_nanoseconds(total: int) -> Duration:
     secs, nanos = divmod(abs(total), 1_000_000_000)
     return Duration(seconds=secs, nanos=nanos) if total >= 0 else Duration(seconds=-secs, nanos=-nanos)
 

@@ -26,7 +26,7 @@ _BOTH_MAY_WRITE_REQUIRED = msg(
 )
 
 
-def check_voters(objects: Iterable[pb.Object], view: StateReader, policy: str) -> Iterator[Fault]:
+def check_two_node_replication(objects: Iterable[pb.Object], view: StateReader, policy: str) -> Iterator[Fault]:
     """Yield faults for replicated data in a two-node cluster, where no third voter can decide which replica counts."""
     for obj in objects:
         lacks_consent = obj.HasField("replicated_directory") and not obj.replicated_directory.spec.both_may_write
@@ -40,7 +40,7 @@ def _has_two_voters(view: StateReader) -> bool:
     return sum(obj.node.spec.role != pb.NodeSpec.Observer for obj in view.list("Node")) == 2
 
 
-def check_etcd(objects: Iterable[pb.Object]) -> Iterator[Fault]:
+def check_ttl_for_etcd(objects: Iterable[pb.Object]) -> Iterator[Fault]:
     """Yield a fault if the TTL is too short for etcd. The objects must be individually valid.
 
     With such a TTL, every group would stop during an etcd election, and no change could be committed.

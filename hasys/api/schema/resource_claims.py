@@ -20,8 +20,8 @@ from hasys.api.schema.kinds import (
     copy_object,
     metadata,
     ref_of,
-    resource_in,
     resource_kind,
+    unwrap_resource,
 )
 from hasys.model.farm_names import farm_of, is_instance
 from hasys.v1 import objects_pb2 as pb
@@ -55,7 +55,7 @@ def are_both_farms(group: pb.Group, other: pb.Group | None) -> bool:
     return other is not None and group.spec.mode == other.spec.mode == pb.GroupSpec.Farm
 
 
-def claims_of(member: Resource) -> dict[str, str]:
+def exclusive_claims_of(member: Resource) -> dict[str, str]:
     """Return the values that no other resource may use at the same time, by field."""
     claims = resource_kind(member).claims
     return claims(member) if claims else {}
@@ -67,7 +67,7 @@ def mount_point_of(member: Resource) -> str | None:
     return mount_point(member) if mount_point else None
 
 
-def share_a_node(group: pb.Group, other: pb.Group | None) -> bool:
+def can_share_node(group: pb.Group, other: pb.Group | None) -> bool:
     """Return whether both groups may run on the same node."""
     return other is None or bool({node.name for node in group.spec.nodes} & {node.name for node in other.spec.nodes})
 
@@ -93,16 +93,18 @@ def find_replaced(objects: Sequence[pb.Object], view: StateReader, removed: Coll
         ref = ref_of(obj)
         if not KINDS[ref.kind].grouped or view.get(ref) is not None:
             continue
-        member = resource_in(obj)
+        member = unwrap_resource(obj)
         others = [Ref(kind, ref.group, ref.name) for kind in MEMBER_KINDS if kind != ref.kind]
         if isinstance(member, pb.VirtualIP):
-            holders = view.holders_of_address(claims_of(member)["address"])
+            holders = view.holders_of_address(exclusive_claims_of(member)["address"])
             others += [other for other in holders if other.group == ref.group]
         replaced |= {other: None for other in others if is_going_away(other, view, removed)}
     return list(replaced)
 
 
-def find_blockers(objects: Sequence[pb.Object], view: StateReader, removed: Collection[Ref]) -> dict[Ref, Ref]:
+def find_blocking_resources(
+    objects: Sequence[pb.Object], view: StateReader, removed: Collection[Ref]
+) -> dict[Ref, Ref]:
     """Map each resource of the input to a resource that another group must release before it can be stored.
 
     This applies even if the groups have no node in common, because the same path may be the same disk.
@@ -113,20 +115,20 @@ def find_blockers(objects: Sequence[pb.Object], view: StateReader, removed: Coll
     mount_points: dict[Ref, str] = {}
     for kind in _CLAIMING_KINDS:
         for obj in view.list(kind):
-            ref, member = ref_of(obj), resource_in(obj)
+            ref, member = ref_of(obj), unwrap_resource(obj)
             if member is not None and (
                 ref in removed or member.metadata.HasField("deleting") or _is_dropped_from_farm(ref, view, removed)
             ):
-                for claim in claims_of(member).items():
+                for claim in exclusive_claims_of(member).items():
                     outgoing.setdefault(claim, []).append(ref)
                 if (point := mount_point_of(member)) is not None:
                     mount_points[ref] = point
     blockers: dict[Ref, Ref] = {}
     for obj in objects if outgoing else ():
-        ref, member = ref_of(obj), resource_in(obj)
+        ref, member = ref_of(obj), unwrap_resource(obj)
         if member is None:
             continue
-        others = [other for claim in claims_of(member).items() for other in outgoing.get(claim, ())]
+        others = [other for claim in exclusive_claims_of(member).items() for other in outgoing.get(claim, ())]
         if (point := mount_point_of(member)) is not None:
             others += [other for other, theirs in mount_points.items() if mount_points_overlap(point, theirs)]
         if foreign := [other for other in others if farm_of(other.group) != ref.group]:
@@ -140,21 +142,25 @@ def _is_dropped_from_farm(ref: Ref, view: StateReader, removed: Collection[Ref])
     return is_instance(ref.group) and (farm_ref in removed or view.get(farm_ref) is None)
 
 
-def without_waiting(objects: Sequence[pb.Object], waiting: Collection[Ref], view: StateReader) -> list[pb.Object]:
+def exclude_blocked_objects(
+    objects: Sequence[pb.Object], waiting: Collection[Ref], view: StateReader
+) -> list[pb.Object]:
     """Return the input without the ``waiting`` resources and the objects that cannot be stored before them."""
     deferred = set(waiting)
     new = dict(_new_resources(objects, view))
-    while more := {ref for ref, member in new.items() if ref not in deferred and _after_refs(ref, member) & deferred}:
+    while more := {
+        ref for ref, member in new.items() if ref not in deferred and _start_dependency_refs(ref, member) & deferred
+    }:
         deferred |= more
     groups = {ref.group for ref in deferred}
     remaining = []
     for obj in objects:
-        ref, member = ref_of(obj), resource_in(obj)
+        ref, member = ref_of(obj), unwrap_resource(obj)
         if ref in deferred or (ref.kind == "Monitor" and ref.group in groups):
             continue
-        if member is not None and _after_refs(ref, member) & deferred:
+        if member is not None and _start_dependency_refs(ref, member) & deferred:
             obj = copy_object(obj)
-            member = resource_in(obj)
+            member = unwrap_resource(obj)
             assert member is not None
             names = {other.name for other in deferred if other.group == ref.group}
             member.spec.after[:] = [name for name in member.spec.after if name not in names]
@@ -164,11 +170,11 @@ def without_waiting(objects: Sequence[pb.Object], waiting: Collection[Ref], view
 
 def _new_resources(objects: Sequence[pb.Object], view: StateReader) -> Iterator[tuple[Ref, Resource]]:
     for obj in objects:
-        member = resource_in(obj)
+        member = unwrap_resource(obj)
         if member is not None and view.get(ref_of(obj)) is None:
             yield ref_of(obj), member
 
 
-def _after_refs(ref: Ref, member: Resource) -> set[Ref]:
+def _start_dependency_refs(ref: Ref, member: Resource) -> set[Ref]:
     """Return every reference that a name in the resource's ``after`` list could stand for."""
     return {Ref(kind, ref.group, name) for name in member.spec.after for kind in RESOURCE_KINDS}

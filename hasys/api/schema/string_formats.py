@@ -227,7 +227,7 @@ def check_persistent_file(text: str) -> str:
     )
 
 
-def check_mode(text: str) -> str:
+def check_file_mode(text: str) -> str:
     """Permissions in octal."""
     return (
         ""
@@ -236,7 +236,7 @@ def check_mode(text: str) -> str:
     )
 
 
-def check_rate(text: str) -> str:
+def check_byte_rate(text: str) -> str:
     """Bytes per second."""
     return (
         ""
@@ -313,7 +313,7 @@ def check_network(text: str) -> str:
     )
 
 
-def check_postgresql(text: str) -> str:
+def check_postgresql_cluster(text: str) -> str:
     """PostgreSQL cluster as Debian's packages name it, or its data directory."""
     if _POSTGRESQL.fullmatch(text) or (_PATH.fullmatch(text) and not _DOTS & set(text.split("/"))):
         return ""
@@ -374,7 +374,7 @@ def check_group_name(text: str) -> str:
     return next(filter(None, map(check_label, text.split("@", 1))), "")
 
 
-def _pattern_check(description: str, pattern: str, error: str) -> Callable[[str], str]:
+def _make_pattern_check(description: str, pattern: str, error: str) -> Callable[[str], str]:
     """Return a check that requires ``pattern``. ``description`` appears in the manifest reference."""
     regex = re.compile(pattern, re.ASCII)
 
@@ -385,7 +385,7 @@ def _pattern_check(description: str, pattern: str, error: str) -> Callable[[str]
     return check
 
 
-check_system_user = _pattern_check(
+check_system_user = _make_pattern_check(
     "User name or decimal uid.",
     r"[a-z_][a-z0-9_-]{0,31}\$?|\d{1,10}",
     msg("format.system_user", "is not a valid user name or uid"),
@@ -399,7 +399,7 @@ FORMAT_CHECKS: Mapping[int, Callable[[str], str]] = {
     rules_pb2.FORMAT_INTERFACE: check_interface,
     rules_pb2.FORMAT_ABSOLUTE_PATH: check_absolute_path,
     rules_pb2.FORMAT_USER: check_system_user,
-    rules_pb2.FORMAT_ENV_NAME: _pattern_check(
+    rules_pb2.FORMAT_ENV_NAME: _make_pattern_check(
         "Name of an environment variable.",
         r"[A-Za-z_][A-Za-z0-9_]{0,254}",
         msg(
@@ -409,19 +409,19 @@ FORMAT_CHECKS: Mapping[int, Callable[[str], str]] = {
     ),
     rules_pb2.FORMAT_SIGNAL: check_signal,
     rules_pb2.FORMAT_IP: check_ip_address,
-    rules_pb2.FORMAT_DEVICE: _pattern_check(
+    rules_pb2.FORMAT_DEVICE: _make_pattern_check(
         "Path of a block device.",
         r"/dev(/(?!\.\.?(/|$))[\w.+@:=-]+)+",
         msg("format.device", "is not a device path such as /dev/disk/by-id/..."),
     ),
     rules_pb2.FORMAT_MOUNT_POINT: check_mount_point,
     rules_pb2.FORMAT_DIRECTORY: check_directory,
-    rules_pb2.FORMAT_FS_TYPE: _pattern_check(
+    rules_pb2.FORMAT_FS_TYPE: _make_pattern_check(
         "Type of a file system.",
         r"[a-z0-9][a-z0-9._-]{0,31}",
         msg("format.file_system_type", "is not a file system type such as ext4 or xfs"),
     ),
-    rules_pb2.FORMAT_MOUNT_OPTION: _pattern_check(
+    rules_pb2.FORMAT_MOUNT_OPTION: _make_pattern_check(
         "One option of mount(8).",
         r"[\w.+@:=/%-]{1,128}",
         msg(
@@ -432,26 +432,26 @@ FORMAT_CHECKS: Mapping[int, Callable[[str], str]] = {
     rules_pb2.FORMAT_SERVICE_UNIT: check_service_unit,
     rules_pb2.FORMAT_FENCE_AGENT: check_fence_agent,
     rules_pb2.FORMAT_FENCE_OPTION: check_fence_option,
-    rules_pb2.FORMAT_DRBD_RESOURCE: _pattern_check(
+    rules_pb2.FORMAT_DRBD_RESOURCE: _make_pattern_check(
         'Name of a resource of DRBD; to its tools "all" means every one.',
         r"(?!all$)[A-Za-z0-9_][\w.+-]{0,63}",
         msg("format.drbd_resource", "is not a valid DRBD resource name: use the name in drbd.conf, such as r0"),
     ),
-    rules_pb2.FORMAT_POSTGRESQL: check_postgresql,
+    rules_pb2.FORMAT_POSTGRESQL: check_postgresql_cluster,
     rules_pb2.FORMAT_NETWORK: check_network,
     rules_pb2.FORMAT_CGROUP: check_cgroup,
     rules_pb2.FORMAT_BELOW: check_relative_path,
-    rules_pb2.FORMAT_RATE: check_rate,
+    rules_pb2.FORMAT_RATE: check_byte_rate,
     rules_pb2.FORMAT_FILE: check_persistent_file,
-    rules_pb2.FORMAT_MODE: check_mode,
-    rules_pb2.FORMAT_SHARE: _pattern_check(
+    rules_pb2.FORMAT_MODE: check_file_mode,
+    rules_pb2.FORMAT_SHARE: _make_pattern_check(
         "Name of a share of SMB.",
         r"[\w][\w.-]{0,78}\$?",
         msg("format.share_name", "is not a valid share name: use letters, digits, '.', '_' and '-'"),
     ),
     rules_pb2.FORMAT_SHARE_OPTION: check_share_option,
     rules_pb2.FORMAT_PERSON: check_user_name,
-    rules_pb2.FORMAT_SHA256: _pattern_check(
+    rules_pb2.FORMAT_SHA256: _make_pattern_check(
         "SHA-256, as 64 hexadecimal digits.",
         r"[0-9a-f]{64}",
         msg("format.sha256", "is not a SHA-256 digest: use 64 hexadecimal digits (0-9, a-f)"),

@@ -17,7 +17,7 @@ LEVEL = max(HIGHEST_FEATURE_LEVEL, *(kind.level for kind in KINDS.values()))
 """The level that this version supports."""
 
 
-def common_level(levels: Iterable[int]) -> int:
+def highest_common_level(levels: Iterable[int]) -> int:
     """Return the highest level that all of the members with these levels support.
 
     Older members report 0, which counts as :data:`BASE_LEVEL`. Without members, return this version's level.

@@ -39,19 +39,19 @@ class Permissions:
     group_roles: Mapping[str, Role] = field(default_factory=dict)
     """Additional roles in specific groups."""
 
-    def role_in(self, name: str) -> Role:
+    def role_in_group(self, name: str) -> Role:
         """Return the role in a group, which need not exist. An empty name stands for objects outside any group."""
         return max(self.global_role, self.group_roles.get(farm_of(name), Role.NOBODY))
 
     def can_view(self, group: str) -> bool:
-        return self.role_in(group) >= Role.VIEWER
+        return self.role_in_group(group) >= Role.VIEWER
 
     @property
     def highest_role(self) -> Role:
         return max(self.global_role, *self.group_roles.values(), Role.NOBODY)
 
 
-def applies_to(access: pb.Access, user: str, directory_groups: Collection[str] = ()) -> bool:
+def access_applies_to_user(access: pb.Access, user: str, directory_groups: Collection[str] = ()) -> bool:
     """Return whether the Access names this user or one of the user's directory groups.
 
     Names are normalized first, because Hangul has two encodings that look the same.

@@ -20,10 +20,10 @@ from hasys.api.schema.kinds import (
     Resource,
     kind_of,
     ref_of,
-    resource_in,
     resource_kind,
     spec_of,
     unwrap,
+    unwrap_resource,
 )
 from hasys.api.schema.pending_apply_state import PendingState
 from hasys.api.schema.protobuf_conversion import requested_timing
@@ -98,7 +98,7 @@ def check_object(obj: pb.Object) -> list[Fault]:
         )
     faults.extend(Fault(ref, field, error) for field, error in field_rules.check(spec_of(message), "spec"))
     if not faults:
-        resource = resource_in(obj)
+        resource = unwrap_resource(obj)
         problems = _cross_field_problems(message) if resource is None else resource_kind(resource).check_spec(resource)
         faults.extend(Fault(ref, field, error) for field, error in problems)
     return faults
@@ -193,7 +193,7 @@ class _Validator:
             hint = (
                 msg("validation.rename_hint", ", or rename the new object and apply with --prune") if ref.group else ""
             )
-            for field, error in field_rules.immutable_changes(spec_of(unwrap(old)), spec_of(message), "spec"):
+            for field, error in field_rules.check_immutable_fields(spec_of(unwrap(old)), spec_of(message), "spec"):
                 yield Fault(ref, field, error + hint)
         if isinstance(message, pb.Group):
             yield from self._check_group(ref, message)
@@ -205,7 +205,7 @@ class _Validator:
                 "metadata.name",
                 msg("validation.wrong_cluster", "is not the name of this cluster: see 'hasys get clusters'"),
             )
-        elif (member := resource_in(obj)) is not None:
+        elif (member := unwrap_resource(obj)) is not None:
             yield from self._check_resource(ref, member)
         elif isinstance(message, pb.Monitor):
             yield from self._check_monitor(ref, message)
@@ -253,7 +253,7 @@ class _Validator:
             )
         yield from (
             *self._check_preconditions(ref, group),
-            *group_dependencies.check_needs(ref, group, self._view, self._applied),
+            *group_dependencies.check_dependencies(ref, group, self._view, self._applied),
         )
 
     def _check_preconditions(self, ref: Ref, group: pb.Group) -> Iterator[Fault]:
@@ -317,15 +317,15 @@ class _Validator:
                 )
 
     def _check_resource(self, ref: Ref, member: Resource) -> Iterator[Fault]:
-        yield from self._check_member(ref)
+        yield from self._check_group_member(ref)
         group = self._state.group(ref.group)
-        for field, message in farm_expansion.check_member(member, group) if group is not None else ():
+        for field, message in farm_expansion.check_resource_fits_mode(member, group) if group is not None else ():
             yield Fault(ref, field, message)
         for field, message in resource_kind(member).check_in_state(ref, member, self._state):
             yield Fault(ref, field, message)
 
     def _check_monitor(self, ref: Ref, monitor: pb.Monitor) -> Iterator[Fault]:
-        yield from self._check_member(ref)
+        yield from self._check_group_member(ref)
         resources = {member.name: member.kind for member in self._state.resources(ref.group)}
         for field, message in monitor_validation.check_references(monitor.spec, resources):
             yield Fault(ref, field, message)
@@ -351,7 +351,7 @@ class _Validator:
             )
             yield Fault(ref, "spec.copy.database", message)
 
-    def _check_member(self, ref: Ref) -> Iterator[Fault]:
+    def _check_group_member(self, ref: Ref) -> Iterator[Fault]:
         """Check the rules that apply to every object that belongs to a group."""
         group = self._state.group(ref.group)
         if group is None:
@@ -399,11 +399,11 @@ class _Validator:
 
         Otherwise it cannot add a cycle or a dangling reference.
         """
-        member = resource_in(obj)
+        member = unwrap_resource(obj)
         if member is None or not member.spec.after:
             return False
         old = self._view.get(ref)
-        before = resource_in(old) if old is not None else None
+        before = unwrap_resource(old) if old is not None else None
         return before is None or before.spec.after != member.spec.after
 
     def _check_start_order(self, group: str) -> Iterator[Fault]:

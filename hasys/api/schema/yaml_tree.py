@@ -103,14 +103,14 @@ def parse(text: str) -> Iterator[YamlValue]:
             1, msg("yaml.too_large", "the input is larger than {maximum} MiB: split it", maximum=MAX_CHARS >> 20)
         )
     try:
-        yield from _documents(text)
+        yield from _parse_documents(text)
     except yaml.YAMLError as e:
         mark = getattr(e, "problem_mark", None) or getattr(e, "context_mark", None)
         problem = getattr(e, "problem", None) or getattr(e, "reason", None) or str(e).partition("\n")[0]
         line = mark.line if mark else 0
         raise YamlSyntaxError(
             line + 1,
-            msg("yaml.invalid", "invalid YAML: {output}{hint}", output=problem, hint=_invisible_hint(text, line)),
+            msg("yaml.invalid", "invalid YAML: {output}{hint}", output=problem, hint=_stray_character_hint(text, line)),
         ) from None
     except UnicodeError:
         raise YamlSyntaxError(
@@ -118,7 +118,7 @@ def parse(text: str) -> Iterator[YamlValue]:
         ) from None
 
 
-def _invisible_hint(text: str, line: int) -> str:
+def _stray_character_hint(text: str, line: int) -> str:
     """Return a hint about a Markdown fence or an invisible character in the faulty or preceding line, or ""."""
     nearby_lines = text.split("\n", line + 1)[max(0, line - 1) : line + 1]
     if nearby_lines and nearby_lines[-1].startswith("```"):
@@ -137,7 +137,7 @@ def _invisible_hint(text: str, line: int) -> str:
     )
 
 
-def _documents(text: str) -> Iterator[YamlValue]:
+def _parse_documents(text: str) -> Iterator[YamlValue]:
     stack: list[_OpenCollection] = []
     count = 0
     for event in yaml.parse(text, Loader=_LOADER):
@@ -171,7 +171,7 @@ def _documents(text: str) -> Iterator[YamlValue]:
         if not stack:
             yield node
         else:
-            _attach(stack[-1], node)
+            _add_to_parent_collection(stack[-1], node)
 
 
 def _new_node(event: yaml.ScalarEvent | yaml.MappingStartEvent | yaml.SequenceStartEvent, line: int) -> YamlValue:
@@ -184,7 +184,7 @@ def _new_node(event: yaml.ScalarEvent | yaml.MappingStartEvent | yaml.SequenceSt
     return Scalar(line, event.value, plain=event.tag is None and not event.style)
 
 
-def _attach(parent: _OpenCollection, node: YamlValue) -> None:
+def _add_to_parent_collection(parent: _OpenCollection, node: YamlValue) -> None:
     if isinstance(parent.node, YamlList):
         parent.node.items.append(node)
     elif parent.key is None:

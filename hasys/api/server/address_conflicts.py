@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from hasys.api.schema.errors import Fault
 from hasys.api.schema.kinds import Ref, ref_of
-from hasys.model.addresses import strip_prefix
+from hasys.model.addresses import strip_prefix_length
 from hasys.model.placement_records import NodeState
 from hasys.model.text import msg
 from hasys.store.metrics import StoreMetrics
@@ -23,13 +23,17 @@ def infer_interfaces(
     objects: Iterable[pb.Object], machine: ClusterStateMachine, metrics: StoreMetrics
 ) -> Iterator[Fault]:
     """Fill in missing interfaces from the nodes' reports, and yield the faults. A stored interface is kept."""
-    for obj, nodes in _without_interface(objects, machine):
+    for obj, nodes in _vips_without_interface(objects, machine):
         yield from _choose_interface(ref_of(obj), obj.virtual_ip, nodes, metrics)
 
 
-def unreported_nodes(objects: Iterable[pb.Object], machine: ClusterStateMachine, metrics: StoreMetrics) -> set[str]:
+def nodes_missing_interface_report(
+    objects: Iterable[pb.Object], machine: ClusterStateMachine, metrics: StoreMetrics
+) -> set[str]:
     """Return the ready nodes whose interfaces are needed but that have not reported to a new leader yet."""
-    missing = {node for _, nodes in _without_interface(objects, machine) for node in nodes if metrics.get(node) is None}
+    missing = {
+        node for _, nodes in _vips_without_interface(objects, machine) for node in nodes if metrics.get(node) is None
+    }
     return {
         node.node.metadata.name
         for node in (machine.list("Node") if missing else ())
@@ -37,7 +41,7 @@ def unreported_nodes(objects: Iterable[pb.Object], machine: ClusterStateMachine,
     }
 
 
-def _without_interface(
+def _vips_without_interface(
     objects: Iterable[pb.Object], machine: ClusterStateMachine
 ) -> Iterator[tuple[pb.Object, list[str]]]:
     """Yield each virtual IP that lacks an interface, with the nodes that need one.
@@ -68,7 +72,7 @@ def _choose_interface(ref: Ref, vip: pb.VirtualIP, nodes: Iterable[str], metrics
     chosen: dict[str, str] = {}
     for node in nodes:
         report = metrics.get(node)
-        interfaces = _interfaces_in(network, report.addresses) if report is not None else set()
+        interfaces = _interfaces_in_network(network, report.addresses) if report is not None else set()
         if len(interfaces) == 1:
             chosen[node] = interfaces.pop()
         else:
@@ -97,7 +101,9 @@ def _choose_interface(ref: Ref, vip: pb.VirtualIP, nodes: Iterable[str], metrics
         vip.spec.interface.per_node.update(chosen)
 
 
-def _interfaces_in(network: ipaddress.IPv4Network | ipaddress.IPv6Network, addresses: Mapping[str, str]) -> set[str]:
+def _interfaces_in_network(
+    network: ipaddress.IPv4Network | ipaddress.IPv6Network, addresses: Mapping[str, str]
+) -> set[str]:
     """Return the interfaces that have an address in the network."""
     return {interface for address, interface in addresses.items() if ipaddress.ip_address(address) in network}
 
@@ -109,7 +115,7 @@ def check_address_conflicts(
 
     A conflict that has not been reported yet is caught by the node itself.
     """
-    new = list(_new_addresses(objects, machine))
+    new = list(_newly_assigned_vips(objects, machine))
     owners: dict[str, tuple[str, str]] = {}
     for node in machine.list("Node") if new else ():
         report = metrics.get(node.node.metadata.name)
@@ -133,15 +139,15 @@ def check_address_conflicts(
             )
 
 
-def _new_addresses(objects: Iterable[pb.Object], machine: ClusterStateMachine) -> Iterator[tuple[Ref, str, str]]:
+def _newly_assigned_vips(objects: Iterable[pb.Object], machine: ClusterStateMachine) -> Iterator[tuple[Ref, str, str]]:
     """Yield the virtual IPs that this input brings to a node for the first time."""
     for obj in objects:
         ref = ref_of(obj)
         old = machine.get(ref)
         if ref.kind == "VirtualIP" and old is None:
-            yield ref, "spec.address", strip_prefix(obj.virtual_ip.spec.address)
+            yield ref, "spec.address", strip_prefix_length(obj.virtual_ip.spec.address)
         elif ref.kind == "Group" and old is not None:
             if {n.name for n in obj.group.spec.nodes} <= {n.name for n in old.group.spec.nodes}:
                 continue
             for vip in machine.list("VirtualIP", ref.name):
-                yield ref, "spec.nodes", strip_prefix(vip.virtual_ip.spec.address)
+                yield ref, "spec.nodes", strip_prefix_length(vip.virtual_ip.spec.address)

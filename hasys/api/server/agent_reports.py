@@ -10,11 +10,11 @@ from google.protobuf.timestamp_pb2 import Timestamp
 
 from hasys.api.client.caller_authentication import NODE, Caller
 from hasys.api.schema.errors import TooLarge
-from hasys.api.schema.kinds import Ref, copy_object, executor_of, ref_of, resource_in
+from hasys.api.schema.kinds import Ref, copy_object, executing_node_of, ref_of, unwrap_resource
 from hasys.api.schema.prose_fields import clear_codes, replace_prose, set_prose
 from hasys.api.schema.protobuf_conversion import event_time, seconds
 from hasys.api.server.call_context import MAX_LOG_COMMAND_BYTES
-from hasys.model.log_format import one_line
+from hasys.model.log_format import escape_to_one_line
 from hasys.model.text import msg
 from hasys.store.limits import MAX_EVENT_BYTES, MAX_OBJECT_BYTES
 from hasys.store.state_machine import ClusterStateMachine
@@ -44,7 +44,7 @@ ReplicatedResource = pb.PostgreSQL | pb.ReplicatedDirectory
 
 
 @dataclass(frozen=True, slots=True)
-class Receipt:
+class ReportContext:
     """The circumstances in which a report was received."""
 
     clock: str = ""
@@ -53,8 +53,11 @@ class Receipt:
     """The seconds that the report was in transit."""
 
 
-def plan_report(
-    request: api_pb2.ReportRequest, caller: Caller, machine: ClusterStateMachine, receipt: Receipt = Receipt()
+def plan_report_mutations(
+    request: api_pb2.ReportRequest,
+    caller: Caller,
+    machine: ClusterStateMachine,
+    receipt: ReportContext = ReportContext(),
 ) -> tuple[list[str], list[store_pb2.Mutation]]:
     """Return one line for each refused item, and the mutations for the other items. May raise ``TooLarge``."""
     items = request.statuses, request.events, request.monitors, request.copies, request.runs
@@ -67,33 +70,33 @@ def plan_report(
     for item in request.statuses:
         ref = Ref.of_key(item.key)
         old = machine.get(ref)
-        reason = _status_refusal(request.node, item.status, old, machine)
+        reason = _resource_status_refusal(request.node, item.status, old, machine)
         if reason:
             refused.append(f"{ref}: {reason}")
         elif old is not None:
-            new = _with_status(old, item.status)
+            new = _with_status_if_changed(old, item.status)
             if new is not None:
                 mutations.append(store_pb2.Mutation(put_status=new, expect_version=_expected_version(old)))
     for monitor_report in request.monitors:
         ref = Ref.of_key(monitor_report.key)
         old = machine.get(ref)
-        reason = _result_refusal(request.node, monitor_report.result, old, machine)
+        reason = _monitor_result_refusal(request.node, monitor_report.result, old, machine)
         if reason:
             refused.append(f"{ref}: {reason}")
         elif old is not None:
-            mutations += _result_mutations(old, request.node, monitor_report.result, machine)
+            mutations += _monitor_result_mutations(old, request.node, monitor_report.result, machine)
     for replica_report in request.copies:
         ref = Ref.of_key(replica_report.key)
         old = machine.get(ref)
-        reason = _replica_refusal(request.node, replica_report.status, old, machine)
+        reason = _replica_status_refusal(request.node, replica_report.status, old, machine)
         if reason:
             refused.append(f"{ref}: {reason}")
         elif old is not None:
             _add_replica_status(mutations, old, request.node, replica_report.status, machine)
     for run in request.runs:
-        reason, finished = _run_result(request.node, run, machine)
+        reason, finished = _record_run_result(request.node, run, machine)
         if finished is None:
-            refused.append(f"Operation/{one_line(run.operation)[:80]}: {reason}")
+            refused.append(f"Operation/{escape_to_one_line(run.operation)[:80]}: {reason}")
         else:
             mutations.append(store_pb2.Mutation(put_status=finished))
     for drill in request.drills:
@@ -112,7 +115,7 @@ def plan_report(
         if caller.role == NODE or not event.actor:
             mutation.record.actor = caller.actor
         _set_event_time(mutation.record, received, receipt)
-        _limit_prose(mutation.record, mutation.record, MAX_EVENT_BYTES // 2)
+        _sanitize_reported_messages(mutation.record, mutation.record, MAX_EVENT_BYTES // 2)
         mutations.append(mutation)
     if sum(mutation.ByteSize() for mutation in mutations) > MAX_LOG_COMMAND_BYTES // 2:
         for mutation in mutations:
@@ -120,18 +123,18 @@ def plan_report(
     return refused, mutations
 
 
-def _limit_prose(reported: Message, container: Message, max_bytes: int = MAX_OBJECT_BYTES // 2) -> None:
+def _sanitize_reported_messages(reported: Message, container: Message, max_bytes: int = MAX_OBJECT_BYTES // 2) -> None:
     """Escape and truncate the messages in ``reported``, which is a part of ``container``, and rebuild their codes.
 
     Codes must never cause the store to refuse a write, so they are omitted if the container exceeds ``max_bytes``.
     That size is half of the store's limit, which leaves space for the fields that others add later.
     """
-    replace_prose(reported, lambda text: one_line(text)[:MAX_MESSAGE_CHARS])
+    replace_prose(reported, lambda text: escape_to_one_line(text)[:MAX_MESSAGE_CHARS])
     if container.ByteSize() > max_bytes:
         clear_codes(reported)
 
 
-def _set_event_time(event: pb.Event, received: Timestamp, receipt: Receipt) -> None:
+def _set_event_time(event: pb.Event, received: Timestamp, receipt: ReportContext) -> None:
     """Date an event on the leader's clock, as the time of receipt minus the age that the reporter measured.
 
     The age comes from a monotonic clock, so wall clocks have no effect and the only error is the transit time.
@@ -147,9 +150,11 @@ def _set_event_time(event: pb.Event, received: Timestamp, receipt: Receipt) -> N
         event.clock = receipt.clock
 
 
-def _status_refusal(node: str, status: pb.ResourceStatus, old: pb.Object | None, machine: ClusterStateMachine) -> str:
+def _resource_status_refusal(
+    node: str, status: pb.ResourceStatus, old: pb.Object | None, machine: ClusterStateMachine
+) -> str:
     """Return why a resource status is refused, or "" if it is accepted."""
-    member = resource_in(old) if old is not None else None
+    member = unwrap_resource(old) if old is not None else None
     if member is None:
         return "does not exist"
     if status.node != node:
@@ -177,7 +182,9 @@ def _status_refusal(node: str, status: pb.ResourceStatus, old: pb.Object | None,
     return ""
 
 
-def _result_refusal(node: str, result: mpb.MonitorResult, old: pb.Object | None, machine: ClusterStateMachine) -> str:
+def _monitor_result_refusal(
+    node: str, result: mpb.MonitorResult, old: pb.Object | None, machine: ClusterStateMachine
+) -> str:
     """Return why a monitor result is refused, or "" if it is accepted."""
     if old is None or not old.HasField("monitor"):
         return "does not exist"
@@ -193,21 +200,23 @@ def _result_refusal(node: str, result: mpb.MonitorResult, old: pb.Object | None,
     return ""
 
 
-def _result_mutations(
+def _monitor_result_mutations(
     old: pb.Object, node: str, result: mpb.MonitorResult, machine: ClusterStateMachine
 ) -> Iterator[store_pb2.Mutation]:
     """Yield the mutation that stores one node's result next to those of the other nodes, unless it is unchanged."""
     new = copy_object(old)
     nodes = new.monitor.status.nodes
     nodes[node].CopyFrom(result)
-    _limit_prose(nodes[node], new)
-    for name in set(nodes) - _nodes_of(old.monitor.metadata.group, machine):
+    _sanitize_reported_messages(nodes[node], new)
+    for name in set(nodes) - _group_node_names(old.monitor.metadata.group, machine):
         del nodes[name]
     if new != old:  # on a conflict with another node, the report is planned again
         yield store_pb2.Mutation(put_status=new, expect_version=old.monitor.metadata.resource_version)
 
 
-def _replica_refusal(node: str, status: pb.CopyStatus, old: pb.Object | None, machine: ClusterStateMachine) -> str:
+def _replica_status_refusal(
+    node: str, status: pb.CopyStatus, old: pb.Object | None, machine: ClusterStateMachine
+) -> str:
     """Return why a replica status is refused, or "" if it is accepted."""
     replicated = _as_replicated(old)
     if replicated is None:
@@ -215,11 +224,15 @@ def _replica_refusal(node: str, status: pb.CopyStatus, old: pb.Object | None, ma
     states = DATABASE_STATES if isinstance(replicated, pb.PostgreSQL) else DIRECTORY_STATES
     if status.state not in states:
         return f"state {status.state[:40]!r} is not one of {', '.join(states)}"
-    return "" if node in _nodes_of(replicated.metadata.group, machine) else f"node {node} is not a node of its group"
+    return (
+        ""
+        if node in _group_node_names(replicated.metadata.group, machine)
+        else f"node {node} is not a node of its group"
+    )
 
 
 def _as_replicated(obj: pb.Object | None) -> ReplicatedResource | None:
-    member = resource_in(obj) if obj is not None else None
+    member = unwrap_resource(obj) if obj is not None else None
     return member if isinstance(member, ReplicatedResource) else None
 
 
@@ -237,8 +250,8 @@ def _add_replica_status(
     assert replicated is not None
     replicas = replicated.status.copies
     replicas[node].CopyFrom(status)
-    _limit_prose(replicas[node], new)
-    for name in set(replicas) - _nodes_of(ref.group, machine):
+    _sanitize_reported_messages(replicas[node], new)
+    for name in set(replicas) - _group_node_names(ref.group, machine):
         del replicas[name]
     if pending is None and new != old:
         mutations.append(store_pb2.Mutation(put_status=new, expect_version=_expected_version(old)))
@@ -252,12 +265,12 @@ def _expected_version(old: pb.Object) -> int:
     return replicated.metadata.resource_version if replicated is not None else 0
 
 
-def _nodes_of(group: str, machine: ClusterStateMachine) -> set[str]:
+def _group_node_names(group: str, machine: ClusterStateMachine) -> set[str]:
     stored = machine.group(group)
     return {node.name for node in stored.spec.nodes} if stored is not None else set()
 
 
-def _run_result(node: str, run: api_pb2.RunReport, machine: ClusterStateMachine) -> tuple[str, pb.Object | None]:
+def _record_run_result(node: str, run: api_pb2.RunReport, machine: ClusterStateMachine) -> tuple[str, pb.Object | None]:
     """Return either why a result of ``hasys run`` is refused, or the operation with the result added.
 
     The controllers then finish the operation.
@@ -266,7 +279,7 @@ def _run_result(node: str, run: api_pb2.RunReport, machine: ClusterStateMachine)
     if old is None:
         return "does not exist", None
     spec, status = old.operation.spec, old.operation.status
-    if executor_of(spec) != node:
+    if executing_node_of(spec) != node:
         return f"is not executed by {node}", None
     if status.state != "Running" or status.run.outcome:
         return "is not running", None
@@ -276,7 +289,7 @@ def _run_result(node: str, run: api_pb2.RunReport, machine: ClusterStateMachine)
     result.output = run.result.output[-MAX_OUTPUT_CHARS:]
     if not result.outcome:
         set_prose(result, outcome=msg("api.run_ended", "ended"))
-    _limit_prose(result, new)
+    _sanitize_reported_messages(result, new)
     return "", new
 
 
@@ -288,22 +301,22 @@ def _drill_mutations(node: str, drill: pb.DrillReport, machine: ClusterStateMach
     del report.steps[MAX_DRILL_STEPS:]
     for group in dict.fromkeys(drill.groups):
         old = machine.get(Ref("Group", "", group))
-        if old is not None and node in _nodes_of(group, machine):
+        if old is not None and node in _group_node_names(group, machine):
             new = copy_object(old)
             new.group.status.drill.CopyFrom(report)
-            _limit_prose(new.group.status.drill, new)
+            _sanitize_reported_messages(new.group.status.drill, new)
             yield store_pb2.Mutation(put_status=new, expect_version=old.group.metadata.resource_version)
 
 
-def _with_status(old: pb.Object, status: pb.ResourceStatus) -> pb.Object | None:
+def _with_status_if_changed(old: pb.Object, status: pb.ResourceStatus) -> pb.Object | None:
     """Return the object with the new status, or None if the status is unchanged."""
     new = copy_object(old)
-    member, before = resource_in(new), resource_in(old)
+    member, before = unwrap_resource(new), unwrap_resource(old)
     assert member is not None
     assert before is not None
     member.status.CopyFrom(status)
     member.status.output = status.output[-MAX_OUTPUT_CHARS:]
-    _limit_prose(member.status, new)
+    _sanitize_reported_messages(member.status, new)
     for node, replica_status in before.status.copies.items():
         member.status.copies[node].CopyFrom(replica_status)
     return None if new == old else new

@@ -23,7 +23,7 @@ from hasys.api.schema.protobuf_conversion import now
 from hasys.api.schema.user_roles import Permissions, Role
 from hasys.api.server.call_context import CallContext, CommandWriter, RpcMethod
 from hasys.api.server.caller_permission_lookup import AccessIndex
-from hasys.api.server.editor_permissions import editor_faults
+from hasys.api.server.editor_permissions import check_editor_changes
 from hasys.api.server.node_diagnostics_service import requested_monitor
 from hasys.api.server.permissions import DRILL, FORCED, UNSTORED_MONITOR, PermissionRule, Scope, rule_of
 from hasys.api.server.response_filter import ResponseFilter
@@ -64,7 +64,9 @@ class Authorizer:
             if response_filter.permissions.global_role >= Role.ADMINISTRATOR:
                 return await serve(request, call)
             try:
-                return _apply_limit(response_filter.apply(await serve(_without_limit(request), call)), request)
+                return _truncate_to_request_limit(
+                    response_filter.apply(await serve(_without_limit(request), call)), request
+                )
             except HasysError as e:
                 raise response_filter.redact_error(e) from None
 
@@ -123,7 +125,7 @@ class Authorizer:
                 await asyncio.wait((next_response,))
             await responses.aclose()
 
-    def needs_own_identity(self, path: str, caller: Caller) -> bool:
+    def must_forward_as_member(self, path: str, caller: Caller) -> bool:
         """Return whether this member must forward the call under its own identity.
 
         That is necessary while the leader may be too old to know users and managers. Raise :class:`Denied` if the call
@@ -133,7 +135,7 @@ class Authorizer:
             return False
         rule = rule_of(path.removeprefix("/hasys.v1."))
         if rule.role > Role.VIEWER:
-            raise self._denial(rule, caller, "")
+            raise self._build_denied_error(rule, caller, "")
         return True
 
     def denial_reason(self, operation: pb.Operation) -> str:
@@ -154,15 +156,15 @@ class Authorizer:
         """
         permissions = self._accesses.permissions_of(caller)
         if caller.role == MANAGER and is_live_call:
-            self._touch_manager(caller.name)
-        for subject, groups in self._subjects(name, request):
+            self._refresh_manager_last_seen(caller.name)
+        for subject, groups in self._permission_subjects(name, request):
             rule = rule_of(name, subject)
             if rule.scope is Scope.ONE:
-                groups = (max(groups, key=permissions.role_in),)
+                groups = (max(groups, key=permissions.role_in_group),)
             for group in groups:
                 held_role = {Scope.ANY: permissions.highest_role, Scope.ALL: permissions.global_role}.get(rule.scope)
-                if (permissions.role_in(group) if held_role is None else held_role) < rule.role:
-                    raise self._denial(rule, caller, group)
+                if (permissions.role_in_group(group) if held_role is None else held_role) < rule.role:
+                    raise self._build_denied_error(rule, caller, group)
             if rule.scope is Scope.ANY and any(group and not permissions.can_view(group) for group in groups):
                 raise NotFound(
                     msg(
@@ -173,17 +175,17 @@ class Authorizer:
                 )
         if permissions.global_role < Role.ADMINISTRATOR:
             if isinstance(request, api.ApplyRequest):
-                self._check_edit(request, permissions)
+                self._check_edit_and_pin_versions(request, permissions)
             elif isinstance(request, api.TryMonitorRequest) and request.HasField("spec"):
                 monitor = requested_monitor(request)
-                if problems := list(editor_faults(monitor, self._machine.get(ref_of(monitor)), permissions, ())):
+                if problems := list(check_editor_changes(monitor, self._machine.get(ref_of(monitor)), permissions, ())):
                     raise Invalid(problems)
         return ResponseFilter(caller, permissions, self._machine)
 
-    def _denial(self, rule: PermissionRule, caller: Caller, group: str) -> Denied:
+    def _build_denied_error(self, rule: PermissionRule, caller: Caller, group: str) -> Denied:
         if not self._accesses.is_supported:
             return Denied(
-                cluster_level.unsupported_message(
+                cluster_level.upgrade_required_message(
                     msg("feature.user_roles", "any access other than viewing"), KINDS["Access"].level
                 )
             )
@@ -209,7 +211,7 @@ class Authorizer:
             )
         )
 
-    def _subjects(self, name: str, request: Any) -> Iterator[tuple[str, tuple[str, ...]]]:
+    def _permission_subjects(self, name: str, request: Any) -> Iterator[tuple[str, tuple[str, ...]]]:
         """Yield the request's subjects in the permission table, each with the groups that it concerns."""
         match request:
             case api.ApplyRequest():
@@ -226,7 +228,7 @@ class Authorizer:
             case api.WhatIfRequest():
                 yield "", (request.operation.group,)
             case api.InventoryRequest():
-                yield "", self._groups_on(request.node or self._writer.name)
+                yield "", self._groups_eligible_for_node(request.node or self._writer.name)
             case api.TryMonitorRequest():
                 yield UNSTORED_MONITOR if request.HasField("spec") else "", (request.group,)
             case _:
@@ -238,9 +240,9 @@ class Authorizer:
         type_value = pb.OperationSpec.Type.DESCRIPTOR.values_by_number.get(spec.type)
         if spec.type not in (pb.OperationSpec.Drain, pb.OperationSpec.Undrain):
             return type_value.name if type_value is not None else "", (spec.group,)
-        return type_value.name if type_value is not None else "", self._groups_on(spec.node)
+        return type_value.name if type_value is not None else "", self._groups_eligible_for_node(spec.node)
 
-    def _groups_on(self, node: str) -> tuple[str, ...]:
+    def _groups_eligible_for_node(self, node: str) -> tuple[str, ...]:
         """Return the groups that can run on the node.
 
         If there are none, return the empty name, which means no group.
@@ -251,7 +253,7 @@ class Authorizer:
         ]
         return tuple(names) or ("",)
 
-    def _check_edit(self, request: api.ApplyRequest, permissions: Permissions) -> None:
+    def _check_edit_and_pin_versions(self, request: api.ApplyRequest, permissions: Permissions) -> None:
         """Check an editor's changes, and pin each object's version so that a concurrent write cannot evade the
         check.
         """
@@ -261,14 +263,14 @@ class Authorizer:
             if kind_of(obj) is None:
                 continue
             old = self._machine.get(ref_of(obj))
-            problems += editor_faults(obj, old, permissions, permission_labels)
+            problems += check_editor_changes(obj, old, permissions, permission_labels)
             if old is not None and not unwrap(obj).metadata.resource_version:
                 unwrap(obj).metadata.resource_version = unwrap(old).metadata.resource_version
         if problems:
             raise Invalid(problems)
 
     # ------------------------------------------------------------ managers
-    def _touch_manager(self, name: str) -> None:
+    def _refresh_manager_last_seen(self, name: str) -> None:
         """Update the manager's last-seen time, which restarts its expiry period."""
         obj = self._machine.get(Ref("Manager", "", name))
         if obj is None or name in self._last_seen_writes or not self._is_leader():
@@ -304,7 +306,7 @@ def _without_limit(request: Any) -> Any:
     return unlimited
 
 
-def _apply_limit(response: Any, request: Any) -> Any:
+def _truncate_to_request_limit(response: Any, request: Any) -> Any:
     """Truncate a filtered response to the request's limit.
 
     Keep the newest events and operations, or the events that directly follow a cursor.

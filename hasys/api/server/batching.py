@@ -63,7 +63,7 @@ class WriteBatcher:
             self._poll_timer = loop.call_later(POLL_SECONDS, self._poll, loop.time() + MAX_WAIT_SECONDS, 1, 0)
         await started
         while loop.time() > self._slice_end:
-            self._schedule_slice()
+            self._schedule_time_slice()
             await asyncio.sleep(0)
 
     def _poll(self, deadline: float, last_count: int, idle_polls: int) -> None:
@@ -79,16 +79,16 @@ class WriteBatcher:
             self._poll_timer.cancel()
         waiting, self._waiting, self._poll_timer = self._waiting, deque(), None
         self._is_busy = len(waiting) > MAX_UNBATCHED_CALLS
-        self._schedule_slice()
+        self._schedule_time_slice()
         for started in waiting:
             if not started.done():
                 started.set_result(None)
 
-    def _schedule_slice(self) -> None:
+    def _schedule_time_slice(self) -> None:
         """Schedule one new time slice for all calls that continue in the next iteration of the event loop."""
         if not self._slice_scheduled:
             self._slice_scheduled = True
-            asyncio.get_running_loop().call_soon(self._start_slice)
+            asyncio.get_running_loop().call_soon(self._start_time_slice)
 
-    def _start_slice(self) -> None:
+    def _start_time_slice(self) -> None:
         self._slice_scheduled, self._slice_end = False, asyncio.get_running_loop().time() + SLICE_SECONDS

@@ -99,10 +99,10 @@ class CommandWriter:
         timeout = MAX_WRITE_SECONDS if call.time_left is None else min(call.time_left, MAX_WRITE_SECONDS)
         applied = await self._engine.propose(command, timeout=timeout)
         call.committed = True
-        return check_outcome(applied.response)
+        return committed_version_or_raise(applied.response)
 
 
-def check_outcome(encoded: bytes) -> int:
+def committed_version_or_raise(encoded: bytes) -> int:
     """Return the resource version of a command that succeeded. Raise the matching error if it was refused."""
     outcome = store_pb2.Outcome.FromString(encoded)
     if outcome.done:

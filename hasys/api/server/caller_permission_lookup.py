@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from hasys.api.client.caller_authentication import MANAGER, Caller
 from hasys.api.schema.errors import Denied
 from hasys.api.schema.kinds import KINDS, Ref, metadata, ref_of
-from hasys.api.schema.user_roles import Permissions, Role, applies_to, compute_permissions
+from hasys.api.schema.user_roles import Permissions, Role, access_applies_to_user, compute_permissions
 from hasys.model.text import msg
 from hasys.store.state_machine import ClusterStateMachine, ObjectChange
 from hasys.v1 import objects_pb2 as pb
@@ -42,12 +42,14 @@ class AccessIndex:
 
         Raise :class:`Denied` for an unenrolled manager or a user without any role.
         """
-        ceiling = self._manager_ceiling(caller) if caller.role == MANAGER else Role.ADMINISTRATOR
+        ceiling = self._manager_max_role(caller) if caller.role == MANAGER else Role.ADMINISTRATOR
         if not self.is_supported or caller.user is None:
             return Permissions(Role.VIEWER)
         user = caller.user
         accesses = [
-            obj.access for obj in self._machine.list("Access") if applies_to(obj.access, user.name, user.groups)
+            obj.access
+            for obj in self._machine.list("Access")
+            if access_applies_to_user(obj.access, user.name, user.groups)
         ]
         permissions = compute_permissions(accesses, (obj.group for obj in self._machine.list("Group")), ceiling)
         if permissions.highest_role < Role.VIEWER:
@@ -60,7 +62,7 @@ class AccessIndex:
             )
         return permissions
 
-    def _manager_ceiling(self, caller: Caller) -> Role:
+    def _manager_max_role(self, caller: Caller) -> Role:
         """Return the highest role with which the manager may act."""
         if not self.is_supported:
             return Role.VIEWER
@@ -97,13 +99,15 @@ class AccessIndex:
     def _on_applied(self, index: int, changes: Sequence[ObjectChange]) -> None:
         if not changes:
             self._reload()
-        elif not sum(self._record_change(change.ref) for change in changes):  # not any(): every change must be recorded
+        elif not sum(
+            self._update_permission_inputs(change.ref) for change in changes
+        ):  # not any(): every change must be recorded
             return
         self.changed_at = index
         event, self.change_event = self.change_event, asyncio.Event()
         event.set()
 
-    def _record_change(self, ref: Ref) -> bool:
+    def _update_permission_inputs(self, ref: Ref) -> bool:
         """Update the stored inputs for an object, and return whether they changed."""
         if ref.kind not in _PERMISSION_KINDS:
             return False

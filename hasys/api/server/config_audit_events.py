@@ -12,7 +12,7 @@ from hasys.api.schema.prose_fields import set_prose
 from hasys.api.schema.protobuf_conversion import event_time
 from hasys.api.schema.render import manifest_of
 from hasys.model import event_catalog
-from hasys.model.log_format import one_line
+from hasys.model.log_format import escape_to_one_line
 from hasys.model.text import encode_codes, join_texts, msg
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
@@ -38,7 +38,7 @@ _ABSENT = object()
 _COMPACT_JSON = json.JSONEncoder(ensure_ascii=False, check_circular=False, separators=(",", ":"))
 
 
-async def change_events(
+async def audit_event_mutations(
     mutations: Sequence[store_pb2.Mutation], machine: ClusterStateMachine, actor: str, clock: str
 ) -> list[store_pb2.Mutation]:
     """Return the mutations that record events for these changes.
@@ -48,7 +48,7 @@ async def change_events(
     changes: list[_Change] = []
     recorded: list[pb.Event] = []
     for count, mutation in enumerate(mutations, 1):
-        changes += _changes_of(mutation, machine)
+        changes += _objects_changed_by(mutation, machine)
         if count % MUTATIONS_PER_YIELD == 0:
             await asyncio.sleep(0)
     for count, (ref, old, new) in enumerate(changes[:MAX_EVENTS], 1):
@@ -62,7 +62,7 @@ async def change_events(
     return [store_pb2.Mutation(record=event) for event in recorded]
 
 
-def _changes_of(mutation: store_pb2.Mutation, machine: ClusterStateMachine) -> Iterator[_Change]:
+def _objects_changed_by(mutation: store_pb2.Mutation, machine: ClusterStateMachine) -> Iterator[_Change]:
     """Yield each object that the mutation changes. Deleting a group also deletes its members."""
     if mutation.HasField("put_spec"):
         ref, new = ref_of(mutation.put_spec), mutation.put_spec
@@ -163,5 +163,5 @@ def flatten(value: Any, path: str) -> Iterator[tuple[str, Any]]:
 def _format_value(value: Any) -> str:
     if value is _ABSENT:
         return "none"
-    text = one_line(value if isinstance(value, str) else json.dumps(value, ensure_ascii=False))
+    text = escape_to_one_line(value if isinstance(value, str) else json.dumps(value, ensure_ascii=False))
     return text if len(text) <= MAX_VALUE_CHARS else f"{text[:MAX_VALUE_CHARS]}..."

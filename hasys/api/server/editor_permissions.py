@@ -41,7 +41,7 @@ _ALLOWED_IF_FALSE = {"Monitor": ("volume.write",), "Group": ("failover.rebootFai
 """Fields that are always rendered, so that a value of ``false`` does not count as a change."""
 
 
-def editor_faults(
+def check_editor_changes(
     obj: pb.Object, old: pb.Object | None, permissions: Permissions, permission_labels: Collection[str]
 ) -> Iterator[Fault]:
     """Yield a fault for each change that an editor may not make.
@@ -52,7 +52,7 @@ def editor_faults(
     after, before = to_json(obj, status=False), to_json(old, status=False) if old is not None else {}
     new, stored = dict(flatten(after.get("spec", {}), "")), dict(flatten(before.get("spec", {}), ""))
     for field in dict.fromkeys((*new, *stored)):
-        if new.get(field) != stored.get(field) and not _may_change(ref.kind, field, new, stored):
+        if new.get(field) != stored.get(field) and not _is_editable_field(ref.kind, field, new, stored):
             yield Fault(
                 ref,
                 f"spec.{field}",
@@ -64,16 +64,16 @@ def editor_faults(
                 Code.ADMINISTRATOR_ONLY,
             )
     if ref.kind == "Group":
-        yield from _label_faults(ref, obj, old, permission_labels)
-        yield from _reference_faults(
+        yield from _check_permission_labels(ref, obj, old, permission_labels)
+        yield from _check_references_visible(
             ref, {f"needs[{n}]": name for n, name in enumerate(obj.group.spec.needs)}, permissions
         )
     elif ref.kind == "Monitor":
         references = {"group.name": obj.monitor.spec.group.name, "copy.group": obj.monitor.spec.copy.group}
-        yield from _reference_faults(ref, references, permissions)
+        yield from _check_references_visible(ref, references, permissions)
 
 
-def _may_change(kind: str, field: str, new: Mapping[str, object], stored: Mapping[str, object]) -> bool:
+def _is_editable_field(kind: str, field: str, new: Mapping[str, object], stored: Mapping[str, object]) -> bool:
     path = _LIST_INDEX.sub("", field)
     if any(path == editable or path.startswith(f"{editable}.") for editable in EDITABLE_FIELDS.get(kind, ())):
         return True
@@ -83,7 +83,7 @@ def _may_change(kind: str, field: str, new: Mapping[str, object], stored: Mappin
     return (kind, field) == ("Monitor", "restart.user") and "restart.command" not in {**new, **stored}
 
 
-def _label_faults(
+def _check_permission_labels(
     ref: Ref, obj: pb.Object, old: pb.Object | None, permission_labels: Collection[str]
 ) -> Iterator[Fault]:
     before = old.group.metadata.labels if old is not None else {}
@@ -101,7 +101,7 @@ def _label_faults(
             )
 
 
-def _reference_faults(ref: Ref, references: Mapping[str, str], permissions: Permissions) -> Iterator[Fault]:
+def _check_references_visible(ref: Ref, references: Mapping[str, str], permissions: Permissions) -> Iterator[Fault]:
     """Yield a fault for each reference to a group that the editor cannot view, since it would reveal that group's
     state.
     """

@@ -33,7 +33,7 @@ async def select_events(
     return selected if oldest else selected[::-1]
 
 
-def count_missed(events: Sequence[pb.Object], event_filter: api.EventFilter) -> int:
+def count_expired_after_cursor(events: Sequence[pb.Object], event_filter: api.EventFilter) -> int:
     """Return how many events after the cursor are no longer retained.
 
     Retained events are numbered without gaps. After a restore from a backup the result is a lower bound. Raise

@@ -60,7 +60,7 @@ class Forwarder:
         """Close the channels to a former leader and cancel the calls that still wait for it."""
         event, self._leader_event = self._leader_event, asyncio.Event()
         event.set()
-        self._follow_leader()
+        self._refresh_known_leader()
 
     def prefer_last_address(self, enabled: bool) -> None:
         """Switch addresses at once when the path to the leader's first address is known to be down.
@@ -76,9 +76,9 @@ class Forwarder:
             call.cancel()
         self._close_channels(None)
 
-    def _follow_leader(self) -> None:
+    def _refresh_known_leader(self) -> None:
         leader = self._engine.status().leader
-        self._track_leaderless(leader)
+        self._update_leaderless_since(leader)
         if leader == self._leader:
             return
         self._leader = leader
@@ -104,7 +104,7 @@ class Forwarder:
             self._active_calls.discard(call)
             call.cancel()
 
-    def _track_leaderless(self, leader: str | None) -> None:
+    def _update_leaderless_since(self, leader: str | None) -> None:
         if leader is not None:
             self._leaderless_since = None
         elif self._leaderless_since is None:
@@ -112,7 +112,7 @@ class Forwarder:
 
     def is_leaderless(self) -> bool:
         """Return whether there has been no leader for so long that quorum counts as lost."""
-        self._track_leaderless(self._engine.status().leader)
+        self._update_leaderless_since(self._engine.status().leader)
         since = self._leaderless_since
         return since is not None and asyncio.get_running_loop().time() - since >= LEADERLESS_SECONDS
 
@@ -174,9 +174,9 @@ class Forwarder:
     async def _find_leader(self, caller: Caller, remaining: float | None) -> Member:
         if caller.forwarded:
             raise Unavailable(msg("api.node_not_leader", "{node} is no longer the leader", node=self._config.name))
-        self._follow_leader()
+        self._refresh_known_leader()
         if self.is_leaderless():
-            connectivity = _describe_voters(self._engine, self._config.name)
+            connectivity = _describe_reachable_voters(self._engine, self._config.name)
             raise NoMajority(
                 msg(
                     "api.no_majority",
@@ -237,10 +237,12 @@ def no_leader_message(engine: ConsensusEngine, name: str = "") -> str:
     status = engine.status()
     if status.leader is not None:
         return msg("api.leader_just_elected", "{leader} was just elected: try again", leader=status.leader)
-    return msg("api.no_leader", "no leader: {cause}; a majority is required", cause=_describe_voters(engine, name))
+    return msg(
+        "api.no_leader", "no leader: {cause}; a majority is required", cause=_describe_reachable_voters(engine, name)
+    )
 
 
-def _describe_voters(engine: ConsensusEngine, name: str) -> str:
+def _describe_reachable_voters(engine: ConsensusEngine, name: str) -> str:
     """Describe which voters this member can reach. Replicas of the log without a vote are not counted.
 
     ``name`` is this member's name. If it is empty, this member is assumed to vote.

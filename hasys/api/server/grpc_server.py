@@ -36,11 +36,11 @@ from hasys.api.server.forwarding import Forwarder, no_leader_message
 from hasys.api.server.health_service import HealthService
 from hasys.api.server.linearizable_reads import (
     accepts_stale,
-    await_confirmed,
     is_metrics_only_report,
     parse_stale_request,
+    respond_if_still_leader,
 )
-from hasys.api.server.local_status_without_quorum import LocalGroups
+from hasys.api.server.local_status_without_quorum import LocalGroupStatusReader
 from hasys.api.server.node_diagnostics_service import NodesRouter, NodesService
 from hasys.api.server.operations_service import OperationsService
 from hasys.api.server.resources_service import ResourcesService
@@ -96,7 +96,9 @@ class ApiServer:
         self._forwarder = Forwarder(config, engine)
         writer = CommandWriter(engine, config.name)
         streams = StreamLimiter()
-        self._status = StatusService(machine, status_source, streams, LocalGroups(config, machine).add_to)
+        self._status = StatusService(
+            machine, status_source, streams, LocalGroupStatusReader(config, machine).add_to_status
+        )
         metrics = metrics or StoreMetrics(lambda: 0.0)
         self._node_watches = NodeWatches(machine)
         resources = ResourcesService(
@@ -207,7 +209,7 @@ class ApiServer:
         if self._was_leader and not is_leader:
             self._end_watches(msg("api.leadership_lost", "this server is no longer the leader: try another server"))
         self._was_leader = is_leader
-        self._update_route()
+        self._select_leader_address()
         self._forwarder.on_leader_change()
         self._status.notify_change()
 
@@ -218,9 +220,9 @@ class ApiServer:
 
     def _on_applied(self, index: int, changes: Sequence[ObjectChange]) -> None:
         if not changes or any(change.ref.kind == "Node" for change in changes):
-            self._update_route()
+            self._select_leader_address()
 
-    def _update_route(self) -> None:
+    def _select_leader_address(self) -> None:
         """Prefer the leader's other address if the stored state shows that the first path is down.
 
         The loss of an interface is recorded within milliseconds, whereas a dead connection takes a second to notice. A
@@ -247,7 +249,7 @@ class ApiServer:
         """
         return self.is_leader() or self._engine.status().is_member
 
-    def _check_member(self) -> None:
+    def _require_still_member(self) -> None:
         """Raise ``Unavailable`` if this member was removed, because its state is outdated and must not be relied on."""
         if not self._is_member():
             raise Unavailable(
@@ -270,10 +272,10 @@ class ApiServer:
             on_behalf=metadata.get(ON_BEHALF_KEY),
         )
 
-    def _forwarded_caller(self, path: str, context: Any) -> Caller:
+    def _identity_for_forwarding(self, path: str, context: Any) -> Caller:
         """Return the identity to forward under, which is this member's own while the leader may not know users."""
         caller = self.authenticate(context)
-        return Caller(NODE, self._config.name) if self._authorizer.needs_own_identity(path, caller) else caller
+        return Caller(NODE, self._config.name) if self._authorizer.must_forward_as_member(path, caller) else caller
 
     def unary_handler(self, method: RpcMethod) -> Callable[[Message, Any], Any]:
         """Return the handler of a unary RPC on the leader."""
@@ -291,7 +293,7 @@ class ApiServer:
                 if is_metrics_only_report(request):
                     return await serve(request, call)
                 pending = self._batcher.run(partial(serve, request, call)) if batched else serve(request, call)
-                return await await_confirmed(self._engine, pending, call)
+                return await respond_if_still_leader(self._engine, pending, call)
             except HasysError as e:
                 await context.abort(*to_status(e))
                 raise AssertionError("unreachable") from None
@@ -325,11 +327,11 @@ class ApiServer:
                     status = await serve(api_pb2.StatusRequest.FromString(request), call)
                     if self._responds_locally(request):  # otherwise a leader has appeared in the meantime
                         return status.SerializeToString()
-                self._check_member()
+                self._require_still_member()
                 if (stale := parse_stale_request(method, request)) is not None:
                     response = await serve(stale, CallContext(self.authenticate(context), context.time_remaining()))
                     return response.SerializeToString()
-                return await self._forwarder.unary(path, request, self._forwarded_caller(path, context), context)
+                return await self._forwarder.unary(path, request, self._identity_for_forwarding(path, context), context)
             except HasysError as e:
                 await context.abort(*to_status(e))
                 raise AssertionError("unreachable") from None
@@ -348,8 +350,10 @@ class ApiServer:
                         if not self._is_isolated():  # this response would show quorum but no running group
                             raise Unavailable(msg("api.leader_elected", "a leader was elected: try again"))
                         yield response.SerializeToString()
-                self._check_member()
-                async for item in self._forwarder.stream(path, request, self._forwarded_caller(path, context), context):
+                self._require_still_member()
+                async for item in self._forwarder.stream(
+                    path, request, self._identity_for_forwarding(path, context), context
+                ):
                     yield item
             except HasysError as e:
                 await context.abort(*to_status(e))

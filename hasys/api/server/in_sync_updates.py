@@ -21,7 +21,7 @@ from hasys.v1 import api_pb2, store_pb2
 from hasys.v1 import objects_pb2 as pb
 
 
-def plan_set_change(
+def plan_in_sync_set_change(
     request: api_pb2.ChangeCopySetRequest, machine: ClusterStateMachine, policy: str = ""
 ) -> tuple[store_pb2.Mutation | None, api_pb2.ChangeCopySetResponse]:
     """Return the mutation, or None if the change is refused, and the response.
@@ -33,7 +33,7 @@ def plan_set_change(
     if stored is None:
         raise NotFound(msg("api.group_not_found", "group {group!r} does not exist", group=request.group[:80]))
     record = group_record(stored.group.status)
-    assignment, change = record.assignment, _change_of(request)
+    assignment, change = record.assignment, _change_from_request(request)
     response = api_pb2.ChangeCopySetResponse(copies=stored.group.status.directories)
     if isinstance(change, Begin) and (assignment.node, assignment.epoch) != (request.node, request.epoch):
         holder = assignment.node or msg("api.no_node", "no node")
@@ -61,7 +61,7 @@ def plan_set_change(
     return store_pb2.Mutation(put_status=new, expect_version=stored.group.metadata.resource_version), response
 
 
-def _change_of(request: api_pb2.ChangeCopySetRequest) -> Change:
+def _change_from_request(request: api_pb2.ChangeCopySetRequest) -> Change:
     match request.WhichOneof("change"):
         case "begin":
             return Begin(request.begin.life, request.begin.line, request.begin.on_oath, request.begin.keeps)

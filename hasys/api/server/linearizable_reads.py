@@ -52,7 +52,7 @@ def is_metrics_only_report(request: Message) -> bool:
     return not (request.statuses or request.events or request.monitors or request.runs)
 
 
-async def await_confirmed(engine: ConsensusEngine, pending: Awaitable[Message], call: CallContext) -> Message:
+async def respond_if_still_leader(engine: ConsensusEngine, pending: Awaitable[Message], call: CallContext) -> Message:
     """Return the response, or raise its refusal, once a majority has confirmed that this member still leads.
 
     Raise ``Unavailable`` if the confirmation fails.
@@ -62,13 +62,13 @@ async def await_confirmed(engine: ConsensusEngine, pending: Awaitable[Message], 
     except Unknown:  # a failed confirmation would wrongly promise that nothing changed
         raise
     except HasysError:
-        await _confirm(engine, call)
+        await _confirm_leadership(engine, call)
         raise
-    await _confirm(engine, call)
+    await _confirm_leadership(engine, call)
     return response
 
 
-async def _confirm(engine: ConsensusEngine, call: CallContext) -> None:
+async def _confirm_leadership(engine: ConsensusEngine, call: CallContext) -> None:
     if not call.committed:
         await engine.confirm_leadership(
             timeout=CONFIRM_TIMEOUT if call.time_left is None else min(call.time_left, CONFIRM_TIMEOUT)

@@ -33,7 +33,7 @@ GUARD_TIMEOUT = 0.5
 
 
 @dataclass(frozen=True, slots=True)
-class HeldGroup:
+class ServingGroup:
     """A group that serves on this node."""
 
     forced: bool
@@ -41,21 +41,21 @@ class HeldGroup:
     """The ``time.monotonic`` at which it began to serve. It is not known for a farm."""
 
 
-class LocalGroups:
+class LocalGroupStatusReader:
     """The status service's access to the guard of this node."""
 
     def __init__(self, config: NodeConfig, machine: ClusterStateMachine) -> None:
         self._config, self._machine = config, machine
         self._lock = asyncio.Lock()
         self._queried_at = -math.inf
-        self._held: Mapping[str, HeldGroup] | None = None
+        self._held: Mapping[str, ServingGroup] | None = None
 
-    async def add_to(self, status: api.StatusResponse, only: str = "") -> None:
+    async def add_to_status(self, status: api.StatusResponse, only: str = "") -> None:
         """Fill in the groups that serve on this node. ``cluster.member`` stays empty if the guard does not respond.
 
         ``only`` is the name of a group if the status is limited to that group.
         """
-        held = await self._held_groups()
+        held = await self._fetch_serving_groups()
         if held is None:
             return
         status.cluster.member = self._config.name
@@ -77,16 +77,16 @@ class LocalGroups:
         members = self._machine.members_of(farm).values()
         return any(member.virtual_ip.spec.way_in == pb.Balancer for member in members)
 
-    async def _held_groups(self) -> Mapping[str, HeldGroup] | None:
+    async def _fetch_serving_groups(self) -> Mapping[str, ServingGroup] | None:
         if not self._config.me.runs_groups:
             return {}
         async with self._lock:
             clock = asyncio.get_running_loop().time
             if clock() - self._queried_at >= CACHE_SECONDS:
                 try:
-                    guard_status = await _guard_status(self._config.guard_socket)
+                    guard_status = await _query_guard_status(self._config.guard_socket)
                     serving = group_state_files.read(self._config.run_dir, group_state_files.GroupState.SERVING)
-                    self._held = held_groups(guard_status, serving, self._has_balancer)
+                    self._held = serving_groups(guard_status, serving, self._has_balancer)
                 except (OSError, ValueError, KeyError, json_fields.BadMessage) as error:
                     log.debug("cannot query the guard for the status: %r", error)
                     self._held = None
@@ -94,7 +94,7 @@ class LocalGroups:
             return self._held
 
 
-async def _guard_status(socket: Path) -> dict[str, Any]:
+async def _query_guard_status(socket: Path) -> dict[str, Any]:
     """Send one request to the guard. The agent's client is not used, because it would load anyio into the store."""
     async with asyncio.timeout(GUARD_TIMEOUT):
         reader, writer = await asyncio.open_unix_connection(socket, limit=protocol.MAX_REPLY_BYTES)
@@ -105,9 +105,9 @@ async def _guard_status(socket: Path) -> dict[str, Any]:
             writer.close()
 
 
-def held_groups(
+def serving_groups(
     guard_status: Mapping[str, Any], serving_since: Mapping[str, float], has_balancer: Callable[[str], bool]
-) -> dict[str, HeldGroup]:
+) -> dict[str, ServingGroup]:
     """Return the groups that the guard permits and that the agent has recorded as serving.
 
     A farm counts only if its instance on this node serves and clients can reach it: by a relay on this node, or by an
@@ -119,5 +119,7 @@ def held_groups(
     farms = {farm_of(entry["group"]) for entry in guard_status["groups"] if is_instance(entry["group"])}
     serving = {farm_of(entry["group"]) for entry in permitted if entry.get("serving")}
     reachable = {farm for farm in serving if farm in ordinary or has_balancer(farm)}
-    held = {name: HeldGroup(name in forced, serving_since[name]) for name in (ordinary - farms) & serving_since.keys()}
-    return held | {name: HeldGroup(name in forced, None) for name in reachable}
+    held = {
+        name: ServingGroup(name in forced, serving_since[name]) for name in (ordinary - farms) & serving_since.keys()
+    }
+    return held | {name: ServingGroup(name in forced, None) for name in reachable}

@@ -12,13 +12,13 @@ from hasys.api.schema.kinds import wrap
 from hasys.api.schema.protobuf_conversion import now
 from hasys.api.server.call_context import CallContext, CommandWriter
 from hasys.config import API_PORT, DNS_LABEL, LEASE_PORT, MAX_MEMBERS, MAX_VOTERS, RAFT_PORT, Member, NodeConfig
-from hasys.config.member_conversion import member_from, spec_of
+from hasys.config.member_conversion import member_from_proto, member_to_node_spec
 from hasys.model import cluster_level
 from hasys.model.cluster_view import ClusterView
 from hasys.model.errors import NotFound, Refused, Unavailable
 from hasys.model.text import encode_codes, msg
 from hasys.store.interfaces import ReconfigurableEngine
-from hasys.store.member_list_resolution import MemberDirectory
+from hasys.store.member_list_resolution import MemberRegistry
 from hasys.store.sites import switchover
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import api_pb2, store_pb2
@@ -37,7 +37,7 @@ class MaintenanceService:
 
     def __init__(
         self, config: NodeConfig, machine: ClusterStateMachine, engine: ReconfigurableEngine,
-        directory: MemberDirectory, writer: CommandWriter, view: Callable[[], ClusterView | None] = lambda: None,
+        directory: MemberRegistry, writer: CommandWriter, view: Callable[[], ClusterView | None] = lambda: None,
     ) -> None:  # fmt: skip
         self._config = config
         self._machine = machine
@@ -59,7 +59,7 @@ class MaintenanceService:
             self._check_no_two_node_policy()
         if member.site and self._machine.level < cluster_level.SITES:
             raise Refused(
-                cluster_level.unsupported_message(msg("feature.remote_site", "a remote site"), cluster_level.SITES)
+                cluster_level.upgrade_required_message(msg("feature.remote_site", "a remote site"), cluster_level.SITES)
             )
         if member.has_store:
             await self._engine.add_member(member, timeout=MEMBER_CHANGE_TIMEOUT)
@@ -67,11 +67,11 @@ class MaintenanceService:
             self._directory.refresh()
         else:
             await self._put_observer(member, call)
-        return self._change_response()
+        return self._member_change_response()
 
     async def _put_observer(self, member: Member, call: CallContext) -> None:
         stored = self._machine.node(member.name)
-        spec = spec_of(member, drained=stored.spec.drained if stored is not None else False)
+        spec = member_to_node_spec(member, drained=stored.spec.drained if stored is not None else False)
         node = pb.Node(metadata=pb.Metadata(name=member.name), spec=spec)
         await self._writer.write(call, [store_pb2.Mutation(put_spec=wrap(node), expect_absent=stored is None)])
 
@@ -90,18 +90,18 @@ class MaintenanceService:
                 msg("api.member_not_found", "{node!r} is not a member of this cluster", node=request.name[:80])
             )
         self._check_no_two_node_policy()
-        self._check_not_in_use(member.name)
+        self._check_node_not_used_by_groups(member.name)
         if not member.has_store:
             await self._writer.write(call, [store_pb2.Mutation(delete=pb.Key(kind="Node", name=member.name))])
-            return self._change_response()
+            return self._member_change_response()
         if member.name == self._config.name:
-            await self._step_down()
+            await self._step_down_before_removal()
         await self._engine.remove_member(member.name, timeout=MEMBER_CHANGE_TIMEOUT)
         call.committed = True
         self._directory.refresh()
-        return self._change_response()
+        return self._member_change_response()
 
-    async def _step_down(self) -> None:
+    async def _step_down_before_removal(self) -> None:
         name = self._config.name
         self._engine.check_removal(name)  # before leadership moves
         await self._engine.transfer_leadership()
@@ -111,7 +111,7 @@ class MaintenanceService:
             )
         )
 
-    def _check_not_in_use(self, name: str) -> None:
+    def _check_node_not_used_by_groups(self, name: str) -> None:
         for obj in self._machine.list("Group"):
             group = obj.group.metadata.name
             assignment = obj.group.status.assignment
@@ -194,7 +194,7 @@ class MaintenanceService:
             )
         existing = self._directory.get(name)
         spec.copies = existing.copies if existing is not None else bool(spec.site) and spec.role == pb.NodeSpec.Observer
-        member = member_from(name, spec)
+        member = member_from_proto(name, spec)
         self._check_against_members(member)
         return member
 
@@ -202,7 +202,7 @@ class MaintenanceService:
         others = [m for m in self._directory.members if m.name != member.name]
         existing = self._directory.get(member.name)
         if existing is not None:
-            existing.check_update(member)
+            existing.check_role_and_site_unchanged(member)
         if existing is None and len(others) >= MAX_MEMBERS:
             raise Refused(
                 msg(
@@ -249,7 +249,7 @@ class MaintenanceService:
                 )
             )
 
-    def _change_response(self) -> api_pb2.ChangeMemberResponse:
+    def _member_change_response(self) -> api_pb2.ChangeMemberResponse:
         warnings = self._quorum_warnings()
         return api_pb2.ChangeMemberResponse(
             members=self._member_views(), warnings=warnings, codes=encode_codes(*warnings)
@@ -307,7 +307,7 @@ class MaintenanceService:
         call.caller.require_admin(msg("permission.yield_site", "yield to another site"))
         if self._machine.level < cluster_level.SITE_TAKEOVER:
             raise Refused(
-                cluster_level.unsupported_message(
+                cluster_level.upgrade_required_message(
                     msg("feature.site_yield", "yielding to another site"), cluster_level.SITE_TAKEOVER
                 )
             )
@@ -318,7 +318,7 @@ class MaintenanceService:
         call.caller.require_admin(msg("permission.move_site", "switch over to another site"))
         if self._machine.level < cluster_level.SITE_SWITCHOVER:
             raise Refused(
-                cluster_level.unsupported_message(
+                cluster_level.upgrade_required_message(
                     msg("feature.site_switchover", "a site switchover"), cluster_level.SITE_SWITCHOVER
                 )
             )
@@ -367,11 +367,11 @@ class MaintenanceService:
                 codes=encode_codes(*obstacles),
                 destinations=switchover.destinations_at(member.site, view),
             )
-            if request.prepare and (mutations := switchover.prepare_destinations(self._machine, member.site, view)):
+            if request.prepare and (mutations := switchover.build_destination_writes(self._machine, member.site, view)):
                 await self._writer.write(call, mutations)
             return response
         if not obstacles:
-            final_entry = switchover.build_final_entry(
+            final_entry = switchover.build_end_of_generation_entry(
                 self._machine, member.name, call.caller.actor, engine_status.generations_behind
             )
             await self._writer.write(call, final_entry)
@@ -387,7 +387,7 @@ class MaintenanceService:
         try:
             await self._engine.confirm_leadership(timeout=CONFIRM_TIMEOUT)
             revision, status = self._machine.revision, self._engine.status()
-            data, digest = await _join_and_hash(self._machine.snapshot_parts())
+            data, digest = await _concatenate_and_hash(self._machine.snapshot_parts())
             header = api_pb2.BackupHeader(
                 cluster=self._config.cluster, cluster_id=self._config.cluster_id, time=now(), size=len(data),
                 resource_version=revision, term=status.term, number=status.generation,
@@ -400,7 +400,7 @@ class MaintenanceService:
             self._active_backups -= 1
 
 
-async def _join_and_hash(parts: Iterator[bytes]) -> tuple[bytes, bytes]:
+async def _concatenate_and_hash(parts: Iterator[bytes]) -> tuple[bytes, bytes]:
     """Return the concatenated parts and their SHA-256.
 
     Yield to the event loop between parts, because the same loop renews leases.

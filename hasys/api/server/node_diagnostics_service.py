@@ -70,7 +70,7 @@ class NodesService:
             )
         async with (
             self._helper_slots,
-            self._run_helper("inventory", "--", str(self._config.path), *request.paths) as child,
+            self._run_diagnostics_helper("inventory", "--", str(self._config.path), *request.paths) as child,
         ):
             try:
                 async with asyncio.timeout(INVENTORY_TIMEOUT):
@@ -95,7 +95,7 @@ class NodesService:
         objects = api.ListResponse(objects=self._monitor_inputs(request)).SerializeToString()
         async with (
             self._helper_slots,
-            self._run_helper("monitor", "--", str(self._config.path), with_stdin=True) as child,
+            self._run_diagnostics_helper("monitor", "--", str(self._config.path), with_stdin=True) as child,
         ):
             try:
                 async with asyncio.timeout(TRY_MONITOR_TIMEOUT):
@@ -157,7 +157,7 @@ class NodesService:
         lines = str(min(request.lines or DEFAULT_LOG_LINES, MAX_LOG_LINES))
         follow = ["--follow"] if request.follow else []
         with self._streams.track(call.caller):
-            async with self._run_helper("log", *follow, "--", str(self._config.path), lines) as child:
+            async with self._run_diagnostics_helper("log", *follow, "--", str(self._config.path), lines) as child:
                 assert child.stdout is not None
                 partial_line = b""
                 while block := await child.stdout.read(LOG_CHUNK_BYTES):
@@ -168,7 +168,9 @@ class NodesService:
                     yield api.LogsResponse(text=partial_line)
 
     @contextlib.asynccontextmanager
-    async def _run_helper(self, *args: str, with_stdin: bool = False) -> AsyncIterator[asyncio.subprocess.Process]:
+    async def _run_diagnostics_helper(
+        self, *args: str, with_stdin: bool = False
+    ) -> AsyncIterator[asyncio.subprocess.Process]:
         """Run ``hasys.node.diagnostics_helper`` for the duration of the context. With ``with_stdin``, its input is a
         pipe.
         """
@@ -221,7 +223,7 @@ class NodesRouter:
                 if not self._config.me.has_store:
                     return await self._forwarder.unary(method.path, raw, caller, context)
                 remaining = context.time_remaining()
-                async with self._channel(request.node) as channel:
+                async with self._open_channel_to_node(request.node) as channel:
                     forwarded: bytes = await channel.unary_unary(method.path, None, None)(
                         raw,
                         timeout=2 * INVENTORY_TIMEOUT if remaining is None else remaining,
@@ -253,7 +255,7 @@ class NodesRouter:
                     async for item in self._forwarder.stream(method.path, raw, caller, context):
                         yield item
                 else:
-                    async with self._channel(request.node) as channel:
+                    async with self._open_channel_to_node(request.node) as channel:
                         call = channel.unary_stream(method.path, None, None)(raw, metadata=caller.forwarding_metadata())
                         async for item in call:
                             yield item
@@ -273,7 +275,7 @@ class NodesRouter:
         return False
 
     @contextlib.asynccontextmanager
-    async def _channel(self, node: str) -> AsyncIterator[grpc.aio.Channel]:
+    async def _open_channel_to_node(self, node: str) -> AsyncIterator[grpc.aio.Channel]:
         """Open a channel to the node for a single call. These calls are too rare to justify keeping it."""
         self._identity.reload()
         options = [*CHANNEL_OPTIONS, ("grpc.ssl_target_name_override", node)]

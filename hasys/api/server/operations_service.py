@@ -44,7 +44,7 @@ class OperationsService:
         spec.ClearField("author")
         if spec.HasField("at") and (author := call.caller.to_author()) is not None:
             spec.author.CopyFrom(author)
-        name = operation_name(spec.type, request.request_id)
+        name = generate_operation_name(spec.type, request.request_id)
         existing = self._machine.get(Ref("Operation", "", name))
         if existing is not None:
             return existing.operation
@@ -137,7 +137,7 @@ def validate_operation(ref: Ref, spec: pb.OperationSpec, machine: ClusterStateMa
     faults = check_operation(ref, spec, machine)
     if not faults:
         kind = pb.OperationSpec.Type.Name(spec.type)
-        required_level = cluster_level.operation_level(kind)
+        required_level = cluster_level.required_level_for_operation(kind)
         if spec.HasField("at") or spec.HasField("until") or spec.HasField("lasts"):
             schedule_level = (
                 cluster_level.SITE_SWITCHOVER
@@ -149,7 +149,7 @@ def validate_operation(ref: Ref, spec: pb.OperationSpec, machine: ClusterStateMa
                 max(required_level, schedule_level),
             )
         faults = (
-            [Fault(ref, "spec.type", cluster_level.unsupported_message(kind, required_level))]
+            [Fault(ref, "spec.type", cluster_level.upgrade_required_message(kind, required_level))]
             if required_level > machine.level
             else []
         )
@@ -188,7 +188,7 @@ def resolve_times(ref: Ref, spec: pb.OperationSpec) -> None:
             raise Invalid([Fault(ref, f"spec.{field}", msg("validation.time_too_far", "is more than a year from now"))])
 
 
-def operation_name(kind: pb.OperationSpec.Type.ValueType, request_id: str) -> str:
+def generate_operation_name(kind: pb.OperationSpec.Type.ValueType, request_id: str) -> str:
     """Return a name such as ``switchover-x7k2qzb``, derived from the request ID or random if there is none."""
     try:
         prefix = pb.OperationSpec.Type.Name(kind)

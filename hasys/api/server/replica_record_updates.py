@@ -52,7 +52,7 @@ def plan_record_change(
                 current_epoch=assignment.epoch,
             )
         )
-    replica_record, change = record.copies.get(request.name, ReplicaRecord()), _change_of(request)
+    replica_record, change = record.copies.get(request.name, ReplicaRecord()), _change_from_request(request)
     if not replica_record.primary and first not in ("", request.node):
         raise Refused(
             msg(
@@ -73,7 +73,7 @@ def plan_record_change(
     return mutation, new.group.status.copies[request.name]
 
 
-def _change_of(request: api_pb2.ChangeCopiesRequest) -> Change:
+def _change_from_request(request: api_pb2.ChangeCopiesRequest) -> Change:
     match request.WhichOneof("change"):
         case "begin":
             return Begin(request.begin.known)

@@ -11,18 +11,18 @@ from hasys.api.schema.deletion_checks import check_deletion
 from hasys.api.schema.errors import Fault, Invalid, Relist, TooLarge, UnknownKind
 from hasys.api.schema.event_filter import compile_filter
 from hasys.api.schema.field_rules import fill_defaults
-from hasys.api.schema.kinds import KINDS, Ref, has_labels, ref_of, resource_in, resource_kind, unwrap
+from hasys.api.schema.kinds import KINDS, Ref, has_labels, ref_of, resource_kind, unwrap, unwrap_resource
 from hasys.api.schema.protobuf_conversion import expand_timing, seconds
-from hasys.api.schema.quorum_mode_restrictions import check_etcd, check_voters
-from hasys.api.schema.resource_claims import find_blockers, find_replaced, without_waiting
+from hasys.api.schema.quorum_mode_restrictions import check_ttl_for_etcd, check_two_node_replication
+from hasys.api.schema.resource_claims import exclude_blocked_objects, find_blocking_resources, find_replaced
 from hasys.api.schema.validation import check_objects
-from hasys.api.server.address_conflicts import check_address_conflicts, infer_interfaces, unreported_nodes
-from hasys.api.server.agent_reports import MAX_AGE_SECONDS, Receipt, plan_report
-from hasys.api.server.call_context import CallContext, CommandWriter, check_outcome
-from hasys.api.server.config_audit_events import change_events, has_same_spec
+from hasys.api.server.address_conflicts import check_address_conflicts, infer_interfaces, nodes_missing_interface_report
+from hasys.api.server.agent_reports import MAX_AGE_SECONDS, ReportContext, plan_report_mutations
+from hasys.api.server.call_context import CallContext, CommandWriter, committed_version_or_raise
+from hasys.api.server.config_audit_events import audit_event_mutations, has_same_spec
 from hasys.api.server.config_file_edits import keep_stored_content, with_edited_content
-from hasys.api.server.event_list import count_missed, select_events
-from hasys.api.server.in_sync_updates import plan_set_change
+from hasys.api.server.event_list import count_expired_after_cursor, select_events
+from hasys.api.server.in_sync_updates import plan_in_sync_set_change
 from hasys.api.server.replica_record_updates import plan_record_change
 from hasys.api.server.report_delay import DelayEstimator
 from hasys.api.server.stream_limits import MAX_AGENT_STREAMS, MAX_STREAMS_PER_AGENT, StreamLimiter
@@ -90,7 +90,7 @@ class ResourcesService:
             return api_pb2.ListResponse(objects=objects, resource_version=version)
         matches, missed_count = (
             compile_filter(request.events),
-            count_missed(self._machine.list("Event"), request.events),
+            count_expired_after_cursor(self._machine.list("Event"), request.events),
         )
         objects = self._machine.list(request.kind, request.group)
         events = [obj for obj in objects if obj.HasField("event")]
@@ -124,7 +124,7 @@ class ResourcesService:
         matches, missed_count = None, 0
         if request.HasField("events"):
             matches = compile_filter(request.events)
-            missed_count = 0 if start else count_missed(self._machine.list("Event"), request.events)
+            missed_count = 0 if start else count_expired_after_cursor(self._machine.list("Event"), request.events)
         with self._streams.track(call.caller):
             async for response in self._hub.watch(request.kinds, request.group, start, matches, request.labels):
                 response.missed_events, missed_count = missed_count, 0
@@ -164,15 +164,15 @@ class ResourcesService:
                     maximum=MAX_APPLY_OBJECTS,
                 )
             )
-        if (version := self._previous_outcome(call)) is not None:
-            return self._replay_apply(request, version)
+        if (version := self._already_applied_version(call)) is not None:
+            return self._rebuild_apply_response(request, version)
         for obj in request.objects:
             keep_stored_content(obj, self._machine)
             fill_defaults(obj)
             if obj.HasField("cluster"):
                 stored = self._machine.cluster()
                 expand_timing(obj.cluster.spec, stored.spec if stored is not None else None)
-        if unreported := unreported_nodes(request.objects, self._machine, self._metrics):
+        if unreported := nodes_missing_interface_report(request.objects, self._machine, self._metrics):
             await self._metrics.wait_for_reports(unreported, REPORT_WAIT_SECONDS)
         if faults := list(infer_interfaces(request.objects, self._machine, self._metrics)):
             raise Invalid(faults)
@@ -180,11 +180,11 @@ class ResourcesService:
         if request.dry_run or not mutations:
             response.resource_version = self._machine.revision
         else:
-            audit_events = await change_events(mutations, self._machine, call.caller.actor, self._writer.name)
+            audit_events = await audit_event_mutations(mutations, self._machine, call.caller.actor, self._writer.name)
             response.resource_version = await self._writer.write(call, [*mutations, *audit_events])
         return response
 
-    def _previous_outcome(self, call: CallContext) -> int | None:
+    def _already_applied_version(self, call: CallContext) -> int | None:
         """Return the resource version at which an earlier attempt of this request was applied, or None.
 
         The response to that attempt was lost, and later changes by others must not be overwritten. If the attempt was
@@ -194,9 +194,9 @@ class ResourcesService:
         if outcome is None:
             return None
         call.committed = True
-        return check_outcome(outcome)
+        return committed_version_or_raise(outcome)
 
-    def _replay_apply(self, request: api_pb2.ApplyRequest, version: int) -> api_pb2.ApplyResponse:
+    def _rebuild_apply_response(self, request: api_pb2.ApplyRequest, version: int) -> api_pb2.ApplyResponse:
         response = api_pb2.ApplyResponse(resource_version=version)
         for obj in request.objects:
             ref = ref_of(obj)
@@ -208,16 +208,16 @@ class ResourcesService:
     def _plan_apply(self, request: api_pb2.ApplyRequest) -> tuple[api_pb2.ApplyResponse, Sequence[store_pb2.Mutation]]:
         pruned = self._refs_to_prune(request) if request.prune else []
         faults = check_objects(request.objects, self._machine, removed=frozenset(pruned))
-        faults = faults or list(check_voters(request.objects, self._machine, self._policy))
-        faults = faults or list(check_etcd(request.objects if self._in_etcd else ()))
+        faults = faults or list(check_two_node_replication(request.objects, self._machine, self._policy))
+        faults = faults or list(check_ttl_for_etcd(request.objects if self._in_etcd else ()))
         faults = faults or list(check_address_conflicts(request.objects, self._machine, self._metrics))
         faults = faults or [
-            Fault(ref_of(obj), "kind", cluster_level.unsupported_message(feature, required_level))
+            Fault(ref_of(obj), "kind", cluster_level.upgrade_required_message(feature, required_level))
             for obj in request.objects
-            for feature, required_level in (_required_level(obj),)
+            for feature, required_level in (_required_cluster_level(obj),)
             if required_level > self._machine.level
         ]
-        waiting = {} if faults or request.dry_run else find_blockers(request.objects, self._machine, pruned)
+        waiting = {} if faults or request.dry_run else find_blocking_resources(request.objects, self._machine, pruned)
         if waiting and not request.in_steps:
             faults = [
                 Fault(
@@ -234,7 +234,7 @@ class ResourcesService:
             ]
         if faults:
             raise Invalid(faults)
-        objects = without_waiting(request.objects, waiting, self._machine) if waiting else request.objects
+        objects = exclude_blocked_objects(request.objects, waiting, self._machine) if waiting else request.objects
         response, mutations, conditions = api_pb2.ApplyResponse(), [], []
         for obj in objects:
             ref = ref_of(obj)
@@ -310,7 +310,7 @@ class ResourcesService:
     async def delete(self, request: api_pb2.DeleteRequest, call: CallContext) -> api_pb2.DeleteResponse:
         """Request a deletion. The object is removed once no node can still hold it."""
         call.caller.require_admin(msg("permission.delete", "delete objects"))
-        if (version := self._previous_outcome(call)) is not None:
+        if (version := self._already_applied_version(call)) is not None:
             return api_pb2.DeleteResponse(resource_version=version)
         ref = Ref.of_key(request.key)
         old = self._find(ref)
@@ -327,7 +327,7 @@ class ResourcesService:
         if faults:
             raise Invalid(faults)
         mutation = store_pb2.Mutation(delete=ref.key(), expect_version=request.resource_version)
-        audit_events = await change_events([mutation], self._machine, call.caller.actor, self._writer.name)
+        audit_events = await audit_event_mutations([mutation], self._machine, call.caller.actor, self._writer.name)
         return api_pb2.DeleteResponse(resource_version=await self._writer.write(call, [mutation, *audit_events]))
 
     # ------------------------------------------------------------ report
@@ -336,23 +336,26 @@ class ResourcesService:
         call.caller.require_node(request.node, msg("permission.report", "report status"))
         if request.HasField("figures") and self._machine.node(request.node) is not None:
             self._metrics.put(request.node, request.figures)
-        receipt = self._receipt(request, call)
+        receipt = self._build_report_context(request, call)
 
         async def write(part: int) -> api_pb2.ReportResponse:
-            refused, mutations = plan_report(request, call.caller, self._machine, receipt)
+            refused, mutations = plan_report_mutations(request, call.caller, self._machine, receipt)
             if not mutations:
                 return api_pb2.ReportResponse(resource_version=self._machine.revision, refused=refused)
             version = await self._writer.write(call, mutations, part=part)
             return api_pb2.ReportResponse(resource_version=version, refused=refused)
 
-        response = await _retry_on_change(write, Conflict, NotFound)
+        response = await _retry_write_on_errors(write, Conflict, NotFound)
         response.pause = self._machine.count("Node") // MAX_REPORTS_PER_SECOND
         return response
 
     async def change_copies(self, request: api_pb2.ChangeCopiesRequest, call: CallContext) -> pb.Copies:
         """Change the replica record of a database, unless the group has been reassigned in the meantime."""
         call.caller.require_node(request.node, msg("permission.change_replicas", "change replica records"))
-        if self._previous_outcome(call) is not None and (group := self._machine.group(request.group)) is not None:
+        if (
+            self._already_applied_version(call) is not None
+            and (group := self._machine.group(request.group)) is not None
+        ):
             return group.status.copies[request.name]
 
         async def write(part: int) -> pb.Copies:
@@ -360,28 +363,31 @@ class ResourcesService:
             await self._writer.write(call, [mutation], part=part)
             return record
 
-        return await _retry_on_change(write, Conflict)
+        return await _retry_write_on_errors(write, Conflict)
 
     async def change_copy_set(
         self, request: api_pb2.ChangeCopySetRequest, call: CallContext
     ) -> api_pb2.ChangeCopySetResponse:
         """Change the in-sync set of a group's directories, unless it has changed in the meantime."""
         call.caller.require_node(request.node, msg("permission.change_replicas", "change replica records"))
-        if self._previous_outcome(call) is not None and (group := self._machine.group(request.group)) is not None:
+        if (
+            self._already_applied_version(call) is not None
+            and (group := self._machine.group(request.group)) is not None
+        ):
             return api_pb2.ChangeCopySetResponse(copies=group.status.directories)
 
         async def write(part: int) -> api_pb2.ChangeCopySetResponse:
-            mutation, response = plan_set_change(request, self._machine, self._policy)
+            mutation, response = plan_in_sync_set_change(request, self._machine, self._policy)
             if mutation is not None:
                 await self._writer.write(call, [mutation], part=part)
             return response
 
-        return await _retry_on_change(write, Conflict)
+        return await _retry_write_on_errors(write, Conflict)
 
     async def save_file(self, request: api_pb2.SaveFileRequest, call: CallContext) -> api_pb2.SaveFileResponse:
         """Store the content of a ConfigFile that was edited on the node that runs its group."""
         call.caller.require_node(request.node, msg("permission.save_files", "save files"))
-        if (version := self._previous_outcome(call)) is not None:
+        if (version := self._already_applied_version(call)) is not None:
             return api_pb2.SaveFileResponse(resource_version=version)
 
         async def write(part: int) -> api_pb2.SaveFileResponse:
@@ -389,22 +395,24 @@ class ResourcesService:
             if faults := check_objects([new], self._machine):
                 raise Invalid(faults)
             mutations = [store_pb2.Mutation(put_spec=new, expect_version=unwrap(new).metadata.resource_version)]
-            audit_events = await change_events(mutations, self._machine, call.caller.actor, self._writer.name)
+            audit_events = await audit_event_mutations(mutations, self._machine, call.caller.actor, self._writer.name)
             written = await self._writer.write(call, [*mutations, *audit_events], part=part)
             return api_pb2.SaveFileResponse(resource_version=written)
 
-        return await _retry_on_change(write, Conflict)
+        return await _retry_write_on_errors(write, Conflict)
 
-    def _receipt(self, request: api_pb2.ReportRequest, call: CallContext) -> Receipt:
+    def _build_report_context(self, request: api_pb2.ReportRequest, call: CallContext) -> ReportContext:
         delay = 0.0
         is_member = self._machine.node(request.node) is not None
         if is_member and request.session and call.time_left is not None:
             spent = min(seconds(request.patience), MAX_AGE_SECONDS) - call.time_left
             delay = self._delays.estimate(request.node, request.session[:64], seconds(request.sent), spent)
-        return Receipt(self._writer.name, delay)
+        return ReportContext(self._writer.name, delay)
 
 
-async def _retry_on_change(write: Callable[[int], Awaitable[_ResponseT]], *retryable: type[HasysError]) -> _ResponseT:
+async def _retry_write_on_errors(
+    write: Callable[[int], Awaitable[_ResponseT]], *retryable: type[HasysError]
+) -> _ResponseT:
     """Call ``write`` with the attempt number, and retry on the given errors.
 
     ``write`` must reread the state each time.
@@ -415,9 +423,9 @@ async def _retry_on_change(write: Callable[[int], Awaitable[_ResponseT]], *retry
     return await write(MAX_CONFLICT_ATTEMPTS - 1)
 
 
-def _required_level(obj: pb.Object) -> tuple[str, int]:
+def _required_cluster_level(obj: pb.Object) -> tuple[str, int]:
     """Return a description of the object's newest feature, and the cluster level that it requires."""
-    kind, resource = ref_of(obj).kind, resource_in(obj)
+    kind, resource = ref_of(obj).kind, unwrap_resource(obj)
     if resource is not None and (feature := resource_kind(resource).feature_level(resource)):
         return feature
     match kind:  # The first match decides, so the cases of one kind are in descending order of level.

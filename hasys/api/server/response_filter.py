@@ -18,7 +18,7 @@ from hasys.api.client.caller_authentication import Caller
 from hasys.api.schema.errors import Denied, Invalid
 from hasys.api.schema.kinds import Ref, copy_object, group_of, ref_of
 from hasys.api.schema.prose_fields import get_prose, set_prose
-from hasys.api.schema.user_roles import Permissions, Role, applies_to
+from hasys.api.schema.user_roles import Permissions, Role, access_applies_to_user
 from hasys.model.errors import HasysError, NotFound
 from hasys.model.text import msg
 from hasys.store.state_machine import ClusterStateMachine
@@ -72,20 +72,22 @@ class ResponseFilter:
             case "operation" if obj.operation.spec.actor == self.caller.actor:
                 # e.g. on a node whose groups are all the caller's
                 return True
-            case "access" if (user := self.caller.user) is not None and applies_to(obj.access, user.name, user.groups):
+            case "access" if (user := self.caller.user) is not None and access_applies_to_user(
+                obj.access, user.name, user.groups
+            ):
                 return True
         return self.permissions.can_view(group_of(obj))
 
     def redact_object(self, obj: pb.Object) -> pb.Object:
         """Return a visible object without the fields that could reveal hidden groups."""
-        if not self._sees_all and obj.HasField("node"):
+        if not self._can_view_all_groups and obj.HasField("node"):
             obj = copy_object(obj)
             obj.node.status.ClearField("reboot")
             self.redact_fields(obj.node.status, "message")
         return obj
 
     @property
-    def _sees_all(self) -> bool:
+    def _can_view_all_groups(self) -> bool:
         return self.permissions.global_role >= Role.VIEWER
 
     # ------------------------------------------------------------ text
@@ -94,14 +96,14 @@ class ResponseFilter:
 
         A changed text loses its codes, because their checksum and lengths would reveal the names.
         """
-        if self._sees_all or not text:
+        if self._can_view_all_groups or not text:
             return text
         redacted = _NAME.sub(lambda match: HIDDEN if match[0] in self._hidden_names else match[0], text)
         return text if redacted == text else redacted
 
     def redact_fields(self, message: Message, *fields: str) -> None:
         """Redact prose fields in place, and remove the codes of the texts that were replaced."""
-        if not self._sees_all:
+        if not self._can_view_all_groups:
             set_prose(message, **{field: self.redact(get_prose(message, field)) for field in fields})
 
     @cached_property
@@ -117,7 +119,7 @@ class ResponseFilter:
 
     def redact_error(self, error: HasysError) -> HasysError:
         """Return the error with hidden names removed from its messages."""
-        if self._sees_all:
+        if self._can_view_all_groups:
             return error
         if isinstance(error, Invalid):
             error.faults = tuple(replace(fault, message=self.redact(fault.message)) for fault in error.faults)
@@ -180,7 +182,7 @@ def _filter_status(response_filter: ResponseFilter, response: api.StatusResponse
     for group in response.groups:
         if response_filter.permissions.can_view(group.name):
             filtered.groups.append(group)
-            filtered.groups[-1].role = str(response_filter.permissions.role_in(group.name))
+            filtered.groups[-1].role = str(response_filter.permissions.role_in_group(group.name))
     filtered.nodes.extend(response.nodes)
     for node in filtered.nodes:
         response_filter.redact_fields(node, "message")

@@ -40,12 +40,14 @@ class StatusSnapshot:
             return
         self.status = status
         self.number += 1
-        self.nodes = self._version_parts(self.nodes, ((node.name, _without_volatile(node)) for node in status.nodes))
+        self.nodes = self._assign_part_versions(
+            self.nodes, ((node.name, _without_volatile_fields(node)) for node in status.nodes)
+        )
         metrics = ((node.name, node.figures) for node in status.nodes if node.HasField("figures"))
-        self.metrics = self._version_parts(self.metrics, metrics)
-        self.groups = self._version_parts(self.groups, ((group.name, group) for group in status.groups))
+        self.metrics = self._assign_part_versions(self.metrics, metrics)
+        self.groups = self._assign_part_versions(self.groups, ((group.name, group) for group in status.groups))
 
-    def _version_parts(
+    def _assign_part_versions(
         self, before: Mapping[str, VersionedPart[MessageT]], current: Iterable[tuple[str, MessageT]]
     ) -> dict[str, VersionedPart[MessageT]]:
         parts = {}
@@ -59,7 +61,7 @@ class StatusSnapshot:
         return parts
 
 
-def _without_volatile(node: api.NodeView) -> api.NodeView:
+def _without_volatile_fields(node: api.NodeView) -> api.NodeView:
     """Return a copy of the node without the fields that differ in every status."""
     stable = api.NodeView()
     stable.CopyFrom(node)

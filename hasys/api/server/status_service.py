@@ -76,7 +76,7 @@ class StatusService:
         self._check_group_exists(request)
         names = requested_groups(request)
         status = select_groups(await self._build_status(names[0] if len(names) == 1 else ""), names)
-        return await self._with_instances(status, request)
+        return await self._with_requested_farm_instances(status, request)
 
     async def watch(self, request: api_pb2.StatusRequest, call: CallContext) -> AsyncIterator[api_pb2.StatusResponse]:
         """Stream the status now, after each change and at least once a second.
@@ -86,8 +86,10 @@ class StatusService:
         with self._streams.track(call.caller):
             generation, differ = self._generation, StatusDiffer(request)
             while True:
-                sample = await self._sample()
-                yield await self._with_instances(self._response_for(sample, request, differ), request)
+                sample = await self._cached_or_fresh_sample()
+                yield await self._with_requested_farm_instances(
+                    self._build_full_or_delta_response(sample, request, differ), request
+                )
                 try:
                     async with asyncio.timeout_at(sample.started + IDLE_INTERVAL_SECONDS):
                         await sample.changed.wait()
@@ -105,10 +107,10 @@ class StatusService:
         """
         differ = StatusDiffer(request)
         while True:
-            yield self._response_for(await self._sample(), request, differ)
+            yield self._build_full_or_delta_response(await self._cached_or_fresh_sample(), request, differ)
             await asyncio.sleep(IDLE_INTERVAL_SECONDS)
 
-    def _response_for(
+    def _build_full_or_delta_response(
         self, sample: StatusSample, request: api_pb2.StatusRequest, differ: StatusDiffer
     ) -> api_pb2.StatusResponse:
         self._check_group_exists(request)
@@ -117,7 +119,7 @@ class StatusService:
         self._snapshot.update(sample.status)
         return differ.next_response(self._snapshot)
 
-    async def _with_instances(
+    async def _with_requested_farm_instances(
         self, status: api_pb2.StatusResponse, request: api_pb2.StatusRequest
     ) -> api_pb2.StatusResponse:
         """Add the farm instances that the request names. The full status shows only the farm as a whole."""
@@ -131,7 +133,7 @@ class StatusService:
         if request.group and self._machine.group(request.group) is None:
             raise NotFound(msg("api.group_not_found", "group {group!r} does not exist", group=request.group[:80]))
 
-    async def _sample(self) -> StatusSample:
+    async def _cached_or_fresh_sample(self) -> StatusSample:
         """Return the last sample if it is recent and nothing has changed, or else a new one.
 
         Concurrent callers share it.

@@ -42,24 +42,26 @@ class WhatIfService:
     async def ask(self, request: api.WhatIfRequest, call: CallContext) -> api.WhatIfResponse:
         """Return the prediction. A new leader first waits briefly until it has heard from every node."""
         if request.WhichOneof("event") == "operation":
-            return await self._predict_operation(request.operation, call.caller.actor, await self._settled_view())
+            return await self._predict_operation(
+                request.operation, call.caller.actor, await self._wait_for_reliable_view()
+            )
         node = request.lost or request.unplugged.node or request.site_of
         if not node:
             raise Invalid((), msg("api.what_if_empty", "specify an operation or a lost node"))
-        view = await self._settled_view()
+        view = await self._wait_for_reliable_view()
         if node not in view.nodes:
             raise NotFound(msg("api.node_not_found", "node {node!r} does not exist", node=node[:80]))
         response = api.WhatIfResponse()
         if request.site_of:
             outcomes = await self._simulate(what_if.predict_site_loss, node, view)
-        elif request.lost or self._is_only_link(node, request.unplugged.interface):
+        elif request.lost or self._is_only_cluster_interface(node, request.unplugged.interface):
             outcomes = await self._simulate(what_if.predict_node_loss, node, view)
         else:
             outcomes = await self._simulate(what_if.predict_link_loss, (node, request.unplugged.interface), view)
-        await self._fill_groups(response, view, outcomes)
+        await self._add_group_predictions(response, view, outcomes)
         return response
 
-    def _is_only_link(self, node: str, interface: str) -> bool:
+    def _is_only_cluster_interface(self, node: str, interface: str) -> bool:
         """Return whether the other members reach the node only through this interface.
 
         Raise ``NotFound`` if the node has no such interface.
@@ -81,12 +83,12 @@ class WhatIfService:
             )
         return stored is not None and all(addresses.get(address) == interface for address in stored.spec.addresses)
 
-    async def _settled_view(self) -> ClusterView:
+    async def _wait_for_reliable_view(self) -> ClusterView:
         while True:
             view = self._status.view(self._clock())
             if view is None:
                 raise Unavailable(msg("api.not_leader", "this server is no longer the leader: try again"))
-            if (wait := what_if.reliable_at(view) - view.now) <= 0:
+            if (wait := what_if.predictions_reliable_at(view) - view.now) <= 0:
                 return view
             await asyncio.sleep(wait)
 
@@ -110,11 +112,11 @@ class WhatIfService:
         response = api.WhatIfResponse(refused=record.state is OperationState.FAILED)
         set_prose(response, message=record.message)
         if response.refused:
-            response.needs = await self._simulate(what_if.find_required_flag, requested, view)
-        await self._fill_groups(response, view, outcomes)
+            response.needs = await self._simulate(what_if.find_required_force_flag, requested, view)
+        await self._add_group_predictions(response, view, outcomes)
         return response
 
-    async def _fill_groups(
+    async def _add_group_predictions(
         self, response: api.WhatIfResponse, view: ClusterView, outcomes: Mapping[str, what_if.Prediction]
     ) -> None:
         durations = last_move_durations(obj.event for obj in reversed(self._machine.list("Event"))) if outcomes else {}
@@ -125,8 +127,12 @@ class WhatIfService:
                 continue  # the farm's other nodes keep serving
             entry = response.groups.add(name=name, node=outcome.current_node, target=outcome.node)
             obstacles, gates = {}, {}
-            for node in group.ranked_nodes:
-                target = pre_switchover_sync.assume_prepared(group, node, view) if node == outcome.node else group
+            for node in group.nodes_by_priority:
+                target = (
+                    pre_switchover_sync.with_databases_assumed_in_sync(group, node, view)
+                    if node == outcome.node
+                    else group
+                )
                 obstacle = node_selection.find_obstacle(node, target, view) or node_selection.find_preflight_problem(
                     node, group, view
                 )
@@ -139,10 +145,10 @@ class WhatIfService:
                 continue
             if (name, outcome.is_graceful) in durations:
                 entry.expected.CopyFrom(duration(durations[name, outcome.is_graceful]))
-            if (longest := self._max_duration(group, outcome, view)) < math.inf:
+            if (longest := self._max_move_duration(group, outcome, view)) < math.inf:
                 entry.longest.CopyFrom(duration(round(longest, 3)))
 
-    def _max_duration(self, group: Group, outcome: what_if.Prediction, view: ClusterView) -> float:
+    def _max_move_duration(self, group: Group, outcome: what_if.Prediction, view: ClusterView) -> float:
         """Return the upper bound that follows from the settings.
 
         With two nodes, the leader knows one only for a graceful move.

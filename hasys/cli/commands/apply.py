@@ -22,7 +22,7 @@ from hasys.cli.output.printing import output_option, print_json
 from hasys.model.errors import NotFound
 from hasys.model.text import join_texts, msg
 from hasys.v1 import objects_pb2 as pb
-from hasys.workflows.apply import apply_manifests, delete_objects, fetch_current
+from hasys.workflows.apply import apply_manifests, delete_objects, fetch_stored_objects
 from hasys.workflows.manifest_warnings import find_warnings
 from hasys.workflows.wait import wait_until_running
 
@@ -113,7 +113,7 @@ class ApplyRequest:
         With ``wait``, return only when all objects are running.
         """
         desired = self._desired_objects()
-        before = await fetch_current(cluster, desired) if self.dry_run else {}
+        before = await fetch_stored_objects(cluster, desired) if self.dry_run else {}
         async for ref, action in self._apply(cluster, dry_run=self.dry_run):
             click.echo(f"{ref} {action}{' (dry run)' if self.dry_run else ''}")
             if self.dry_run:
@@ -127,7 +127,7 @@ class ApplyRequest:
     async def run_with_json_output(self, cluster: ClusterClient) -> None:
         """Apply the manifests, then print one JSON object with the old and new version of every object."""
         actions = {ref: action async for ref, action in self._apply(cluster, dry_run=True)}
-        before, desired = await fetch_current(cluster, actions), self._desired_objects()
+        before, desired = await fetch_stored_objects(cluster, actions), self._desired_objects()
         if not self.dry_run:
             actions = {ref: action async for ref, action in self._apply(cluster, dry_run=False)}
         changes = [_change_json(ref, action, before.get(ref), desired.get(ref)) for ref, action in actions.items()]
@@ -167,7 +167,7 @@ def _change_json(ref: Ref, action: str, before: pb.Object | None, after: pb.Obje
         "name": ref.name,
         "action": action,
         "before": to_json(before, status=False) if before is not None else None,
-        "after": to_json(_as_stored(after, before), status=False) if after is not None else None,
+        "after": to_json(_with_store_defaults(after, before), status=False) if after is not None else None,
     }
 
 
@@ -176,12 +176,12 @@ def _print_diff(action: str, before: pb.Object | None, after: pb.Object | None) 
     if action not in ("created", "configured") or after is None:
         return
     old = to_yaml(before, status=False).splitlines() if before is not None else []
-    new = to_yaml(_as_stored(after, before), status=False).splitlines()
+    new = to_yaml(_with_store_defaults(after, before), status=False).splitlines()
     for line in list(difflib.unified_diff(old, new, lineterm="", n=2))[2:]:
         click.secho(f"  {line}", fg={"+": "green", "-": "red"}.get(line[:1]))
 
 
-def _as_stored(after: pb.Object, before: pb.Object | None) -> pb.Object:
+def _with_store_defaults(after: pb.Object, before: pb.Object | None) -> pb.Object:
     """Return ``after`` with the defaults and metadata that the store adds, so that a diff shows only real changes."""
     stored = copy_object(after)
     fill_defaults(stored)
@@ -213,7 +213,9 @@ class DeleteRequest:
     async def delete_refs(self, cluster: ClusterClient, refs: Sequence[Ref]) -> None:
         """Delete the objects. An object that is already gone is reported and does not stop the others."""
         before = (
-            await fetch_current(cluster, refs) if self.output == "json" or self.dry_run or self.ignore_not_found else {}
+            await fetch_stored_objects(cluster, refs)
+            if self.output == "json" or self.dry_run or self.ignore_not_found
+            else {}
         )
         targets = [ref for ref in refs if ref in before] if self.ignore_not_found else refs
         changes = []

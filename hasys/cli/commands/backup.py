@@ -78,7 +78,7 @@ def restore(files: Sequence[Path], path: Path) -> None:
 
     After 'hasys store hold', pass the files of all members. The newest one is used, so nothing is lost.
     """
-    from hasys.store.backup_restore import decode_backup, list_managers
+    from hasys.store.backup_restore import decode_backup, list_web_managers
     from hasys.store.backup_restore import restore as fill
     from hasys.store.migration_backup import select_newest
 
@@ -115,7 +115,7 @@ def restore(files: Sequence[Path], path: Path) -> None:
                 names=", ".join(others),
             )
         )
-    if not header.held and (managers := list_managers(snapshot)):
+    if not header.held and (managers := list_web_managers(snapshot)):
         echo(
             msg(
                 "cli_restore.reenroll_managers",

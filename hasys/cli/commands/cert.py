@@ -127,11 +127,11 @@ def _reissue(authority: CertificateAuthority, old: x509.Certificate, file: Path)
     name = common_name(old)
     match organizational_unit(old):
         case "node":
-            return authority.issue_node(name, _ip_addresses(old))
+            return authority.issue_node_certificate(name, _ip_addresses(old))
         case "admin":
-            return authority.issue_admin(name)
+            return authority.issue_admin_certificate(name)
         case "person":
-            return authority.issue_person(name)
+            return authority.issue_user_certificate(name)
     raise Refused(
         msg(
             "cli_cert.belongs_to_manager",
@@ -210,7 +210,7 @@ def issue(name: str, person: bool, ca: Path, out: Path) -> None:
         raise ConfigRefused(
             msg("cli_cert.directory_exists", "{path} already exists; choose another directory", path=out)
         )
-    issued = authority.issue_person(name) if person else authority.issue_admin(name)
+    issued = authority.issue_user_certificate(name) if person else authority.issue_admin_certificate(name)
     write_client_dir(out, authority, issued, cluster, servers)
     echo(
         msg(
@@ -273,12 +273,12 @@ def _certificate_json(file: Path) -> dict[str, Any]:
         "notAfter": certificate.not_valid_after_utc.strftime("%Y-%m-%dT%H:%M:%SZ"),
         "daysLeft": round(time_left / datetime.timedelta(days=1)),
         "addresses": _ip_addresses(certificate),
-        "keyReadableByOthers": _is_key_exposed(file.with_suffix(".key")),
+        "keyReadableByOthers": _has_insecure_key_permissions(file.with_suffix(".key")),
         "state": state,
     }
 
 
-def _is_key_exposed(key: Path) -> bool:
+def _has_insecure_key_permissions(key: Path) -> bool:
     """Return whether the key file grants any permission to its group or to other users."""
     return key.exists() and bool(key.stat().st_mode & (stat.S_IRWXG | stat.S_IRWXO))
 

@@ -32,7 +32,7 @@ MAX_REPLICA_LAG_SECONDS = 600
 _WARNING_PHASES = (Phase.STARTING, Phase.STOPPING, Phase.DEGRADED)
 
 
-class PluginStatus(IntEnum):
+class MonitoringPluginStatus(IntEnum):
     """The status of a monitoring plugin. The value is the exit status, and the name is printed."""
 
     OK = 0
@@ -41,52 +41,61 @@ class PluginStatus(IntEnum):
     UNKNOWN = 3
 
 
-def find_problems(status: api.StatusResponse, now: datetime) -> Iterator[tuple[PluginStatus, str]]:
+def find_problems(status: api.StatusResponse, now: datetime) -> Iterator[tuple[MonitoringPluginStatus, str]]:
     """Yield the severity and description of each problem in the cluster.
 
     A problem is critical if a group does not serve its clients or if no failover is possible.
     """
     if not status.cluster.quorum:
-        yield PluginStatus.CRITICAL, "no majority: failover is not possible"
+        yield MonitoringPluginStatus.CRITICAL, "no majority: failover is not possible"
     for group in status.groups:
         if group.stopped:
             continue
         detail = f": {group.reason}" if group.reason else ""
         if group.phase not in (Phase.RUNNING, *_WARNING_PHASES):
-            yield PluginStatus.CRITICAL, f"{group.name} is {group.phase}{detail}"
+            yield MonitoringPluginStatus.CRITICAL, f"{group.name} is {group.phase}{detail}"
         elif group.phase != Phase.RUNNING:
-            yield PluginStatus.WARNING, f"{group.name} is {group.phase}{detail}"
+            yield MonitoringPluginStatus.WARNING, f"{group.name} is {group.phase}{detail}"
         elif not group.redundant:
             yield (
-                PluginStatus.WARNING,
+                MonitoringPluginStatus.WARNING,
                 f"{group.name} would not survive the loss of its node: {group.alone or 'no other node'}",
             )
         if group.paused:
-            yield PluginStatus.WARNING, f"{group.name}: automatic failover is paused"
+            yield MonitoringPluginStatus.WARNING, f"{group.name}: automatic failover is paused"
         if group.drill.trouble:
-            yield PluginStatus.WARNING, f"{group.name} failed its drill on {group.drill.node}: {group.drill.trouble}"
+            yield (
+                MonitoringPluginStatus.WARNING,
+                f"{group.name} failed its drill on {group.drill.node}: {group.drill.trouble}",
+            )
         if group.drill_overdue:
-            yield PluginStatus.WARNING, f"{group.name}: {DRILL_OVERDUE_MESSAGE}"
+            yield MonitoringPluginStatus.WARNING, f"{group.name}: {DRILL_OVERDUE_MESSAGE}"
         for resource_view in group.resources:
             for replica in resource_view.copies:
                 if problem := _replica_problem(replica):
                     detail = f": {replica.why}" if replica.why else ""
-                    yield PluginStatus.WARNING, f"the replica of {group.name} on {replica.node} is {problem}{detail}"
+                    yield (
+                        MonitoringPluginStatus.WARNING,
+                        f"the replica of {group.name} on {replica.node} is {problem}{detail}",
+                    )
         for monitor in group.monitors:
             if monitor.state == "Failed":
                 yield (
-                    PluginStatus.WARNING,
+                    MonitoringPluginStatus.WARNING,
                     f"{group.name}: {monitor.name} on {monitor.node}: {monitor.message or 'failed'}",
                 )
     for node in status.nodes:
-        code = node.message_code or compat.parse_node_code(node.message)
+        code = node.message_code or compat.parse_node_message_code(node.message)
         if node.state not in ("Ready", "Drained"):
-            yield PluginStatus.WARNING, f"{node.name} is {node.state}{f': {node.message}' if node.message else ''}"
+            yield (
+                MonitoringPluginStatus.WARNING,
+                f"{node.name} is {node.state}{f': {node.message}' if node.message else ''}",
+            )
         elif node.state == "Ready" and node.message and code != Code.CERTIFICATE_EXPIRING:
-            yield PluginStatus.WARNING, f"{node.name}: {node.message}"
+            yield MonitoringPluginStatus.WARNING, f"{node.name}: {node.message}"
         expires_at = node.certificate_ends.ToDatetime(UTC) if node.HasField("certificate_ends") else None
         if expires_at is not None and expires_at - now < CERTIFICATE_WARNING_PERIOD:
-            yield PluginStatus.WARNING, f"the certificate of {node.name} expires on {expires_at:%Y-%m-%d}"
+            yield MonitoringPluginStatus.WARNING, f"the certificate of {node.name} expires on {expires_at:%Y-%m-%d}"
 
 
 def _replica_problem(replica: api.CopyView) -> str:
@@ -99,13 +108,13 @@ def _replica_problem(replica: api.CopyView) -> str:
     return "unusable" if replica.state == "Broken" else ""
 
 
-def format_result(status: api.StatusResponse, now: datetime) -> tuple[PluginStatus, str]:
+def format_result(status: api.StatusResponse, now: datetime) -> tuple[MonitoringPluginStatus, str]:
     """Return the overall status and the output line, which lists the worst problem first.
 
     A ``|`` in a message is replaced, because that character starts the performance data.
     """
     problems = sorted(find_problems(status, now), key=lambda problem: -problem[0])
-    level = problems[0][0] if problems else PluginStatus.OK
+    level = problems[0][0] if problems else MonitoringPluginStatus.OK
     groups, nodes = status.groups, status.nodes
     running = sum(group.phase == Phase.RUNNING for group in groups)
     ready = sum(node.state == "Ready" for node in nodes)
@@ -115,17 +124,17 @@ def format_result(status: api.StatusResponse, now: datetime) -> tuple[PluginStat
     return level, f"HASYS {level.name} - {' '.join(summary.replace('|', '/').split())} | {performance_data}"
 
 
-class PluginCommand(click.Command):
+class MonitoringPluginCommand(click.Command):
     """A command that reports usage errors as UNKNOWN, because click's exit status 2 would mean CRITICAL."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         try:
             return super().parse_args(ctx, args)
         except click.UsageError as e:
-            _print_and_exit(*_format_error(PluginStatus.UNKNOWN, e.format_message()))
+            _print_and_exit(*_format_error(MonitoringPluginStatus.UNKNOWN, e.format_message()))
 
 
-@click.command(cls=PluginCommand)
+@click.command(cls=MonitoringPluginCommand)
 @group_option("Check only this group.")
 @click.option(
     "--timeout",
@@ -146,16 +155,16 @@ def check(group: str, timeout: float) -> None:
             raise NotFound(f"group {group!r} not found")
         level, text = format_result(status, datetime.now(UTC))
     except Refused as e:
-        level, text = _format_error(PluginStatus.UNKNOWN, str(e))
+        level, text = _format_error(MonitoringPluginStatus.UNKNOWN, str(e))
     except HasysError as e:  # All servers may be down; UNKNOWN is only for faults of the plugin.
-        level, text = _format_error(PluginStatus.CRITICAL, str(e))
+        level, text = _format_error(MonitoringPluginStatus.CRITICAL, str(e))
     _print_and_exit(level, text)
 
 
-def _format_error(level: PluginStatus, message: str) -> tuple[PluginStatus, str]:
+def _format_error(level: MonitoringPluginStatus, message: str) -> tuple[MonitoringPluginStatus, str]:
     return level, f"HASYS {level.name} - {' '.join(message.replace('|', '/').split())}"
 
 
-def _print_and_exit(level: PluginStatus, text: str) -> NoReturn:
+def _print_and_exit(level: MonitoringPluginStatus, text: str) -> NoReturn:
     click.echo(text)
     sys.exit(level)

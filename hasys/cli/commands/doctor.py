@@ -11,7 +11,7 @@ import click
 from rich.text import Text
 
 from hasys.cli.language import translate
-from hasys.cli.output.printing import output_option, print_all, print_json, print_table
+from hasys.cli.output.printing import output_option, print_json, print_renderables, print_table
 from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
 from hasys.guard.arbiter_disk import slot_from_config
@@ -59,7 +59,9 @@ def doctor(path: Path | None, output: str) -> None:
         print_table(("", "CHECK", "FOUND"), rows)
         for finding in findings:
             if finding.fix:
-                print_all([Text(f"{_state_label(finding)}: {translate(finding.check)}: {translate(finding.fix)}")])
+                print_renderables(
+                    [Text(f"{_state_label(finding)}: {translate(finding.check)}: {translate(finding.fix)}")]
+                )
     failed = [f.check for f in findings if f.state == BAD]
     if failed:
         raise Refused(
@@ -96,7 +98,7 @@ def run_checks(path: Path | None) -> Iterable[Finding]:
     yield host_checks.check_nftables()
     yield from check_saved_rulesets()
     yield host_checks.check_cgroups()
-    yield host_checks.check_clock()
+    yield host_checks.check_clock_synchronized()
     yield from host_checks.check_network_managers()
     yield host_checks.check_nonlocal_bind()
     if path is None:
@@ -144,8 +146,8 @@ def _run_node_checks(config: NodeConfig) -> Iterable[Finding]:
         yield check_etcd_latency(config.etcd)
         if (version := check_etcd_versions(config.etcd)) is not None:
             yield version
-    yield host_checks.check_addresses(config)
-    yield host_checks.check_ports(config)
+    yield host_checks.check_node_addresses_present(config)
+    yield host_checks.check_ports_available(config)
     replicates = has_directory_replica(config)
     if (firewall_finding := check_firewall(config.me, *replication_ports(config))) is not None:
         yield firewall_finding
@@ -160,9 +162,11 @@ def _run_node_checks(config: NodeConfig) -> Iterable[Finding]:
     if config.me.runs_groups:
         yield host_checks.check_watchdog(config.watchdog)
     if (slot := slot_from_config(config)) is not None:
-        yield host_checks.check_arbiter_disk(slot, LOCK_LIFETIME_TTLS * config.seed_timing().ttl)
+        yield host_checks.check_arbiter_disk(slot, LOCK_LIFETIME_TTLS * config.initial_cluster_timing().ttl)
     if config.me.has_store:
-        yield host_checks.check_fsync_latency(_nearest_writable_dir(config.data_dir), config.seed_timing().fsync)
+        yield host_checks.check_fsync_latency(
+            _nearest_writable_dir(config.data_dir), config.initial_cluster_timing().fsync
+        )
         yield _check_free_space(_nearest_writable_dir(config.data_dir))
 
 

@@ -22,7 +22,7 @@ from hasys.api.schema.protobuf_conversion import format_elapsed, format_time
 from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.context import context_option
 from hasys.cli.language import translate, warn
-from hasys.cli.name_completion import GROUP, NODE, argument_or_option, group_option
+from hasys.cli.name_completion import GROUP, NODE, group_option, name_from_argument_or_option
 from hasys.cli.object_selection import Selection, Target, complete_event_subject, parse_targets, raise_if_not_found
 from hasys.cli.output.failover_timelines import (
     TIMELINE_COLUMNS,
@@ -34,11 +34,11 @@ from hasys.cli.output.failover_timelines import (
 from hasys.cli.output.printing import (
     RowPrinter,
     TimeFormatter,
-    exact_option,
+    exact_times_option,
     make_time_formatter,
     output_option,
-    print_all,
     print_json,
+    print_renderables,
     print_table,
     styled_state,
 )
@@ -102,7 +102,7 @@ _MAX_EVENTS = 5000
     default="",
     help="Show only events after this one. EVENT is the 'name' in the JSON output, such as e1234.",
 )
-@exact_option
+@exact_times_option
 @output_option("table", "json")
 @context_option
 def events(
@@ -126,7 +126,7 @@ def events(
     filters |= {name: to_timestamp(time) for name, time in (("since", since), ("until", until)) if time is not None}
     event_filter = api.EventFilter(**filters)
     if len(what) == 1 and "/" not in what[0]:
-        query = _EventQuery(argument_or_option(what[0], group), event_filter=event_filter)
+        query = _EventQuery(name_from_argument_or_option(what[0], group), event_filter=event_filter)
     else:
         query = _EventQuery(group, Selection(parse_targets(what), group) if what else None, event_filter)
     limit = _MAX_EVENTS if follow and query.event_filter.after else limit
@@ -145,7 +145,7 @@ def events(
     show_default=True,
     help="Show at most this many of the newest entries.",
 )
-@exact_option
+@exact_times_option
 @output_option("table", "json")
 @click.option(
     "--svg",
@@ -160,7 +160,7 @@ def history(name: str, group: str, limit: int, exact: bool, output: str, svg: Pa
     Lists each operation with its user and result, and each move of a group with its cause. With GROUP, also shows the
     timeline of each move: detection, decision, release, each start step and the first response.
     """
-    group = argument_or_option(name, group)
+    group = name_from_argument_or_option(name, group)
     if svg is not None and not group:
         raise click.UsageError(
             msg("cli_history.svg_needs_group", "--svg draws the timelines of one group; specify GROUP")
@@ -276,7 +276,7 @@ async def _show_history(
             return
     by_epoch = {(timeline.group, timeline.epoch): timeline for timeline in recent}
     rows = [(_start_time(operation), _operation_json(operation)) for operation in operations]
-    rows += [(event.time, _change_json(event, by_epoch)) for event in changes]
+    rows += [(event.time, _history_event_json(event, by_epoch)) for event in changes]
     rows = sorted(rows, key=lambda row: str(row[1]["time"]))[-limit:]
     if output == "json":
         print_json([row for _, row in rows])
@@ -285,7 +285,7 @@ async def _show_history(
     optional_columns = ("NODE", "EPOCH", *(["GROUP"] if group else []))
     print_table(columns, [_history_row(time_formatter(time), row) for time, row in rows], optional_columns)
     for timeline in recent if group else ():
-        print_all([Text(f"\n{translate(timeline_title(timeline, time_formatter))}")])
+        print_renderables([Text(f"\n{translate(timeline_title(timeline, time_formatter))}")])
         print_table(TIMELINE_COLUMNS, timeline_rows(timeline))
 
 
@@ -310,7 +310,7 @@ def _operation_json(operation: pb.Operation) -> dict[str, Any]:
     }
 
 
-def _change_json(event: pb.Event, by_epoch: Mapping[tuple[str, int], Timeline]) -> dict[str, Any]:
+def _history_event_json(event: pb.Event, by_epoch: Mapping[tuple[str, int], Timeline]) -> dict[str, Any]:
     group = event.regarding.group or (event.regarding.name if event.regarding.kind == "Group" else "")
     timeline = by_epoch.get((group, event.epoch)) if event.reason in START_REASONS else None
     return {

@@ -16,7 +16,7 @@ from hasys.cli.language import translate, warn
 from hasys.cli.lazy_group import KubectlFlagsCommand
 from hasys.cli.name_completion import group_option
 from hasys.cli.object_selection import (
-    LabelsParam,
+    LabelSelectorParam,
     Selection,
     complete_selection,
     is_event_about,
@@ -28,7 +28,7 @@ from hasys.cli.output.lost_node_state_masking import mask_stale_states
 from hasys.cli.output.printing import (
     RowPrinter,
     TimeFormatter,
-    exact_option,
+    exact_times_option,
     make_time_formatter,
     output_option,
     print_json,
@@ -56,7 +56,7 @@ KIND/NAME... and KIND,KIND are also accepted.
 @click.argument("what", metavar="KIND [NAME]...", nargs=-1, shell_complete=complete_selection)
 @group_option("Show only objects of this group.")
 @click.option(
-    "-l", "--selector", type=LabelsParam(), metavar="KEY=VALUE,...", help="Show only objects with these labels."
+    "-l", "--selector", type=LabelSelectorParam(), metavar="KEY=VALUE,...", help="Show only objects with these labels."
 )
 @click.option("-w", "--watch", is_flag=True, help="Keep printing changes until Ctrl-C.")
 @click.option(
@@ -87,7 +87,7 @@ def get(
 @click.command()
 @click.argument("what", metavar="KIND [NAME]...", nargs=-1, shell_complete=complete_selection)
 @group_option("The object's group, if several groups have an object of that name.")
-@exact_option
+@exact_times_option
 @context_option
 def describe(what: Sequence[str], group: str, exact: bool) -> None:
     """Show objects in detail.
@@ -118,11 +118,11 @@ async def _list_and_watch(cluster: ClusterClient, selection: Selection, watch: b
             if not change.HasField("object"):
                 continue
             deleted = change.type == api.WatchResponse.DELETED  # Or it no longer matches the labels.
-            if (deleted or selection.matches(change.object)) and _record_if_new(change, versions):
+            if (deleted or selection.matches(change.object)) and _record_version_if_unseen(change, versions):
                 _print_change(change, output, printers)
 
 
-def _record_if_new(change: api.Change, versions: dict[Ref, int]) -> bool:
+def _record_version_if_unseen(change: api.Change, versions: dict[Ref, int]) -> bool:
     """Record a change in ``versions``, and return whether it has not been printed yet.
 
     A watch first replays the existing objects, which the initial listing has already shown.

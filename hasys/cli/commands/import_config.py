@@ -12,7 +12,7 @@ from hasys.cli.context import CommandFunction
 from hasys.cli.language import translate, warn
 from hasys.cli.manifest_sources import read_manifest_files
 from hasys.importing import hasys_v5, keepalived
-from hasys.importing.result import MAX_INPUT_CHARS, ImportResult, node_fault, to_comment_text
+from hasys.importing.result import MAX_INPUT_CHARS, ImportResult, node_argument_error, to_comment_text
 from hasys.model.errors import Refused
 from hasys.model.text import msg
 
@@ -22,7 +22,7 @@ _SAMPLE_LINES = 10
 
 def _validate_nodes(context: click.Context, parameter: click.Parameter, values: Sequence[str]) -> Sequence[str]:
     for value in values:
-        if problem := node_fault(value):
+        if problem := node_argument_error(value):
             raise click.BadParameter(problem)
     return values
 

@@ -20,11 +20,20 @@ from hasys.model.text import msg
 from hasys.model.timing import PROFILES
 from hasys.node import paths as node_paths
 from hasys.node import systemd
-from hasys.node.bootstrap import check_ports_free, find_local_member, require_local_member, start_and_invite
+from hasys.node.bootstrap import (
+    check_ports_free,
+    find_local_member,
+    require_local_member,
+    start_service_and_invite_members,
+)
 from hasys.node.etcd_settings import ETCD_PROFILE, access_from_options, check_etcd_compatibility
 from hasys.node.init_validation import ClusterPlan, assign_sites, parse_member, plan_cluster
-from hasys.node.member_directories import check_not_written, start_command, write_cluster
-from hasys.util.files import PUBLIC_MODE, write_new
+from hasys.node.member_directories import (
+    check_directories_absent,
+    start_command_without_systemd,
+    write_cluster_directories,
+)
+from hasys.util.files import PUBLIC_MODE, create_and_sync_file
 
 _POLICY_NOTICES = {
     SAFE: msg("cli_init.policy_safe", "the groups of a lost node do not fail over automatically"),
@@ -157,12 +166,12 @@ def init(
             require_local_member(plan)
         start = start if start is not None or out is None else False
         out = out or node_paths.CLUSTERS_DIR / cluster
-        check_not_written(plan, out)
+        check_directories_absent(plan, out)
     elif _is_interactive() and etcd is None:
         from hasys.cli.init_prompts import InitOptions, prompt_for_cluster
 
         options = InitOptions(cluster, tuple(members), profile, policy, arbiter, out)
-        plan, out, first_group = prompt_for_cluster(options, check_not_written)
+        plan, out, first_group = prompt_for_cluster(options, check_directories_absent)
     else:
         raise click.UsageError(
             msg(
@@ -183,12 +192,12 @@ def init(
         local_member = local_member if click.confirm(translate(question), default=True) else None
     if local_member:
         check_ports_free(local_member, door_port or JOIN_PORT)
-    write_cluster(plan, out)
+    write_cluster_directories(plan, out)
     _print_summary(plan, out)
     if first_group:
-        write_new(out / first_group.filename, first_group.render_manifest(plan), PUBLIC_MODE)
+        create_and_sync_file(out / first_group.filename, first_group.render_manifest(plan), PUBLIC_MODE)
     if local_member:
-        if tokens := start_and_invite(plan, out, local_member, door_port, echo, warn):
+        if tokens := start_service_and_invite_members(plan, out, local_member, door_port, echo, warn):
             print_tokens(tokens)
     else:
         _print_copy_instructions(plan, out)
@@ -239,7 +248,7 @@ def _print_copy_instructions(plan: ClusterPlan, out: Path) -> None:
                 "  on {node}: copy {path}/, then: {command}",
                 node=member.name,
                 path=out / member.name,
-                command=start_command(member),
+                command=start_command_without_systemd(member),
             )
         )
     echo(

@@ -16,7 +16,7 @@ from hasys.config.node_yaml_parser import load
 from hasys.model.text import msg
 from hasys.node.installer import (
     UNIT_DIR,
-    CommandFiles,
+    CommandFileWatchConfig,
     install_service,
     remove_service,
     render_command_files_unit,
@@ -65,7 +65,7 @@ def install(path: Path, write: bool, start: bool, remove: bool, directory: Path 
             )
         )
         return
-    command_files = CommandFiles(directory, context_path()) if directory else None
+    command_files = CommandFileWatchConfig(directory, context_path()) if directory else None
     if write or start:
         install_service(
             path,

@@ -20,7 +20,7 @@ from hasys.cli.language import echo
 from hasys.cli.name_completion import ObjectNameParam
 from hasys.cli.output.printing import output_option, print_json, print_table
 from hasys.config import DNS_LABEL
-from hasys.config.member_conversion import member_from
+from hasys.config.member_conversion import member_from_proto
 from hasys.model.errors import ConfigRefused, NotFound
 from hasys.model.text import msg
 from hasys.node.init_validation import api_endpoints
@@ -78,7 +78,7 @@ def invite(name: str | None, ceiling: str, ca: Path | None, door_port: int | Non
         )
     cluster = run_with_client(_fetch_cluster_info)
     manager_name = name or next(candidate for candidate in _DEFAULT_NAMES if candidate not in cluster.managers)
-    issued = authority.issue_manager(manager_name)
+    issued = authority.issue_manager_certificate(manager_name)
     directory = cluster_dir / (manager_name + MANAGER_SUFFIX)
     shutil.rmtree(directory, ignore_errors=True)  # Left over from an unused invitation.
     directory.mkdir(mode=0o700)
@@ -127,7 +127,7 @@ async def _fetch_cluster_info(cluster: ClusterClient) -> _ClusterInfo:
     if cluster_object.cluster.status.level >= KINDS["Manager"].level:
         managers = frozenset(obj.manager.metadata.name for obj in (await cluster.list("Manager")).objects)
     nodes = [obj.node for obj in (await cluster.list("Node")).objects]
-    endpoints = api_endpoints(member_from(node.metadata.name, node.spec) for node in nodes)
+    endpoints = api_endpoints(member_from_proto(node.metadata.name, node.spec) for node in nodes)
     return _ClusterInfo(cluster_object.cluster.metadata.name, cluster_object.cluster.status.level, managers, endpoints)
 
 

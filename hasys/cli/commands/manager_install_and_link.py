@@ -56,7 +56,7 @@ def install(listen: str, certificate: Path | None, key: Path | None, proxy: str,
     with requires_extra("manager"):
         from hasys.manager.data_directory import DataDirectory, default_data_directory
     MANAGER_SERVICE.start(text, echo, warn)
-    _print_link(DataDirectory(default_data_directory()), "", "")
+    _print_login_link(DataDirectory(default_data_directory()), "", "")
 
 
 @click.command()
@@ -77,10 +77,10 @@ def link(name: str, data: Path | None, database: str) -> None:
     """
     with requires_extra("manager"):
         from hasys.manager.data_directory import DataDirectory, default_data_directory
-    _print_link(DataDirectory((data or default_data_directory()).expanduser().resolve()), database, name)
+    _print_login_link(DataDirectory((data or default_data_directory()).expanduser().resolve()), database, name)
 
 
-def _print_link(data_dir: object, database: str, name: str) -> None:
+def _print_login_link(data_dir: object, database: str, name: str) -> None:
     from hasys.manager.auth.login_links import create_login_link
     from hasys.manager.data_directory import DataDirectory
 

@@ -18,16 +18,16 @@ from hasys.cli.context import context_option, context_path, current_cluster_dir
 from hasys.cli.join_token_output import print_tokens
 from hasys.cli.language import echo, warn
 from hasys.cli.name_completion import NODE
-from hasys.cli.output.printing import format_role, output_option, print_json, print_table
+from hasys.cli.output.printing import format_role_and_site, output_option, print_json, print_table
 from hasys.config import Member, endpoint
-from hasys.config.member_conversion import member_from
+from hasys.config.member_conversion import member_from_proto
 from hasys.model.errors import Refused, Unavailable
 from hasys.model.text import msg
 from hasys.node import paths as node_paths
-from hasys.node.init_validation import check_label, parse_member
+from hasys.node.init_validation import check_dns_label, parse_member
 from hasys.node.join_server_launcher import invite_members, load_local_member
 from hasys.node.machine_identity import load_local_members
-from hasys.node.member_directories import start_command
+from hasys.node.member_directories import start_command_without_systemd
 from hasys.node.new_member import NewMember, create_member_dir
 from hasys.node.post_join_cluster_summary import probe_raft_port
 from hasys.util.role_lock import RoleLock
@@ -83,7 +83,7 @@ def list_(output: str) -> None:
         [
             (
                 v.name,
-                format_role(v),
+                format_role_and_site(v),
                 v.state,
                 ",".join(endpoint(a, v.api_port) for a in v.addresses),
             )
@@ -135,7 +135,7 @@ def add(name: str, role: str, site: str, address: str, ca: Path | None, out: Pat
     _print_membership(response)
     if not created:
         return
-    _print_instructions(new)
+    _print_join_instructions(new)
     if new.member.is_voter:
         echo(
             msg(
@@ -191,7 +191,7 @@ def replace(
 
 
 def _member_from_options(name: str, role: str, site: str, address: str) -> Member:
-    return parse_member(f"{name}={address}", role, check_label("--site", site) if site else "")
+    return parse_member(f"{name}={address}", role, check_dns_label("--site", site) if site else "")
 
 
 def _prepare_new_member(new: Member, ca: Path | None, out: Path | None, secret: Path | None) -> NewMember:
@@ -255,7 +255,7 @@ async def recreate_member_dir(name: str) -> None:
                 node=name,
             )
         )
-    _create_member_dir(_prepare_new_member(member_from(view.name, view), None, None, None), membership)
+    _create_member_dir(_prepare_new_member(member_from_proto(view.name, view), None, None, None), membership)
 
 
 def _member_fields(m: Member) -> dict[str, Any]:
@@ -276,7 +276,7 @@ async def _replace_member(old: str, new: NewMember, timeout: float) -> api.Chang
 
     def on_registered(added: bool) -> None:
         if added or (new.uses_token and (new.out / name).exists()):  # The directory has not been fetched yet.
-            _print_instructions(new)
+            _print_join_instructions(new)
 
     async with cluster_connection.connect() as client:
         return await replace_member(
@@ -299,7 +299,7 @@ def _create_member_dir(new: NewMember, membership: api.ListMembersResponse) -> P
 
 
 # ---------------------------------------------------------------- Output
-def _print_instructions(new: NewMember) -> None:
+def _print_join_instructions(new: NewMember) -> None:
     """Print how the directory gets to the member's machine, and issue a join token if the member uses one."""
     name = new.member.name
     if new.uses_token:
@@ -311,7 +311,7 @@ def _print_instructions(new: NewMember) -> None:
                 "copy {path}/ to {node} and start it there: {command}",
                 path=new.out / name,
                 node=name,
-                command=start_command(new.member),
+                command=start_command_without_systemd(new.member),
             )
         )
 

@@ -15,7 +15,7 @@ from hasys.api.schema.protobuf_conversion import format_time
 from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.context import context_option
 from hasys.cli.language import translate
-from hasys.cli.output.printing import exact_option, make_time_formatter, output_option, print_json, print_table
+from hasys.cli.output.printing import exact_times_option, make_time_formatter, output_option, print_json, print_table
 from hasys.model.errors import Refused
 from hasys.model.text import msg
 from hasys.v1 import api_pb2 as api
@@ -43,7 +43,7 @@ class HeartbeatPath:
 
 @click.command()
 @output_option("table", "json")
-@exact_option
+@exact_times_option
 @context_option
 def networks(output: str, exact: bool) -> None:
     """Show which networks carry heartbeats.
@@ -85,7 +85,7 @@ def heartbeat_paths(status: api.StatusResponse) -> Iterator[HeartbeatPath]:
         if all(node.role not in VOTING_ROLES for node in pair) or all(node.role == "Witness" for node in pair):
             continue
         first, second = pair
-        is_observed = any(_can_observe(node, peer) for node, peer in (pair, (second, first)))
+        is_observed = any(_reports_peer_heartbeats(node, peer) for node, peer in (pair, (second, first)))
         lost = [*((path, second.name) for path in first.lost), *((path, first.name) for path in second.lost)]
         for network, addresses in enumerate(zip(first.addresses, second.addresses, strict=False)):
             failures = [path for path, peer in lost if path.node == peer and path.network == network]
@@ -96,7 +96,7 @@ def heartbeat_paths(status: api.StatusResponse) -> Iterator[HeartbeatPath]:
             yield HeartbeatPath((first.name, second.name), addresses, state, since)
 
 
-def _can_observe(node: api.NodeView, peer: api.NodeView) -> bool:
+def _reports_peer_heartbeats(node: api.NodeView, peer: api.NodeView) -> bool:
     """Return whether the guard of ``node`` reports if ``peer`` answers its heartbeats."""
     return node.role != "Witness" and node.state != "Lost" and peer.role in VOTING_ROLES
 

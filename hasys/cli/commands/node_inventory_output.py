@@ -11,7 +11,7 @@ from hasys.api.schema.json_output import inventory_json
 from hasys.api.schema.prose_fields import get_prose
 from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.language import translate, warn
-from hasys.cli.output.printing import print_all, print_json, print_table
+from hasys.cli.output.printing import print_json, print_renderables, print_table
 from hasys.model.text import msg
 from hasys.v1 import api_pb2 as api
 
@@ -31,7 +31,7 @@ def print_inventory(node: str, paths: Sequence[str], output: str) -> None:
     units = [unit.name.removesuffix(".service") for unit in inventory.units]
     for label, names in (("services", units), ("users", inventory.users), ("DRBD", inventory.drbd)):
         if names:
-            print_all([Text(f"{translate(label)}: {', '.join(names)}")])
+            print_renderables([Text(f"{translate(label)}: {', '.join(names)}")])
     for line in get_prose(inventory, "missing"):
         warn(msg("cli_inventory.not_determined", "could not determine: {message}", message=line))
 

@@ -66,9 +66,9 @@ def invite(member: str, cluster: str, url: str, port: int, data: Path | None) ->
     with requires_extra("manager"):
         from hasys.manager.data_directory import DataDirectory, default_data_directory
         from hasys.manager.notifier.registry import NotifierRegistry
-    invitation = NotifierRegistry(DataDirectory(_switch_to_owner(data or default_data_directory()))).invite(
-        member, cluster, url, port
-    )
+    invitation = NotifierRegistry(
+        DataDirectory(_switch_user_to_directory_owner(data or default_data_directory()))
+    ).invite(member, cluster, url, port)
     echo(
         msg(
             "cli_notifier.create_cluster_token",
@@ -94,7 +94,10 @@ def list_(output: str, data: Path | None) -> None:
     with requires_extra("manager"):
         from hasys.manager.data_directory import DataDirectory, default_data_directory
         from hasys.manager.notifier.registry import NotifierRegistry
-    registry, rows = NotifierRegistry(DataDirectory(_switch_to_owner(data or default_data_directory()))), []
+    registry, rows = (
+        NotifierRegistry(DataDirectory(_switch_user_to_directory_owner(data or default_data_directory()))),
+        [],
+    )
     for entry in registry.entries():
         if not entry.revoked:
             seen = registry.last_contact(entry)
@@ -115,7 +118,9 @@ def revoke(member: str, cluster: str, data: Path | None) -> None:
     with requires_extra("manager"):
         from hasys.manager.data_directory import DataDirectory, default_data_directory
         from hasys.manager.notifier.registry import NotifierRegistry
-    NotifierRegistry(DataDirectory(_switch_to_owner(data or default_data_directory()))).revoke(member, cluster)
+    NotifierRegistry(DataDirectory(_switch_user_to_directory_owner(data or default_data_directory()))).revoke(
+        member, cluster
+    )
     echo(msg("cli_notifier.revoked", "The notifier on {member} is revoked.", member=member))
 
 
@@ -176,7 +181,7 @@ def test(data: Path) -> None:
     """Send a test message to every contact from this machine, and print the answers."""
     with requires_extra("manager"):
         from hasys.manager.notifier.process import send_test_messages
-    results = asyncio.run(send_test_messages(_switch_to_owner(data)))
+    results = asyncio.run(send_test_messages(_switch_user_to_directory_owner(data)))
     print_table(
         ("CONTACT", "RESULT", "RESPONSE"),
         [(name, "sent" if sent else "failed", answer) for name, (sent, answer) in results.items()],
@@ -197,7 +202,7 @@ def test(data: Path) -> None:
         )
 
 
-def _switch_to_owner(directory: Path) -> Path:
+def _switch_user_to_directory_owner(directory: Path) -> Path:
     """Switch to the user who owns a service's directory, and return a path to the directory that this user can use.
 
     The service controls the directory's content, including symbolic links and the URLs of contacts, so root must not

@@ -17,7 +17,7 @@ from hasys.api.schema.protobuf_conversion import duration, format_elapsed, nanos
 from hasys.cli.cluster_connection import ClusterClient, DurationParam, run_with_client, timeout_option
 from hasys.cli.context import CommandFunction, context_option
 from hasys.cli.language import translate
-from hasys.cli.name_completion import GROUP, NODE, ObjectNameParam, argument_or_option, fetch_object_names
+from hasys.cli.name_completion import GROUP, NODE, ObjectNameParam, fetch_object_names, name_from_argument_or_option
 from hasys.cli.output.printing import print_message
 from hasys.cli.terminal_encoding import decode_argument
 from hasys.cli.time_arguments import TimeParam, to_timestamp
@@ -90,13 +90,13 @@ def switchover(group: str, target: str, node: str, at: datetime | None, reason: 
     With --at, the switchover starts automatically at that time, at most ten minutes late. Until then, you can withdraw
     it with 'hasys cancel'.
     """
-    node = argument_or_option(target, node)
+    node = name_from_argument_or_option(target, node)
     spec = pb.OperationSpec(type=_OperationType.Switchover, group=group, node=node, reason=reason)
     if at is None or _is_dry_run():
         _execute(spec, timeout)
         return
     spec.at.CopyFrom(to_timestamp(at))
-    with operation_errors(spec):
+    with reword_operation_errors(spec):
         scheduled = run_with_client(lambda cluster: cluster.create_operation(spec))
     name = scheduled.metadata.name
     print_message(
@@ -214,7 +214,7 @@ def failover(
     spec.accept_loss, spec.accept_mixture = accept_loss, accept_mixture
     if accept_loss and not accept_mixture and not _is_dry_run() and _is_interactive():
         spec.accept_mixture = _confirm_inconsistent_replica(spec)
-    _execute_or_override(spec, timeout, yes=yes)
+    _execute_or_override_quorum(spec, timeout, yes=yes)
 
 
 def _is_interactive() -> bool:
@@ -259,7 +259,7 @@ def resolve(group: str, node: str, role: str, yes: bool, reason: str, timeout: f
     responsible for ensuring that no other node serves.
     """
     spec = pb.OperationSpec(type=_OperationType.Resolve, group=group, node=node, role=role, reason=reason)
-    _execute_or_override(spec, timeout, yes=yes)
+    _execute_or_override_quorum(spec, timeout, yes=yes)
 
 
 @click.command("fence-confirm")
@@ -283,7 +283,7 @@ def fence_confirm(node: str, yes: bool, reason: str, timeout: float) -> None:
     _execute(pb.OperationSpec(type=_OperationType.FenceConfirm, node=node, reason=reason), timeout)
 
 
-def _make_simple_command(
+def _make_single_argument_command(
     kind: _OperationType.ValueType, subject: ObjectNameParam, help_text: str, default_timeout: str = _DEFAULT_TIMEOUT
 ) -> click.Command:
     """Return a command for an operation whose only argument is the name of a group or node."""
@@ -323,23 +323,23 @@ def _dependents_warning(spec: pb.OperationSpec) -> str:
     return ""
 
 
-restart = _make_simple_command(
+restart = _make_single_argument_command(
     _OperationType.Restart,
     GROUP,
     "Restart the farm GROUP one node at a time.\n\nThe other nodes keep serving. 'hasys cancel' skips the "
     "nodes that have not restarted yet.",
     default_timeout="1h",
 )
-resume = _make_simple_command(_OperationType.Resume, GROUP, "Re-enable automatic failover for GROUP.")
-drain = _make_simple_command(
+resume = _make_single_argument_command(_OperationType.Resume, GROUP, "Re-enable automatic failover for GROUP.")
+drain = _make_single_argument_command(
     _OperationType.Drain, NODE, "Move all groups off NODE, and place none there until 'hasys undrain'."
 )
-undrain = _make_simple_command(
+undrain = _make_single_argument_command(
     _OperationType.Undrain, NODE, "Allow NODE to run groups again. Groups do not move back automatically."
 )
 
 
-def _complete_step(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
+def _complete_step_name(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
     """Complete STEP with the names of the group's resources."""
     return [
         name for name in fetch_object_names(ctx, RESOURCE_KINDS, ctx.params["group"]) if name.startswith(incomplete)
@@ -348,7 +348,7 @@ def _complete_step(ctx: click.Context, parameter: click.Parameter, incomplete: s
 
 @click.command()
 @click.argument("group", type=GROUP)
-@click.argument("step", required=False, default="", shell_complete=_complete_step)
+@click.argument("step", required=False, default="", shell_complete=_complete_step_name)
 @_operation_options
 def retry(group: str, step: str, reason: str, timeout: float) -> None:
     """Retry the failed resources of GROUP.
@@ -380,7 +380,7 @@ def _confirm(question: str) -> None:
         raise click.Abort
 
 
-def _execute_or_override(spec: pb.OperationSpec, timeout: float, *, yes: bool) -> None:
+def _execute_or_override_quorum(spec: pb.OperationSpec, timeout: float, *, yes: bool) -> None:
     """Run an operation normally or, if there is no majority, as a quorum override through the local guard.
 
     :func:`run_operation` raises ``NoMajority`` and ``Unreached`` only if the operation was not stored, so it is never
@@ -400,7 +400,7 @@ def _execute_or_override(spec: pb.OperationSpec, timeout: float, *, yes: bool) -
 
 def _execute(spec: pb.OperationSpec, timeout: float) -> None:
     """Run an operation and print its result, or print its forecast if ``--dry-run`` was given."""
-    with operation_errors(spec):
+    with reword_operation_errors(spec):
         if _is_dry_run():
             from hasys.cli.commands.what_if import print_dry_run
 
@@ -423,7 +423,7 @@ def print_operation_progress(operation: pb.Operation) -> None:
 
 
 @contextlib.contextmanager
-def operation_errors(spec: pb.OperationSpec) -> Iterator[None]:
+def reword_operation_errors(spec: pb.OperationSpec) -> Iterator[None]:
     """Re-raise validation and availability errors with a message that names the operation."""
     description = describe_operation(spec)
     try:
@@ -442,7 +442,7 @@ def operation_errors(spec: pb.OperationSpec) -> Iterator[None]:
                 "{en_phrase}{operation} requires a majority: {error}",
                 en_phrase=compat.NO_MAJORITY,
                 operation=description,
-                error=compat.strip_no_majority(str(error)),
+                error=compat.strip_quorum_loss_prefix(str(error)),
             )
         ) from None
     except Unavailable as error:

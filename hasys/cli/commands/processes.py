@@ -89,7 +89,7 @@ def node_run(path: Path) -> int:
     return supervise(config)
 
 
-def _complete_node(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
+def _complete_node_name(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
     """Complete NODE. The import is deferred because nothing else in this module needs the API."""
     from hasys.cli.name_completion import fetch_object_names
 
@@ -97,7 +97,7 @@ def _complete_node(ctx: click.Context, parameter: click.Parameter, incomplete: s
 
 
 @node.command("restart-process")
-@click.argument("name", metavar="NODE", shell_complete=_complete_node)
+@click.argument("name", metavar="NODE", shell_complete=_complete_node_name)
 @click.argument("role", type=click.Choice(["store", "guard", "agent"]))
 @click.option("--reason", default="", metavar="TEXT", callback=decode_argument, help="Reason to record in the history.")
 @context_option
@@ -116,7 +116,7 @@ def node_restart_process(name: str, role: str, reason: str) -> None:
 
 
 @node.command("inventory")
-@click.argument("name", metavar="NODE", shell_complete=_complete_node)
+@click.argument("name", metavar="NODE", shell_complete=_complete_node_name)
 @click.argument("paths", metavar="[PATH]...", nargs=-1)
 @click.option("-o", "--output", type=click.Choice(["table", "json"]), default="table", show_default=True)
 @context_option
@@ -178,12 +178,12 @@ def store_hold(path: Path, file: Path) -> None:
     migrate the state to or from etcd. See 'hasys docs reference/etcd'.
     """
     from hasys.cli.language import echo
-    from hasys.node.store_hold import hold_store
+    from hasys.node.store_hold import stop_store_and_hold_lock
 
     stop_event = threading.Event()
     for signum in (signal.SIGTERM, signal.SIGINT):
         signal.signal(signum, lambda *_: stop_event.set())
-    hold_store(load(path), file, stop_event, echo)
+    stop_store_and_hold_lock(load(path), file, stop_event, echo)
 
 
 @store.command("run")

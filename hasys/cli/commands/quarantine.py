@@ -21,7 +21,7 @@ from hasys.cli.language import echo, translate
 from hasys.cli.output.printing import output_option, print_json, print_message, print_table
 from hasys.model.rates import format_bytes
 from hasys.model.text import msg
-from hasys.node.quarantine_access import access_data, export_entry, open_index
+from hasys.node.quarantine_access import export_entry, expose_entry_data_path, open_quarantine_index
 from hasys.util.quarantine import QuarantineEntry, disk_usage
 
 COMPLETE, INCOMPLETE, MISSING = "Complete", "Incomplete", "Missing"
@@ -53,7 +53,7 @@ def quarantine() -> None:
 @_config_option
 def list_entries(output: str, config: Path | None) -> None:
     """List this node's entries, the oldest first."""
-    index = open_index(config)
+    index = open_quarantine_index(config)
     described = [_entry_json(entry) for entry in index.entries()]
     for record in index.damaged():
         echo(
@@ -91,9 +91,9 @@ def list_entries(output: str, config: Path | None) -> None:
 @_config_option
 def inspect(entry_id: str, limit: int, output: str, config: Path | None) -> None:
     """Show where an entry came from, why it was quarantined, and its files."""
-    entry = open_index(config).get(entry_id)
+    entry = open_quarantine_index(config).get(entry_id)
     described = _entry_json(entry)
-    with access_data(entry) as data:
+    with expose_entry_data_path(entry) as data:
         files = list(islice(_walk_files(data), limit + 1)) if os.path.lexists(data) else []
     if output == "json":
         print_json({**described, "files": files[:limit], "moreFiles": len(files) > limit})
@@ -159,7 +159,7 @@ def inspect(entry_id: str, limit: int, output: str, config: Path | None) -> None
 @_config_option
 def export(entry_id: str, target: Path, config: Path | None) -> None:
     """Copy an entry to PATH, which must not exist, with owners and modes. The entry stays."""
-    entry, target = open_index(config).get(entry_id), target.absolute()
+    entry, target = open_quarantine_index(config).get(entry_id), target.absolute()
     export_entry(entry, target)
     print_message(msg("cli_quarantine.exported", "entry {id} was copied to {target}", id=entry.id, target=target))
 
@@ -170,7 +170,7 @@ def export(entry_id: str, target: Path, config: Path | None) -> None:
 @_config_option
 def delete(entry_ids: tuple[str, ...], yes: bool, config: Path | None) -> None:
     """Delete entries permanently. Their data may exist nowhere else."""
-    index = open_index(config)
+    index = open_quarantine_index(config)
     for entry in [index.get(entry_id) for entry_id in dict.fromkeys(entry_ids)]:
         if not yes:
             size = format_bytes(_entry_json(entry)["bytes"])
@@ -182,14 +182,14 @@ def delete(entry_ids: tuple[str, ...], yes: bool, config: Path | None) -> None:
                 path=entry.origin.path,
             )
             click.confirm(translate(question, err=True), abort=True, err=True)
-        with access_data(entry) as data:
+        with expose_entry_data_path(entry) as data:
             index.delete(entry, data)
         print_message(msg("cli_quarantine.deleted", "entry {id} was deleted", id=entry.id))
 
 
 def _entry_json(entry: QuarantineEntry) -> dict[str, Any]:
     """Return an entry as ``-o json`` prints it."""
-    with access_data(entry) as data:
+    with expose_entry_data_path(entry) as data:
         state = MISSING if not os.path.lexists(data) else COMPLETE if entry.complete else INCOMPLETE
         size = disk_usage(data)
     origin = entry.origin

@@ -21,7 +21,7 @@ from hasys.config import NodeConfig
 from hasys.model import compat
 from hasys.model.errors import HasysError, Refused, Unreached
 from hasys.model.text import msg
-from hasys.node.quorum_override import OverrideRequest, guard_socket_path, load_guard_config, send_to_guard
+from hasys.node.quorum_override import OverrideRequest, guard_socket_path, load_guard_config, send_override_request
 
 
 def override_quorum(request: OverrideRequest, store_error: HasysError) -> None:
@@ -30,7 +30,7 @@ def override_quorum(request: OverrideRequest, store_error: HasysError) -> None:
     ``store_error`` is the error with which the regular operation failed. Raises ``Refused`` if a precondition is not
     met, and ``TimedOut`` if the guard or the agent does not finish in time.
     """
-    cause = compat.strip_no_majority(str(store_error))
+    cause = compat.strip_quorum_loss_prefix(str(store_error))
     socket_path = guard_socket_path(load_context(context_path()).cluster, request.node)
     if not socket_path.exists():
         if isinstance(store_error, Unreached):
@@ -56,7 +56,7 @@ def override_quorum(request: OverrideRequest, store_error: HasysError) -> None:
         )
     if request.active:
         _warn_and_confirm(request, cause, asyncio.run(load_guard_config(socket_path)))
-    echo(asyncio.run(send_to_guard(request, socket_path, warn)))
+    echo(asyncio.run(send_override_request(request, socket_path, warn)))
 
 
 def _warn_and_confirm(request: OverrideRequest, cause: str, config: NodeConfig | None) -> None:

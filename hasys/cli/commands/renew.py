@@ -48,7 +48,7 @@ def renew(unit_dir: Path, for_level: int | None, remove: bool, needed: bool, dry
         if not members:
             _print_installation_advice(unit_dir)
         replaced = {
-            member.config.name: upgrade_restart.renew_member(
+            member.config.name: upgrade_restart.restart_member_after_upgrade(
                 member, unit_dir, echo, warn, needed=needed, dry_run=dry_run
             )
             for member in members

@@ -21,14 +21,14 @@ from hasys.v1 import api_pb2 as api
 from hasys.workflows.site_recovery import (
     check_takeover_allowed,
     find_yielding_site,
-    run_on_servers,
+    run_with_client_for_servers,
     surviving_servers_if_behind,
 )
 from hasys.workflows.site_switchover import (
     FIRST_SITE_LABEL,
     advance_generation,
     serving_groups,
-    stop_and_yield,
+    stop_groups_and_step_down,
 )
 
 _KEEP_OFF_WARNING = msg(
@@ -179,7 +179,9 @@ def yield_(site: str, yes: bool, timeout: float) -> None:
             abort=True,
             err=True,
         )
-    successor = asyncio.run(run_on_servers(context_path, servers, lambda cluster: stop_and_yield(cluster, timeout))).to
+    successor = asyncio.run(
+        run_with_client_for_servers(context_path, servers, lambda cluster: stop_groups_and_step_down(cluster, timeout))
+    ).to
     echo(
         msg(
             "cli_site.yielded",
@@ -190,7 +192,9 @@ def yield_(site: str, yes: bool, timeout: float) -> None:
     )
     if surviving_servers:
         asyncio.run(
-            run_on_servers(context_path, surviving_servers, lambda cluster: advance_generation(cluster, timeout, echo))
+            run_with_client_for_servers(
+                context_path, surviving_servers, lambda cluster: advance_generation(cluster, timeout, echo)
+            )
         )
 
 

@@ -87,9 +87,11 @@ def render_checklist(
     yield "=" * PAGE_COLUMNS
     for site in (cluster.home, recovery_node.site):
         site_nodes = [f"{node.name} {', '.join(node.addresses[:1])}" for node in status.nodes if node.site == site]
-        yield from _truncate(f"{set_cell_size(translate(site or FIRST_SITE_LABEL), 16)}  {'   '.join(site_nodes)}")
+        yield from _truncate_to_page_width(
+            f"{set_cell_size(translate(site or FIRST_SITE_LABEL), 16)}  {'   '.join(site_nodes)}"
+        )
     contact_fields = [*contacts, *["_" * 24] * max(0, 2 - len(contacts))]
-    yield from _truncate(f"{set_cell_size(translate('Call first'), 16)}  {'   '.join(contact_fields)}")
+    yield from _truncate_to_page_width(f"{set_cell_size(translate('Call first'), 16)}  {'   '.join(contact_fields)}")
     yield ""
     yield f"1. {translate('IS IT REALLY LOST?')}"
     yield from _step_lines(
@@ -122,7 +124,7 @@ def render_checklist(
     )
     yield "        hasys site recover --others-are-off"
     yield from _step_lines(msg("cli_checklist.check_groups", "Each of these must be Running in 'hasys status':"))
-    yield from _service_lines(status, recovery_node, addresses, dns_names)
+    yield from _recoverable_group_lines(status, recovery_node, addresses, dns_names)
     yield ""
     yield f"3. {translate('THE LOST SITE RETURNS')}"
     yield from _step_lines(
@@ -151,7 +153,7 @@ def render_checklist(
     )
 
 
-def _service_lines(
+def _recoverable_group_lines(
     status: api.StatusResponse,
     recovery_node: api.NodeView,
     addresses: Sequence[pb.VirtualIP],
@@ -165,7 +167,7 @@ def _service_lines(
             ip.spec.address for ip in addresses if ip.metadata.group == group.name and applies_to_node(ip.spec, node)
         ]
         group_names = [name.spec.name for name in dns_names if name.metadata.group == group.name]
-        yield from _truncate(
+        yield from _truncate_to_page_width(
             f"        [ ] {group.name}   "
             f"{'  '.join([*group_names, *(address.partition('/')[0] for address in group_addresses)])}"
         )
@@ -176,7 +178,7 @@ def _service_lines(
         )
     unrecoverable = [group.name for group in status.groups if group not in recoverable]
     if unrecoverable:
-        yield from _truncate(f"    {translate('Cannot run at this site:')} {', '.join(unrecoverable)}")
+        yield from _truncate_to_page_width(f"    {translate('Cannot run at this site:')} {', '.join(unrecoverable)}")
 
 
 def _step_lines(*texts: str) -> Iterator[str]:
@@ -188,6 +190,6 @@ def _note_lines(text: str) -> Iterator[str]:
     yield f"    {translate(text)}"
 
 
-def _truncate(line: str) -> Iterator[str]:
+def _truncate_to_page_width(line: str) -> Iterator[str]:
     """Yield the line truncated to the page width, so that a long list of names cannot break the layout."""
     yield (line if cell_len(line) <= PAGE_COLUMNS else set_cell_size(line, PAGE_COLUMNS)).rstrip()

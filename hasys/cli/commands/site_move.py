@@ -14,9 +14,9 @@ from hasys.model.timing import format_seconds
 from hasys.workflows.site_switchover import (
     FIRST_SITE_LABEL,
     STOP_TIMEOUT_SECONDS,
-    MovePlan,
-    execute_move,
-    plan_move,
+    SiteSwitchoverPlan,
+    execute_site_switchover,
+    plan_site_switchover,
     should_stay_stopped,
 )
 
@@ -42,7 +42,7 @@ def move(site: str, stop_time: float, yes: bool, timeout: float) -> None:
 
     SITE is the name of the site or of one of its nodes. The first site may have no name.
     """
-    plan = run_with_client(lambda cluster: plan_move(cluster, site))
+    plan = run_with_client(lambda cluster: plan_site_switchover(cluster, site))
     site_name = plan.leader.site or FIRST_SITE_LABEL
     for line in _describe_plan(plan):
         echo(line, err=True)
@@ -60,11 +60,11 @@ def move(site: str, stop_time: float, yes: bool, timeout: float) -> None:
             abort=True,
             err=True,
         )
-    run_with_client(lambda cluster: execute_move(cluster, plan, stop_time, timeout, echo))
+    run_with_client(lambda cluster: execute_site_switchover(cluster, plan, stop_time, timeout, echo))
     echo(msg("cli_site_move.done", "the cluster has moved to {site}", site=site_name))
 
 
-def _describe_plan(plan: MovePlan) -> Iterator[str]:
+def _describe_plan(plan: SiteSwitchoverPlan) -> Iterator[str]:
     site_nodes = {node.name for node in plan.status.nodes if node.site == plan.leader.site}
     for group in plan.status.groups:
         destinations = (

@@ -16,8 +16,8 @@ from hasys.api.schema.json_output import status_json
 from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.context import context_option
 from hasys.cli.language import translate, warn
-from hasys.cli.name_completion import GROUP, argument_or_option, group_option
-from hasys.cli.output.printing import make_time_formatter, output_option, print_all, print_json, stdout_console
+from hasys.cli.name_completion import GROUP, group_option, name_from_argument_or_option
+from hasys.cli.output.printing import make_time_formatter, output_option, print_json, print_renderables, stdout_console
 from hasys.cli.output.status import render_status
 from hasys.model.errors import HasysError, NotFound
 from hasys.model.text import msg
@@ -42,13 +42,13 @@ def status(name: str, group: str, watch: bool, repeat: bool, output: str) -> Non
 
     With GROUP, only that group is shown. With -o json -w, prints one JSON object per line at each change.
     """
-    group = argument_or_option(name, group)
+    group = name_from_argument_or_option(name, group)
     if repeat and not (watch and output == "json"):
         raise click.UsageError(msg("cli_status.repeat_needs_watch", "--repeat requires -w -o json"))
     if not watch:
         run_with_client(lambda cluster: _print_once(cluster, group, output))
     elif output == "json" or not stdout_console().is_terminal:
-        run_with_client(lambda cluster: _stream_changes(cluster, group, output, repeat=repeat))
+        run_with_client(lambda cluster: _print_status_changes(cluster, group, output, repeat=repeat))
     else:
         run_with_client(lambda cluster: _run_live_view(cluster, group))
 
@@ -76,10 +76,10 @@ async def _print_once(cluster: ClusterClient, group: str, output: str) -> None:
                 )
             )
     else:
-        print_all([render_status(current, time_formatter=make_time_formatter())])
+        print_renderables([render_status(current, time_formatter=make_time_formatter())])
 
 
-async def _stream_changes(cluster: ClusterClient, group: str, output: str, *, repeat: bool) -> None:
+async def _print_status_changes(cluster: ClusterClient, group: str, output: str, *, repeat: bool) -> None:
     previous = ""
     async for update in cluster.watch_status(group):
         current = _require_group(update, group)

@@ -18,7 +18,7 @@ from hasys.node.support_bundle import (
     collect_files,
     pack_archive,
 )
-from hasys.util.files import write_new
+from hasys.util.files import create_and_sync_file
 
 
 @click.command()
@@ -36,7 +36,7 @@ def support(file: Path | None) -> None:
         raise Refused(msg("cli_support.file_exists", "{path} already exists; choose another name", path=file))
     files, failures = run_with_client(collect_files)
     try:
-        write_new(file, pack_archive(files, file.name.partition(".")[0]))
+        create_and_sync_file(file, pack_archive(files, file.name.partition(".")[0]))
     except OSError as e:
         raise Refused(f"{file}: {e.strerror}") from None
     print_message(

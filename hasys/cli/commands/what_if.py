@@ -81,11 +81,11 @@ def print_dry_run(spec: pb.OperationSpec, title: str) -> None:
     if response.groups:
         print_table(_COLUMNS, [_forecast_row(group) for group in response.groups])
         moving = {group.name for group in response.groups if group.target and group.target != group.node}
-        for note in run_with_client(lambda cluster: _database_notes(cluster, moving)) if moving else ():
+        for note in run_with_client(lambda cluster: _database_status_messages(cluster, moving)) if moving else ():
             print_message(note)
 
 
-async def _database_notes(cluster: ClusterClient, groups: Collection[str]) -> list[str]:
+async def _database_status_messages(cluster: ClusterClient, groups: Collection[str]) -> list[str]:
     """Return the status messages of the groups' databases, which name what a move loses, such as replication slots."""
     return [
         concat(resource.name, ": ", get_prose(resource, "message"))

@@ -51,11 +51,11 @@ def _format_state(message: Any) -> str:
     return "Deleting" if message.metadata.HasField("deleting") else str(message.status.state or "Stopped")
 
 
-def _format_failover(group: pb.Group) -> str:
+def _format_failover_mode(group: pb.Group) -> str:
     return "paused" if group.status.paused else pb.Failover.Mode.Name(group.spec.failover.mode)
 
 
-def _format_timing(spec: pb.ClusterSpec) -> str:
+def _format_timing_overrides(spec: pb.ClusterSpec) -> str:
     return ",".join(f"{field.name}={format_duration(value)}" for field, value in spec.timing.ListFields())
 
 
@@ -64,17 +64,17 @@ def _format_selector(spec: pb.AccessSpec) -> str:
     return " and ".join(filter(None, (",".join(spec.groups), labels))) or "all"
 
 
-def _active_results(monitor: pb.Monitor) -> list[tuple[str, mpb.MonitorResult]]:
+def _non_idle_monitor_results(monitor: pb.Monitor) -> list[tuple[str, mpb.MonitorResult]]:
     """Return the nodes on which the monitor is not idle, each with its latest result."""
     return [(node, result) for node, result in sorted(monitor.status.nodes.items()) if result.state != "Idle"]
 
 
-def _format_results(monitor: pb.Monitor) -> str:
-    return ",".join(f"{node}:{result.state}" for node, result in _active_results(monitor)) or "Waiting"
+def _format_monitor_states(monitor: pb.Monitor) -> str:
+    return ",".join(f"{node}:{result.state}" for node, result in _non_idle_monitor_results(monitor)) or "Waiting"
 
 
-def _format_result_messages(monitor: pb.Monitor) -> str:
-    results = _active_results(monitor)
+def _format_monitor_messages(monitor: pb.Monitor) -> str:
+    results = _non_idle_monitor_results(monitor)
     return join_texts(
         "; ", (concat(node, ": ", get_prose(result, "message")) for node, result in results if result.message)
     )
@@ -100,7 +100,7 @@ COLUMNS: dict[str, tuple[Column, ...]] = {
         Column("PHASE", lambda o: o.status.phase or "Stopped"),
         Column("EPOCH", lambda o: str(o.status.assignment.epoch)),
         Column("NODES", lambda o: ",".join(f"{n.name}:{n.priority}" for n in o.spec.nodes)),
-        Column("FAILOVER", _format_failover, wide=True),
+        Column("FAILOVER", _format_failover_mode, wide=True),
         Column("REASON", lambda o: get_prose(o.status, "reason"), wide=True),
     ),
     **{
@@ -114,8 +114,8 @@ COLUMNS: dict[str, tuple[Column, ...]] = {
         Column("ON", lambda o: mpb.MonitorSpec.Where.Name(o.spec.on)),
         Column("INTERVAL", lambda o: format_duration(o.spec.interval) or "5s"),
         Column("ACTION", lambda o: mpb.MonitorSpec.Action.Name(o.spec.action)),
-        Column("STATE", _format_results),
-        Column("MESSAGE", _format_result_messages),
+        Column("STATE", _format_monitor_states),
+        Column("MESSAGE", _format_monitor_messages),
     ),
     "Node": (
         _NAME,
@@ -178,7 +178,7 @@ COLUMNS: dict[str, tuple[Column, ...]] = {
     "Cluster": (
         _NAME,
         Column("PROFILE", lambda o: o.spec.profile),
-        Column("TIMING", lambda o: _format_timing(o.spec)),
+        Column("TIMING", lambda o: _format_timing_overrides(o.spec)),
         Column("ID", lambda o: o.status.cluster_id, wide=True),
     ),
 }

@@ -12,7 +12,7 @@ from rich.text import Text
 from hasys.api.schema.failover_timeline import Timeline, TimelineMark
 from hasys.api.schema.protobuf_conversion import duration, format_duration, format_time
 from hasys.cli.language import translate
-from hasys.model.log_format import one_line
+from hasys.model.log_format import escape_to_one_line
 from hasys.model.text import join_texts, msg
 
 TIMELINE_COLUMNS = ("  OFFSET", "DURATION", "NODE", "EVENT")
@@ -221,4 +221,4 @@ def _svg_text(x: float, y: float, css_class: str, text: str, max_length: int = 0
 
 
 def _escape_xml(text: str) -> str:
-    return escape(one_line(text))
+    return escape(escape_to_one_line(text))

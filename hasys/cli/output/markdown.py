@@ -30,7 +30,7 @@ def _reflow_lines(text: str, width: int) -> Iterator[str]:
             if is_table:
                 yield from _render_table([_split_cells(line) for line in lines], width)
             else:
-                for paragraph in _join_paragraphs(lines):
+                for paragraph in _unwrap_paragraphs(lines):
                     yield from _wrap_paragraph(paragraph, width) or [""]
 
 
@@ -50,7 +50,7 @@ def _split_fenced_blocks(text: str) -> Iterator[tuple[bool, list[str]]]:
     yield in_code, block
 
 
-def _join_paragraphs(lines: Iterator[str]) -> Iterator[str]:
+def _unwrap_paragraphs(lines: Iterator[str]) -> Iterator[str]:
     """Yield each paragraph as a single line. A blank line counts as a paragraph."""
     parts = list[str]()
     for line in lines:

@@ -54,7 +54,7 @@ def styled_state(state: str, *, english: bool = False) -> Text:
     return Text(state if english else translate(state), style=_STYLES.get(state, ""))
 
 
-def format_role(member: MemberView | NodeView) -> str:
+def format_role_and_site(member: MemberView | NodeView) -> str:
     """Return a member's role, followed by its site if it has one."""
     return (
         msg("status_view.role_at_site", "{role} at {site}", role=member.role, site=member.site)
@@ -81,7 +81,7 @@ def format_short_time(value: Timestamp, now: datetime) -> str:
     return f"{local:%m-%d %H:%M}" if abs(now - local) < _HALF_A_YEAR else f"{local:%Y-%m-%d}"
 
 
-def exact_option(command: CommandFunction) -> CommandFunction:
+def exact_times_option(command: CommandFunction) -> CommandFunction:
     """Add the ``--exact`` option to a command."""
     help_text = "Show times in UTC with milliseconds, as in JSON. By default, a terminal shows local time."
     return click.option("--exact", is_flag=True, help=help_text)(command)
@@ -132,7 +132,7 @@ class RowPrinter:
 
     def print(self, row: Sequence[str | Text]) -> None:
         """Print the next row."""
-        print_all([Table(self._layout, [_make_cells(row, self._english)], headings=not self._has_headings)])
+        print_renderables([Table(self._layout, [_make_cells(row, self._english)], headings=not self._has_headings)])
         self._has_headings = True
 
 
@@ -151,10 +151,10 @@ def print_table(
     english: bool = False,
 ) -> None:
     """Print a table without trailing spaces."""
-    print_all([make_table(columns, rows, optional, english=english)])
+    print_renderables([make_table(columns, rows, optional, english=english)])
 
 
-def print_all(parts: Iterable[RenderableType]) -> None:
+def print_renderables(parts: Iterable[RenderableType]) -> None:
     """Print renderable objects one below the other."""
     console = stdout_console()
     for part in parts:

@@ -16,7 +16,7 @@ from hasys.model.cluster_view import Group
 from hasys.model.errors import HasysError
 from hasys.model.text import msg
 from hasys.resources.postgresql.local_instance_discovery import find_cluster
-from hasys.resources.postgresql.recovery_point import is_usable, recovery_point
+from hasys.resources.postgresql.recovery_point import is_consistent_replica, recovery_point
 from hasys.store.leader.view_conversion import group_of
 from hasys.store.sites.replica_selection import choose_recovery_node, has_no_directory_replica, is_in_sync
 from hasys.store.state_machine import ClusterStateMachine
@@ -62,11 +62,13 @@ def forecast_takeover(state: ClusterStateMachine, config: NodeConfig) -> list[Ta
             forecasts.append(TakeoverForecast(name, STARTS_HERE, usable))
             continue
         node = choose_recovery_node(group, site_nodes, config.name, local_is_usable=usable)
-        forecasts.append(TakeoverForecast(name, describe_start(group, node, config.name, replicas), usable))
+        forecasts.append(
+            TakeoverForecast(name, describe_start_from_replicas(group, node, config.name, replicas), usable)
+        )
     return sorted(forecasts, key=lambda forecast: forecast.group)
 
 
-def describe_start(group: Group, node: str, local: str, replicas: list[LocalReplicaState]) -> str:
+def describe_start_from_replicas(group: Group, node: str, local: str, replicas: list[LocalReplicaState]) -> str:
     """Describe the start of the group from the replicas on ``node``; ``replicas`` are those on ``local``."""
     if not group.has_data:
         return STARTS_HERE
@@ -139,7 +141,7 @@ def _inspect_local_replicas(group: Group, state: ClusterStateMachine, config: No
 def _inspect_database(name: str, cluster_name: str, system: str, primary: str) -> LocalReplicaState:
     try:
         cluster = find_cluster(cluster_name)
-        if not is_usable(cluster, system):
+        if not is_consistent_replica(cluster, system):
             return LocalReplicaState(
                 fault=msg(
                     "takeover_forecast.no_consistent_replica",

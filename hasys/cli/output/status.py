@@ -14,7 +14,7 @@ from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_conversion import format_duration, format_elapsed, format_time, nanoseconds
 from hasys.cli.language import translate
 from hasys.cli.output.drill_report import DRILL_OVERDUE_MESSAGE, format_drill_summary
-from hasys.cli.output.printing import TimeFormatter, format_role, make_table, styled_state
+from hasys.cli.output.printing import TimeFormatter, format_role_and_site, make_table, styled_state
 from hasys.cli.output.tables import SummaryLine
 from hasys.model.text import concat, join_texts, msg
 from hasys.v1 import api_pb2 as api
@@ -172,8 +172,15 @@ def _node_row(node: api.NodeView, *, has_leader: bool) -> list[str | Text]:
         )
         guard = _guard_cell(node.guard)
     message = get_prose(node, "message") or get_prose(node.guard, "message")
-    return [Text(node.name, style="bold"), _translated_text(format_role(node)), styled_state(node.state), lease, guard,
-            Text(node.version or "-"), _translated_text(message)]  # fmt: skip
+    return [
+        Text(node.name, style="bold"),
+        _translated_text(format_role_and_site(node)),
+        styled_state(node.state),
+        lease,
+        guard,
+        Text(node.version or "-"),
+        _translated_text(message),
+    ]
 
 
 def _guard_cell(guard: api.GuardView) -> Text:
@@ -199,10 +206,10 @@ def _group_rows(group: api.GroupView, time_formatter: TimeFormatter) -> Iterable
         Text(standby or "-"),
         mode,
         Text(format_failover_bound(group) or "-"),
-        Text(_group_notes(group, time_formatter), "" if group.redundant else "yellow"),
+        Text(_group_reason_cell(group, time_formatter), "" if group.redundant else "yellow"),
     ]
     if group.seats:
-        yield from _instance_rows(group.seats)
+        yield from _farm_instance_rows(group.seats)
         return
     last = len(group.resources) + len(group.monitors) - 1
     for i, resource in enumerate(group.resources):
@@ -221,7 +228,7 @@ def _group_rows(group: api.GroupView, time_formatter: TimeFormatter) -> Iterable
         ]  # fmt: skip
 
 
-def _instance_rows(instances: Sequence[api.SeatView]) -> Iterable[list[str | Text]]:
+def _farm_instance_rows(instances: Sequence[api.SeatView]) -> Iterable[list[str | Text]]:
     """Yield a row for each farm instance, with its share of the clients and its problems."""
     for instance in instances:
         branch = "└" if instance is instances[-1] else "├"
@@ -245,7 +252,7 @@ def _instance_rows(instances: Sequence[api.SeatView]) -> Iterable[list[str | Tex
         ]
 
 
-def _group_notes(group: api.GroupView, time_formatter: TimeFormatter) -> str:
+def _group_reason_cell(group: api.GroupView, time_formatter: TimeFormatter) -> str:
     """Return the REASON cell of a group: its reason, redundancy, failover settings, scheduled operations and drill."""
     stopped_note = (
         msg(
@@ -263,7 +270,7 @@ def _group_notes(group: api.GroupView, time_formatter: TimeFormatter) -> str:
         else ""
     )
     planned = [
-        _format_planned(operation.type, operation.node, time_formatter(operation.at), operation.operation)
+        _format_scheduled_operation(operation.type, operation.node, time_formatter(operation.at), operation.operation)
         for operation in group.planned
     ]
     drill = [
@@ -277,7 +284,7 @@ def _group_notes(group: api.GroupView, time_formatter: TimeFormatter) -> str:
     )
 
 
-def _format_planned(operation_type: str, node: str, time: str, operation: str) -> str:
+def _format_scheduled_operation(operation_type: str, node: str, time: str, operation: str) -> str:
     action = operation_name(operation_type)
     if node:
         return msg(

@@ -39,7 +39,7 @@ Row = Sequence[Text]
 
 
 @dataclass(frozen=True, slots=True)
-class _Placement:
+class _ColumnPositions:
     """The position of each column on a terminal of a given width."""
 
     columns: Sequence[int]
@@ -61,7 +61,7 @@ class TableLayout:
         self._widths = [Counter([cell.cell_len]) for cell in headings]
         self._text_widths = [0] * len(headings)
         """For each column, the width of its widest cell that has several words."""
-        self._placements: dict[int, _Placement] = {}
+        self._placements: dict[int, _ColumnPositions] = {}
 
     def add_row(self, row: Row) -> None:
         """Record the cell widths of a row that has been or will be printed."""
@@ -74,11 +74,13 @@ class TableLayout:
     def render_row(self, row: Row, width: int) -> list[Text]:
         """Return the lines of one row for a terminal of the given width."""
         if width not in self._placements:
-            self._placements[width] = self._place_columns(width)
+            self._placements[width] = self._fit_columns_to_width(width)
         placement = self._placements[width]
-        lines = _place_cells([row[n] for n in placement.columns], placement.starts, width)
+        lines = _lay_out_row_lines([row[n] for n in placement.columns], placement.starts, width)
         overflow_cells = [
-            self._labeled_cell(row, n) for n in placement.overflow if row[n].plain.strip() not in _EMPTY_CELLS
+            self._cell_with_heading_prefix(row, n)
+            for n in placement.overflow
+            if row[n].plain.strip() not in _EMPTY_CELLS
         ]
         message = Text("; ").join(
             [
@@ -125,24 +127,24 @@ class TableLayout:
             else _join_cells([self.headings[n] for n in placement.columns], placement.starts)
         )
 
-    def _labeled_cell(self, row: Row, index: int) -> Text:
+    def _cell_with_heading_prefix(self, row: Row, index: int) -> Text:
         return Text(f"{self.headings[index].plain.lower()} ") + row[index]
 
-    def _place_columns(self, width: int) -> _Placement:
+    def _fit_columns_to_width(self, width: int) -> _ColumnPositions:
         """Choose the columns that are printed side by side on a terminal of the given width."""
         all_columns = range(len(self.headings))
         widths = [max(width_counts) for width_counts in self._widths]
         if _total_width(widths) <= width:
-            return _Placement(all_columns, _column_offsets(widths))
+            return _ColumnPositions(all_columns, _column_offsets(widths))
         message_column = self._find_message_column()
         candidates = [n for n in all_columns if n != message_column and n not in self._optional]
         for count in range(len(candidates), 0, -1):
             width_counts = [(self.headings[n].cell_len, self._widths[n]) for n in candidates[:count]]
             if (shrunk := _shrink_to_fit(width_counts, width)) or count == 1:
-                return _Placement(
+                return _ColumnPositions(
                     candidates[:count], _column_offsets([*(shrunk or [0]), 0]), candidates[count:], message_column
                 )
-        return _Placement(all_columns, _column_offsets(widths))
+        return _ColumnPositions(all_columns, _column_offsets(widths))
 
     def _find_message_column(self) -> int | None:
         """Return the index of the message column, or None if there is none.
@@ -222,7 +224,7 @@ def _unbreakable_pieces(text: str, width: int) -> Iterator[tuple[int, str]]:
                 yield from ((offset + index, letter) for index, letter in enumerate(part[0]))
 
 
-def _place_cells(cells: Row, starts: Sequence[int], width: int) -> list[Text]:
+def _lay_out_row_lines(cells: Row, starts: Sequence[int], width: int) -> list[Text]:
     """Return the lines of a row, with each cell at its column's offset or directly after an overlong cell.
 
     A row that is wider than the terminal continues on another line, in the same columns.
@@ -280,7 +282,7 @@ def _shrink_to_fit(columns: Sequence[tuple[int, Counter[int]]], width: int) -> l
         for index, (heading, width_counts) in enumerate(columns)
         for length in width_counts
         if heading <= length <= min(widths[index] * _MAX_SHRUNK_FRACTION, widths[index] - excess)
-        and _is_few(too_long := _count_longer(width_counts, length), width_counts.total() - 1)
+        and _is_small_share_of_rows(too_long := _count_cells_wider_than(width_counts, length), width_counts.total() - 1)
     ]
     if not candidates:
         return []
@@ -289,9 +291,9 @@ def _shrink_to_fit(columns: Sequence[tuple[int, Counter[int]]], width: int) -> l
     return widths
 
 
-def _count_longer(width_counts: Counter[int], length: int) -> int:
+def _count_cells_wider_than(width_counts: Counter[int], length: int) -> int:
     return sum(count for width, count in width_counts.items() if width > length)
 
 
-def _is_few(cells: int, rows: int) -> bool:
+def _is_small_share_of_rows(cells: int, rows: int) -> bool:
     return cells < rows and (cells == 1 or 4 * cells < rows)

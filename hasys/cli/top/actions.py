@@ -24,7 +24,7 @@ _TABLE_NAMES = {"groups": msg("top.table_groups", "groups"), "nodes": msg("top.t
 
 
 @dataclass(frozen=True, slots=True)
-class Choice:
+class OperationChoice:
     """One way to confirm a prompt, and the operation that it starts."""
 
     label: str
@@ -36,7 +36,7 @@ class ActionPrompt:
     """The confirmation that is required before an action runs."""
 
     question: str
-    choices: tuple[Choice, ...]
+    choices: tuple[OperationChoice, ...]
     """The choices. There is always at least one."""
     warning: str = ""
     confirmation_text: str = ""
@@ -55,24 +55,24 @@ class KeyAction:
 
 
 def _switchover_prompt(snapshot: ClusterSnapshot, name: str) -> ActionPrompt | None:
-    others = _other_nodes(snapshot, name)
+    others = _non_active_nodes(snapshot, name)
     view = snapshot.group(name)
     if view is None or not view.active or not others:
         return None
-    best = Choice(
+    best = OperationChoice(
         msg("top.choice_best_node", "the best other node"), pb.OperationSpec(type=_Type.Switchover, group=name)
     )
-    named = [Choice(node, pb.OperationSpec(type=_Type.Switchover, group=name, node=node)) for node in others]
+    named = [OperationChoice(node, pb.OperationSpec(type=_Type.Switchover, group=name, node=node)) for node in others]
     return ActionPrompt(
         msg("top.ask_switchover", "Move {group} gracefully off {node}. To which node?", group=name, node=view.active),
         (best, *named),
     )
 
 
-def _force_prompt(snapshot: ClusterSnapshot, name: str) -> ActionPrompt | None:
+def _forced_failover_prompt(snapshot: ClusterSnapshot, name: str) -> ActionPrompt | None:
     choices = [
-        Choice(node, pb.OperationSpec(type=_Type.Failover, group=name, node=node, force=True))
-        for node in _other_nodes(snapshot, name)
+        OperationChoice(node, pb.OperationSpec(type=_Type.Failover, group=name, node=node, force=True))
+        for node in _non_active_nodes(snapshot, name)
     ]
     question = msg("top.ask_force", "Force {group} to which node?", group=name)
     return ActionPrompt(question, tuple(choices), _FORCE_WARNING, confirmation_text=name) if choices else None
@@ -85,19 +85,21 @@ def _pause_prompt(snapshot: ClusterSnapshot, name: str) -> ActionPrompt | None:
     if view.stopped:
         return ActionPrompt(
             msg("top.ask_start", "Start {group} again?", group=name),
-            (Choice(operation_name("Start"), pb.OperationSpec(type=_Type.Start, group=name)),),
+            (OperationChoice(operation_name("Start"), pb.OperationSpec(type=_Type.Start, group=name)),),
         )
-    stop = Choice(msg("top.choice_stop", "stop the group instead"), pb.OperationSpec(type=_Type.Stop, group=name))
+    stop = OperationChoice(
+        msg("top.choice_stop", "stop the group instead"), pb.OperationSpec(type=_Type.Stop, group=name)
+    )
     if view.paused:
-        resume = Choice(operation_name("Resume"), pb.OperationSpec(type=_Type.Resume, group=name))
+        resume = OperationChoice(operation_name("Resume"), pb.OperationSpec(type=_Type.Resume, group=name))
         return ActionPrompt(
             msg("top.ask_resume", "Re-enable automatic failover for {group}?", group=name), (resume, stop)
         )
-    pause = Choice(operation_name("Pause"), pb.OperationSpec(type=_Type.Pause, group=name))
+    pause = OperationChoice(operation_name("Pause"), pb.OperationSpec(type=_Type.Pause, group=name))
     timed_pause = pb.OperationSpec(type=_Type.Pause, group=name, lasts=Duration(seconds=2 * 3600))
     question = msg("top.ask_pause", "Disable automatic failover for {group}? Its resources keep running.", group=name)
     return ActionPrompt(
-        question, (pause, Choice(msg("top.choice_pause_two_hours", "pause for two hours"), timed_pause), stop)
+        question, (pause, OperationChoice(msg("top.choice_pause_two_hours", "pause for two hours"), timed_pause), stop)
     )
 
 
@@ -106,11 +108,11 @@ def _retry_prompt(snapshot: ClusterSnapshot, name: str) -> ActionPrompt | None:
     if view is None:
         return None
     failed = [r.name for r in view.resources if r.state == "Failed"]
-    retry_all = Choice(
+    retry_all = OperationChoice(
         msg("top.choice_retry_all", "all failed resources"), pb.OperationSpec(type=_Type.Retry, group=name)
     )
     steps = [
-        Choice(
+        OperationChoice(
             msg("top.choice_retry_one", "only {step}", step=step),
             pb.OperationSpec(type=_Type.Retry, group=name, step=step),
         )
@@ -130,14 +132,14 @@ def _drain_prompt(snapshot: ClusterSnapshot, name: str) -> ActionPrompt | None:
         spec = pb.OperationSpec(type=_Type.Undrain, node=name)
         return ActionPrompt(
             msg("top.ask_undrain", "Allow {node} to run groups again? This does not move any group back.", node=name),
-            (Choice(operation_name("Undrain"), spec),),
+            (OperationChoice(operation_name("Undrain"), spec),),
         )
     spec = pb.OperationSpec(type=_Type.Drain, node=name)
     active_groups = [g.name for g in snapshot.status.groups if g.active == name]
     note = msg("top.drain_moves_groups", " {names} will move.", names=", ".join(active_groups)) if active_groups else ""
     return ActionPrompt(
         msg("top.ask_drain", "Move all groups off {node} and keep them off?{note}", node=name, note=note),
-        (Choice(operation_name("Drain"), spec),),
+        (OperationChoice(operation_name("Drain"), spec),),
     )
 
 
@@ -148,7 +150,7 @@ def _fence_confirm_prompt(snapshot: ClusterSnapshot, name: str) -> ActionPrompt 
     spec = pb.OperationSpec(type=_Type.FenceConfirm, node=name)
     return ActionPrompt(
         msg("top.ask_fence_confirm", "Confirm that {node} is powered off?", node=name),
-        (Choice(msg("top.choice_powered_off", "it is powered off"), spec),),
+        (OperationChoice(msg("top.choice_powered_off", "it is powered off"), spec),),
         msg(
             "top.fence_confirm_warning",
             "You confirm that {node} is powered OFF and stays off. Its leases are treated as expired immediately. "
@@ -163,7 +165,9 @@ def _fence_confirm_prompt(snapshot: ClusterSnapshot, name: str) -> ActionPrompt 
 def _restart_process_prompt(snapshot: ClusterSnapshot, name: str) -> ActionPrompt | None:
     view = snapshot.node(name)
     roles = [p.role for p in view.figures.own if p.role != "supervisor"] if view else []
-    choices = [Choice(role, pb.OperationSpec(type=_Type.RestartProcess, node=name, role=role)) for role in roles]
+    choices = [
+        OperationChoice(role, pb.OperationSpec(type=_Type.RestartProcess, node=name, role=role)) for role in roles
+    ]
     question = msg(
         "top.ask_restart_process",
         "Restart which hasys process on {node}? The resources of groups are not affected.",
@@ -174,7 +178,7 @@ def _restart_process_prompt(snapshot: ClusterSnapshot, name: str) -> ActionPromp
 
 KEY_ACTIONS: Sequence[KeyAction] = (
     KeyAction("s", "Switchover", "groups", _switchover_prompt),
-    KeyAction("f", "Force", "groups", _force_prompt),
+    KeyAction("f", "Force", "groups", _forced_failover_prompt),
     KeyAction("p", "Pause/stop", "groups", _pause_prompt),
     KeyAction("r", "Retry", "groups", _retry_prompt),
     KeyAction("d", "Drain/undrain", "nodes", _drain_prompt),
@@ -206,7 +210,7 @@ def prompt_for_key(snapshot: ClusterSnapshot, key: str, subject: Subject | None)
     )
 
 
-def _other_nodes(snapshot: ClusterSnapshot, name: str) -> list[str]:
+def _non_active_nodes(snapshot: ClusterSnapshot, name: str) -> list[str]:
     """Return the nodes of a group other than its Active, with the ready ones first."""
     view = snapshot.group(name)
     if view is None:

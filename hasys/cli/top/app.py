@@ -12,13 +12,13 @@ from textual.coordinate import Coordinate
 from textual.widgets import DataTable, Footer, Input, Static
 
 from hasys.cli.cluster_connection import ClusterClient
-from hasys.cli.commands.operations import format_outcome, operation_errors
+from hasys.cli.commands.operations import format_outcome, reword_operation_errors
 from hasys.cli.language import translate
 from hasys.cli.output.printing import styled_state
 from hasys.cli.top.actions import KEY_ACTIONS, ActionPrompt, prompt_for_key
 from hasys.cli.top.cluster_state import COLUMNS, Row, Subject, build_rows, format_headline
 from hasys.cli.top.details import render_details
-from hasys.cli.top.screens import AskScreen, DetailScreen
+from hasys.cli.top.screens import ConfirmationScreen, DetailScreen
 from hasys.cli.top.status_feed import SnapshotFeed
 from hasys.model.errors import HasysError
 from hasys.model.text import msg
@@ -45,7 +45,7 @@ DataTable:focus > .datatable--cursor { text-style: reverse; }
 #nodes { min-height: 3; max-height: 25%; }
 #monitors { max-height: 25%; }
 #events { height: 1fr; min-height: 3; }
-AskScreen { align: center middle; }
+ConfirmationScreen { align: center middle; }
 #ask { width: 76; max-width: 100%; height: auto; max-height: 100%; border: ascii; padding: 0 1; }
 #ask OptionList { height: auto; max-height: 8; border: none; }
 #ask .warning { text-style: bold; margin: 1 0; }
@@ -73,7 +73,7 @@ class PanelTable(DataTable[Text]):
         return self._displayed_rows[index].key if 0 <= index < len(self._displayed_rows) else None
 
     @property
-    def truncated_text(self) -> str:
+    def selected_overflow_text(self) -> str:
         """The text of the selected row's last cell if it does not fit on the screen, otherwise ""."""
         index = self.cursor_row
         if not 0 <= index < len(self._displayed_rows) or self.virtual_size.width <= self.size.width:
@@ -143,11 +143,11 @@ class TopApp(App[None]):
 
     def on_mount(self) -> None:
         self.screen.set_focus(self.query_one("#groups"))
-        self.run_worker(self._follow_feed(), exit_on_error=False)
+        self.run_worker(self._watch_cluster_until_error(), exit_on_error=False)
         self.set_interval(1.0, self.redraw)
         self.redraw()
 
-    async def _follow_feed(self) -> None:
+    async def _watch_cluster_until_error(self) -> None:
         try:
             await self.feed.follow()
         except* HasysError as errors:
@@ -191,7 +191,7 @@ class TopApp(App[None]):
             + filtered
         )
 
-    def _show_note(self, text: str) -> None:
+    def _show_status_message(self, text: str) -> None:
         self.screen_stack[0].query_one("#note", Static).update(translate(text))
 
     # -- key bindings
@@ -223,7 +223,7 @@ class TopApp(App[None]):
         table, subject = event.data_table, self.subject
         if isinstance(table, PanelTable) and table is self.focused and subject != self._highlighted_subject:
             self._highlighted_subject = subject
-            self._show_note(table.truncated_text or _HINT)
+            self._show_status_message(table.selected_overflow_text or _HINT)
 
     def on_data_table_row_selected(self) -> None:
         """Open the details of the selected row when the user presses Enter."""
@@ -234,25 +234,25 @@ class TopApp(App[None]):
     def action_offer(self, key: str) -> None:
         result = prompt_for_key(self.feed.snapshot, key, self.subject)
         if isinstance(result, ActionPrompt):
-            self.push_screen(AskScreen(result), self._handle_choice)
+            self.push_screen(ConfirmationScreen(result), self._handle_choice)
         else:
-            self._show_note(result)
+            self._show_status_message(result)
 
     def _handle_choice(self, spec: pb.OperationSpec | None) -> None:
         if spec is None:
-            self._show_note(msg("cli.not_confirmed", "not confirmed; nothing was done"))
+            self._show_status_message(msg("cli.not_confirmed", "not confirmed; nothing was done"))
         else:
             self.run_worker(self._execute_operation(spec), exit_on_error=False)
 
     async def _execute_operation(self, spec: pb.OperationSpec) -> None:
-        self._show_note(describe_operation(spec) + " ...")
+        self._show_status_message(describe_operation(spec) + " ...")
         try:
-            with operation_errors(spec):
-                self._show_note(
+            with reword_operation_errors(spec):
+                self._show_status_message(
                     format_outcome(spec, await run_operation(self._cluster, spec, _OPERATION_TIMEOUT_SECONDS))
                 )
         except HasysError as error:
-            self._show_note(str(error))
+            self._show_status_message(str(error))
 
     def action_filter(self) -> None:
         filter_input = self.query_one("#filter", Input)
@@ -266,13 +266,13 @@ class TopApp(App[None]):
 
     def on_input_submitted(self, event: Input.Submitted) -> None:
         if event.input.id == "filter":
-            self._end_filter()
+            self._close_filter_input()
 
     def on_key(self, event: object) -> None:
         if getattr(event, "key", "") == "escape" and len(self.screen_stack) == 1:
             self.query_one("#filter", Input).value = ""
-            self._end_filter()
+            self._close_filter_input()
 
-    def _end_filter(self) -> None:
+    def _close_filter_input(self) -> None:
         self.query_one("#filter").remove_class("shown")
         self.screen.set_focus(self.query_one("#groups"))

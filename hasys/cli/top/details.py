@@ -6,11 +6,11 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from rich.cells import cell_len, set_cell_size
 
-from hasys.api.schema.kinds import Resource, kind_name, resource_in
+from hasys.api.schema.kinds import Resource, kind_name, unwrap_resource
 from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_conversion import format_duration, format_elapsed, format_time, nanoseconds
 from hasys.cli.language import translate
-from hasys.cli.output.printing import format_role
+from hasys.cli.output.printing import format_role_and_site
 from hasys.cli.output.status import PROCESS_COLUMNS, format_named_state, process_row
 from hasys.cli.top.cluster_state import ClusterSnapshot, Subject
 from hasys.model.text import concat, join_texts, msg
@@ -93,7 +93,7 @@ def _group_lines(snapshot: ClusterSnapshot, name: str) -> Iterator[str]:
             message=get_prose(failure, "message"),
         )
     yield ""
-    yield from _flow_lines(snapshot, view)
+    yield from _start_step_lines(snapshot, view)
     if view.monitors:
         yield ""
         yield msg("top.monitors_heading", "monitors")
@@ -105,9 +105,11 @@ def _group_lines(snapshot: ClusterSnapshot, name: str) -> Iterator[str]:
     )
 
 
-def _flow_lines(snapshot: ClusterSnapshot, view: api.GroupView) -> Iterator[str]:
+def _start_step_lines(snapshot: ClusterSnapshot, view: api.GroupView) -> Iterator[str]:
     """Yield the steps of a group in start order, each with its result and its last output."""
-    steps = {r.name: s for r in snapshot.objects if r.group == view.name and (s := resource_in(snapshot.objects[r]))}
+    steps = {
+        r.name: s for r in snapshot.objects if r.group == view.name and (s := unwrap_resource(snapshot.objects[r]))
+    }
     views = {r.name: r for r in view.resources}
     order = [*_start_order(steps), *(name for name in views if name not in steps)]
     yield msg("top.resources_heading", "resources (in start order)")
@@ -117,7 +119,7 @@ def _flow_lines(snapshot: ClusterSnapshot, view: api.GroupView) -> Iterator[str]
     for name, line in zip(order, lines, strict=True):
         yield line
         if name in steps:
-            yield from _output_lines(steps[name].status.output)
+            yield from _step_output_tail_lines(steps[name].status.output)
 
 
 def _start_order(steps: dict[str, Resource]) -> list[str]:
@@ -141,7 +143,7 @@ def _step_cells(name: str, steps: dict[str, Resource], views: dict[str, api.Reso
     return (f"  {kind_name(step)}/{name}", state, node, ",".join(step.spec.after) or "-", exit_code, message.strip())
 
 
-def _output_lines(text: str) -> Iterator[str]:
+def _step_output_tail_lines(text: str) -> Iterator[str]:
     for line in text.rstrip().splitlines()[-_MAX_OUTPUT_LINES:]:
         yield "    | " + "".join(c if c.isprintable() else " " for c in line)
 
@@ -158,7 +160,13 @@ def _node_lines(snapshot: ClusterSnapshot, name: str) -> Iterator[str]:
         else msg("top.guard_unreachable", "not responding")
     )
     yield concat(
-        msg("top.node_state", "node {name}: {role}, {state}", name=name, role=format_role(view), state=view.state),
+        msg(
+            "top.node_state",
+            "node {name}: {role}, {state}",
+            name=name,
+            role=format_role_and_site(view),
+            state=view.state,
+        ),
         ": " if view.message else "",
         get_prose(view, "message"),
     )

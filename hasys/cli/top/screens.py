@@ -47,7 +47,7 @@ class DetailScreen(Screen[None]):
         )
 
 
-class AskScreen(ModalScreen[pb.OperationSpec | None]):
+class ConfirmationScreen(ModalScreen[pb.OperationSpec | None]):
     """The confirmation dialog for an action. Its result is the chosen operation, or None if the user declines."""
 
     BINDINGS = [Binding("escape", "no", translate(msg("top.choice_cancel", "No, cancel")), priority=True)]  # noqa: RUF012

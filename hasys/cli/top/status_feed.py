@@ -28,10 +28,10 @@ class SnapshotFeed:
     async def follow(self) -> None:
         """Follow the cluster until cancelled. Raises errors that a retry cannot fix, such as a rejected certificate."""
         async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(_retry_forever(self._follow_status))
+            tasks.create_task(_retry_forever(self._watch_status))
             tasks.create_task(_retry_forever(self._follow_objects))
 
-    async def _follow_status(self) -> None:
+    async def _watch_status(self) -> None:
         async for status in self._cluster.watch_status():
             self.last_response_at = asyncio.get_running_loop().time()
             self.snapshot = self.snapshot.with_status(status)

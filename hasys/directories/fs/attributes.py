@@ -56,7 +56,7 @@ class AttributeHandlers:
         )
         node = self._context.node(node_id)
         before = self._tree.stat(node)
-        touched = self._context.touched_by_attributes(node, before.st_nlink if node.kind == FILE else 1)
+        touched = self._context.attribute_write_intents(node, before.st_nlink if node.kind == FILE else 1)
         if valid & SetattrFlag.SIZE:
             first, last = sorted((before.st_size, size))
             touched += (TouchedRange(self._tree.identify(node), first, last - first),)
@@ -71,8 +71,8 @@ class AttributeHandlers:
                 os.truncate(target, size)
                 if valid & SetattrFlag.KILL_SUIDGID and isinstance(target, int):
                     clear_setid_bits(target, self._tree.identify(node), before)
-            atime = _requested_time(valid, SetattrFlag.ATIME, SetattrFlag.ATIME_NOW, atime_sec, atime_nsec)
-            mtime = _requested_time(valid, SetattrFlag.MTIME, SetattrFlag.MTIME_NOW, mtime_sec, mtime_nsec)
+            atime = _setattr_time_ns(valid, SetattrFlag.ATIME, SetattrFlag.ATIME_NOW, atime_sec, atime_nsec)
+            mtime = _setattr_time_ns(valid, SetattrFlag.MTIME, SetattrFlag.MTIME_NOW, mtime_sec, mtime_nsec)
             if atime is not None or mtime is not None:
                 fs_syscalls.set_times(as_path(target), atime, mtime)
             after = self._tree.stat(node)
@@ -86,7 +86,7 @@ class AttributeHandlers:
             )
             return (AttributesChanged(self._tree.identify(node), attributes),), self._context.attr_reply(node, after)
 
-        self._context.run_change(unique, self._context.replicator_for(node), touched, apply, node)
+        self._context.log_apply_and_replicate(unique, self._context.replicator_for_object(node), touched, apply, node)
 
     def get_xattr(self, unique: int, node_id: int, body: memoryview, _uid: int, _gid: int) -> None:
         """Handle GETXATTR: reply with one value or with its size."""
@@ -102,17 +102,17 @@ class AttributeHandlers:
             if error.errno == errno.ENODATA:
                 node.absent_xattrs |= bit
             raise
-        self._reply_sized(unique, size, value)
+        self._reply_value_or_length(unique, size, value)
 
     def list_xattrs(self, unique: int, node_id: int, body: memoryview, _uid: int, _gid: int) -> None:
         """Handle LISTXATTR: reply with the names or with their total size."""
         size, _ = GETXATTR.unpack_from(body)
         names = map(os.fsencode, os.listxattr(self._tree.fd_or_path(self._context.node(node_id))))
-        self._reply_sized(
+        self._reply_value_or_length(
             unique, size, b"".join(name + b"\0" for name in names if not name.startswith(_PRIVATE_XATTR_PREFIX))
         )
 
-    def _reply_sized(self, unique: int, size: int, value: bytes) -> None:
+    def _reply_value_or_length(self, unique: int, size: int, value: bytes) -> None:
         """Reply with a value, or with only its length if the caller passed a size of 0."""
         if not size:
             self._context.connection.reply(unique, GETXATTR.pack(len(value), 0))
@@ -162,13 +162,15 @@ class AttributeHandlers:
             return changes, b""
 
         partial_target = node if clear_setgid else None
-        self._context.run_change(unique, self._context.replicator_for(node), self._touched(node), apply, partial_target)
+        self._context.log_apply_and_replicate(
+            unique, self._context.replicator_for_object(node), self._write_intents_for(node), apply, partial_target
+        )
 
-    def _touched(self, node: Node) -> tuple[Touched, ...]:
-        return self._context.touched_by_attributes(node, self._tree.stat(node).st_nlink if node.kind == FILE else 1)
+    def _write_intents_for(self, node: Node) -> tuple[Touched, ...]:
+        return self._context.attribute_write_intents(node, self._tree.stat(node).st_nlink if node.kind == FILE else 1)
 
 
-def _requested_time(
+def _setattr_time_ns(
     valid: int, set_flag: SetattrFlag, now_flag: SetattrFlag, seconds: int, nanoseconds: int
 ) -> int | None:
     """Return the time that a SETATTR sets in nanoseconds, or None if it leaves that time unchanged."""

@@ -63,7 +63,7 @@ class FileHandlers:
             self._nowait_flag = 0  # the file system does not support RWF_NOWAIT
             count = os.preadv(fd, (buffer,), offset)
         if count == size or (count >= 0 and offset + count >= os.fstat(fd).st_size):
-            self._context.connection.answer_large(unique, buffer[:count])
+            self._context.connection.reply_zero_copy(unique, buffer[:count])
         else:
             self._executor.run_in_thread(
                 partial(_blocking_read, os.dup(fd), size, offset), partial(self._on_read_done, unique)
@@ -71,7 +71,7 @@ class FileHandlers:
 
     def _on_read_done(self, unique: int, result: bytes | OSError) -> None:
         if isinstance(result, bytes):
-            self._context.connection.answer_large(unique, result)
+            self._context.connection.reply_zero_copy(unique, result)
         else:
             self._context.refuse(unique, result, self._context.replicator, None)
 
@@ -97,9 +97,9 @@ class FileHandlers:
             mode_changes = clear_setid_bits(fd, id, stat) if uid else ()
             return (Allocated(id, mode, offset, length, stat.st_mtime_ns), *mode_changes), b""
 
-        self._context.run_change(
+        self._context.log_apply_and_replicate(
             unique,
-            self._context.replicator_for(node),
+            self._context.replicator_for_object(node),
             (TouchedRange(id, offset, length),),
             apply,
             node,
@@ -117,7 +117,7 @@ class FileHandlers:
         _, flags, _ = FSYNC_IN.unpack_from(body)
         node = self._context.node(node_id)
         id = self._tree.identify(node)
-        replicator = self._context.replicator_for(node)
+        replicator = self._context.replicator_for_object(node)
         replicator.flush(id, bool(flags & FSYNC_DATA_ONLY), partial(self._on_synced, unique))
 
     def _on_synced(self, unique: int, error: str) -> None:

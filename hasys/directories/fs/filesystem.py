@@ -16,7 +16,7 @@ from hasys.directories.fs.namespace_requests import NamespaceHandlers
 from hasys.directories.fs.request_context import RequestContext
 from hasys.directories.fuse.connection import FuseConnection
 from hasys.directories.fuse.event_loop import EventLoop
-from hasys.directories.fuse.mount import mount, raise_read_ahead
+from hasys.directories.fuse.mount import increase_read_ahead, mount
 from hasys.directories.fuse.protocol import STATFS_OUT, Op
 from hasys.directories.protocol.primary import Primary
 from hasys.directories.protocol.storage_interfaces import Replicator
@@ -50,7 +50,7 @@ class FuseFileSystem:
         assert root is not None
         fs_syscalls.enable_impersonation()
         self.connection = FuseConnection(mount(path, root, name), self._on_unmounted)
-        self.connection.on_initialized = partial(raise_read_ahead, path)
+        self.connection.on_initialized = partial(increase_read_ahead, path)
         inode_numbers = StableInodeNumbers(disk.tree, loop) if stable_inodes else LocalInodeNumbers(disk.tree)
         context = RequestContext(disk, replicator, self.connection, on_disk_error, inode_numbers)
         for group in (

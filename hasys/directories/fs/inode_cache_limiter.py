@@ -35,9 +35,9 @@ class CacheLimiter:
         """Start an eviction if the cache is too large. Call this after giving the kernel a new node."""
         if len(self._context.tree.nodes) >= self._threshold and not self._evicting:
             self._evicting = True
-            self._collect_victims([], 0)
+            self._collect_eviction_candidates([], 0)
 
-    def _collect_victims(self, notifications: list[bytes], start: int) -> None:
+    def _collect_eviction_candidates(self, notifications: list[bytes], start: int) -> None:
         """Collect the idle files in the older half of the cache in small steps, and then notify the kernel."""
         nodes = self._context.tree.nodes
         if self._context.connection.fd < 0:
@@ -51,13 +51,15 @@ class CacheLimiter:
                 notifications.append(INVAL_ENTRY.pack(parent, len(node.name), 0) + node.name + b"\0")
         if start + NODES_PER_STEP < self._limit // 2:
             self._executor.run_in_thread(
-                lambda: None, lambda _: self._collect_victims(notifications, start + NODES_PER_STEP)
+                lambda: None, lambda _: self._collect_eviction_candidates(notifications, start + NODES_PER_STEP)
             )
         else:
             device = os.dup(self._context.connection.fd)
-            self._executor.run_in_thread(lambda: _invalidate_entries(device, notifications), self._on_notified)
+            self._executor.run_in_thread(
+                lambda: _invalidate_entries(device, notifications), self._on_entries_invalidated
+            )
 
-    def _on_notified(self, _: None) -> None:
+    def _on_entries_invalidated(self, _: None) -> None:
         """Set the threshold for the next eviction.
 
         The kernel reports what it has forgotten in FORGET requests. Files in use stay cached, so the next eviction

@@ -28,7 +28,7 @@ _EXCLUDED_BIT = 1 << 62
 NodeCallback: TypeAlias = Callable[[Node | None], None]
 
 
-def stable_number(id: ObjectId) -> int:
+def stable_inode_number(id: ObjectId) -> int:
     """Return the inode number that an object has on every replica."""
     return int.from_bytes(blake2b(id, digest_size=8).digest(), "big") >> 2 | 2
 
@@ -69,13 +69,15 @@ class StableInodeNumbers(LocalInodeNumbers):
         self._waiting: list[tuple[int, NodeCallback]] = []
         self._deleted: set[int] = set()
         self._scanning = False
-        tree.on_dropped = self._on_dropped
+        tree.on_dropped = self._index_forgotten_node
 
     def number_of(self, node: Node) -> int:
         """Return the number of a node, and register the node under it."""
         if node is self._tree.root:
             return ROOT_NODE
-        number = node.inode | _EXCLUDED_BIT if node.inner is EXCLUDED else stable_number(self._tree.identify(node))
+        number = (
+            node.inode | _EXCLUDED_BIT if node.inner is EXCLUDED else stable_inode_number(self._tree.identify(node))
+        )
         self.nodes[number] = node
         return number
 
@@ -87,9 +89,9 @@ class StableInodeNumbers(LocalInodeNumbers):
             return
         self._waiting.append((number, on_found))
         if not self._scanning:
-            self._start_scan()
+            self._start_index_rebuild()
 
-    def _start_scan(self) -> None:
+    def _start_index_rebuild(self) -> None:
         """Rebuild the index in a thread, and then answer the lookups that are waiting."""
         self._scanning, waiting = True, self._waiting
         self._waiting = []
@@ -100,7 +102,7 @@ class StableInodeNumbers(LocalInodeNumbers):
         def scan() -> tuple[dict[int, bytearray], dict[int, tuple[int, bytes]]]:
             index: dict[int, bytearray] = {}
             parents: dict[int, tuple[int, bytes]] = {}
-            for number, inode, directory, name, is_dir in _walk(root_fd, root.inode, id_suffix):
+            for number, inode, directory, name, is_dir in _walk_objects_with_ids(root_fd, root.inode, id_suffix):
                 index.setdefault(number & 0xFFFF, bytearray()).extend(_INDEX_ENTRY.pack(number, inode, directory))
                 if is_dir:
                     parents[inode] = directory, name
@@ -115,7 +117,7 @@ class StableInodeNumbers(LocalInodeNumbers):
                     self._deleted.add(number)
                 on_found(node)
             if self._waiting:
-                self._start_scan()
+                self._start_index_rebuild()
 
         self._executor.run_in_thread(scan, on_scanned)
 
@@ -153,11 +155,11 @@ class StableInodeNumbers(LocalInodeNumbers):
             for ancestor in reversed(held):
                 self._tree.unref(ancestor)
 
-    def _on_dropped(self, node: Node) -> None:
+    def _index_forgotten_node(self, node: Node) -> None:
         """Index a node that the kernel has forgotten, because an NFS client may still refer to it."""
         if node.id is None:
             return
-        number = stable_number(node.id)
+        number = stable_inode_number(node.id)
         if self.nodes.pop(number, None) is not None and node.parent is not None and node.name:
             self._index.setdefault(number & 0xFFFF, bytearray()).extend(
                 _INDEX_ENTRY.pack(number, node.inode, node.parent.inode)
@@ -168,7 +170,9 @@ class StableInodeNumbers(LocalInodeNumbers):
                 ancestor = ancestor.parent
 
 
-def _walk(root_fd: int, inode: int, id_suffix: Callable[[int], bytes]) -> Iterator[tuple[int, int, int, bytes, bool]]:
+def _walk_objects_with_ids(
+    root_fd: int, inode: int, id_suffix: Callable[[int], bytes]
+) -> Iterator[tuple[int, int, int, bytes, bool]]:
     """Yield the stable number, inode, parent inode, name and directory flag of every object that has an ID."""
     todo = [(b"/proc/self/fd/%d" % root_fd, inode)]
     while todo:
@@ -183,4 +187,4 @@ def _walk(root_fd: int, inode: int, id_suffix: Callable[[int], bytes]) -> Iterat
                 with suppress(OSError):
                     stored = os.getxattr(entry.path, ID_XATTR, follow_symlinks=False)
                     if stored[16:] == id_suffix(entry_inode):
-                        yield stable_number(stored[:16]), entry_inode, directory, entry.name, is_dir
+                        yield stable_inode_number(stored[:16]), entry_inode, directory, entry.name, is_dir

@@ -33,7 +33,7 @@ def remove(tree: Tree, parent: Node, name: bytes, node: Node, stat: os.stat_resu
     tree.open(node)  # keep the object usable for those that still refer to it
     is_dir = node.kind == DIRECTORY
     (os.rmdir if is_dir else os.unlink)(name, dir_fd=tree.open(parent))
-    tree.remove_name(node, parent, name, is_dir or stat.st_nlink == 1)
+    tree.record_name_removed(node, parent, name, is_dir or stat.st_nlink == 1)
     tree.drop_if_unused(node)
 
 
@@ -56,23 +56,23 @@ def rename(
     if existing is not None:
         replaced, stat = existing
         if flags == fs_syscalls.EXCHANGE:
-            tree.move_name(replaced, new_parent, new_name, parent, name)
+            tree.record_rename(replaced, new_parent, new_name, parent, name)
         else:
-            tree.remove_name(replaced, new_parent, new_name, replaced.kind == DIRECTORY or stat.st_nlink == 1)
+            tree.record_name_removed(replaced, new_parent, new_name, replaced.kind == DIRECTORY or stat.st_nlink == 1)
             tree.drop_if_unused(replaced)
-    tree.move_name(node, parent, name, new_parent, new_name)
+    tree.record_rename(node, parent, name, new_parent, new_name)
     tree.drop_if_unused(node)
 
 
-def check_name(name: bytes) -> bytes:
+def validate_entry_name(name: bytes) -> bytes:
     """Return the name if it is valid for a directory entry. Raises :class:`ApplyError` otherwise."""
     if not name or b"/" in name or b"\0" in name or name in (b".", b".."):
         raise ApplyError(
-            msg("directory_replica.invalid_name", "{name} is not a valid file name", name=format_name(name))
+            msg("directory_replica.invalid_name", "{name} is not a valid file name", name=quote_name(name))
         )
     return name
 
 
-def format_name(name: bytes) -> str:
+def quote_name(name: bytes) -> str:
     """Return a name in quotes, for use in messages."""
     return repr(os.fsdecode(name))

@@ -28,7 +28,7 @@ from hasys.directories.fuse.protocol import (
     RENAME2_IN,
     UINT64,
     Op,
-    dirent,
+    encode_dirent,
 )
 from hasys.directories.protocol.changes import Change, Created, Linked, Removed, Renamed
 from hasys.directories.protocol.storage_interfaces import Touched, TouchedDirectory
@@ -152,7 +152,7 @@ class NamespaceHandlers:
                         break
                     reply += encode_entry(directory, inode, next_position, kind, name)
                 position = next_position
-        self._context.connection.answer_large(unique, memoryview(reply))
+        self._context.connection.reply_zero_copy(unique, memoryview(reply))
         self._cache_limiter.check()
 
     def _encode_dirent(self, directory: Node, inode: int, next_position: int, kind: int, name: bytes) -> bytes:
@@ -161,7 +161,7 @@ class NamespaceHandlers:
                 node, _ = self._tree.lookup(directory, name)
                 inode = self._context.number(node)
                 self._tree.drop_if_unused(node)
-        return dirent(inode, next_position, kind, name)
+        return encode_dirent(inode, next_position, kind, name)
 
     def _encode_dirent_plus(self, directory: Node, inode: int, next_position: int, kind: int, name: bytes) -> bytes:
         entry = _EMPTY_ENTRY
@@ -171,7 +171,7 @@ class NamespaceHandlers:
                 node.lookups += 1
                 entry = self._context.entry_reply(node, stat)
                 inode = self._context.number(node) if self._context.inode_numbers.stable else inode
-        return entry + dirent(inode, next_position, kind, name)
+        return entry + encode_dirent(inode, next_position, kind, name)
 
     # ---- creation
 
@@ -213,14 +213,14 @@ class NamespaceHandlers:
     ) -> None:
         """Create an object of any type with the caller's identity, give it an ID, and replicate it."""
         parent = self._context.node(node_id)
-        replicator = self._context.replicator_in(parent)
+        replicator = self._context.replicator_for_entries(parent)
         parent_id = self._tree.identify(parent)
-        self._refuse_reserved(parent, name)
+        self._refuse_reserved_name(parent, name)
 
         def apply() -> ChangeResult:
             id = replicator.new_id()
             directory = self._tree.open(parent)
-            _create_as(owner, umask, directory, name, mode, device, target)
+            _create_as_caller(owner, umask, directory, name, mode, device, target)
             try:
                 node, stat = self._tree.lookup(parent, name)
                 id_value = self._tree.id_xattr_value(node, id)
@@ -247,10 +247,10 @@ class NamespaceHandlers:
             )
             return (change, self._context.mtime_change(parent)), self._context.entry_reply(node, stat) + reply_suffix
 
-        self._context.run_change(unique, replicator, (TouchedDirectory(parent_id),), apply)
+        self._context.log_apply_and_replicate(unique, replicator, (TouchedDirectory(parent_id),), apply)
         self._cache_limiter.check()
 
-    def _refuse_reserved(self, parent: Node, name: bytes) -> None:
+    def _refuse_reserved_name(self, parent: Node, name: bytes) -> None:
         """Refuse a name that the mount hides. An object with that name would be unreachable, and not replicated."""
         if name in RESERVED_NAMES and parent is self._tree.root:
             raise OSError(errno.EPERM, "hidden")
@@ -265,8 +265,8 @@ class NamespaceHandlers:
         """Handle LINK."""
         node, parent = self._context.node(UINT64.unpack_from(body)[0]), self._context.node(node_id)
         name = bytes(body[UINT64.size : -1])
-        self._refuse_reserved(parent, name)
-        if self._context.replicator_for(node) is not self._context.replicator_in(parent):
+        self._refuse_reserved_name(parent, name)
+        if self._context.replicator_for_object(node) is not self._context.replicator_for_entries(parent):
             raise OSError(errno.EXDEV, "excluded")
         id, parent_id = self._tree.identify(node), self._tree.identify(parent)
         touched: tuple[Touched, ...] = (TouchedDirectory(parent_id),)
@@ -282,7 +282,7 @@ class NamespaceHandlers:
                 node, self._tree.stat(node)
             )
 
-        self._context.run_change(unique, self._context.replicator_in(parent), touched, apply)
+        self._context.log_apply_and_replicate(unique, self._context.replicator_for_entries(parent), touched, apply)
 
     # ---- removal and renaming
 
@@ -299,7 +299,9 @@ class NamespaceHandlers:
             namespace_operations.remove(self._tree, parent, name, node, stat)
             return (Removed(parent_id, name, id), self._context.mtime_change(parent)), b""
 
-        self._context.run_change(unique, self._context.replicator_in(parent), (TouchedDirectory(parent_id),), apply)
+        self._context.log_apply_and_replicate(
+            unique, self._context.replicator_for_entries(parent), (TouchedDirectory(parent_id),), apply
+        )
 
     def rename(self, unique: int, node_id: int, body: memoryview, _uid: int, _gid: int) -> None:
         """Handle RENAME, which replaces an existing target."""
@@ -315,11 +317,11 @@ class NamespaceHandlers:
     def _rename(self, unique: int, node_id: int, target_node_id: int, flags: int, names: memoryview) -> None:
         parent, new_parent = self._context.node(node_id), self._context.node(target_node_id)
         name, new_name, _ = bytes(names).split(b"\0", 2)
-        self._refuse_reserved(new_parent, new_name)
+        self._refuse_reserved_name(new_parent, new_name)
         if (
             self._context.is_excluded(parent) != self._context.is_excluded(new_parent)
-            or _leads_to_excluded(parent, name)
-            or _leads_to_excluded(new_parent, new_name)
+            or _is_or_contains_excluded(parent, name)
+            or _is_or_contains_excluded(new_parent, new_name)
         ):
             raise OSError(errno.EXDEV, "excluded")
         parent_id, new_parent_id = self._tree.identify(parent), self._tree.identify(new_parent)
@@ -346,15 +348,15 @@ class NamespaceHandlers:
             if new_parent is parent
             else (TouchedDirectory(parent_id), TouchedDirectory(new_parent_id))
         )
-        self._context.run_change(unique, self._context.replicator_in(parent), touched, apply)
+        self._context.log_apply_and_replicate(unique, self._context.replicator_for_entries(parent), touched, apply)
 
 
-def _leads_to_excluded(parent: Node, name: bytes) -> bool:
+def _is_or_contains_excluded(parent: Node, name: bytes) -> bool:
     """Return whether an entry is an excluded directory or contains one."""
     return isinstance(parent.inner, dict) and name in parent.inner
 
 
-def _create_as(
+def _create_as_caller(
     owner: tuple[int, int], umask: int, directory: int, name: bytes, mode: int, device: int, target: bytes
 ) -> None:
     """Create an object as the caller, so that the underlying file system decides its group, mode and ACL as usual."""

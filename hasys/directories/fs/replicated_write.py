@@ -78,12 +78,12 @@ class ReplicatedWrite:
     def start(self, data: memoryview) -> None:
         """Log the intent to write ``data``, so that a resync after a crash compares this range."""
         touched = (TouchedRange(self._id, self._offset, self._size),)
-        self._context.replicator_for(self._node).before_change(touched, partial(self._on_intent_logged, data))
+        self._context.replicator_for_object(self._node).before_change(touched, partial(self._on_intent_logged, data))
 
     def _on_intent_logged(self, data: memoryview) -> None:
         """Write and send in one event loop iteration, so that all replicas apply the changes in the same order."""
         # The replicator is chosen again, because the file may have lost its last name while the write waited.
-        replicator = self._context.replicator_for(self._node)
+        replicator = self._context.replicator_for_object(self._node)
         try:
             changes = self._write_locally(data)
         except OSError as error:
@@ -95,7 +95,9 @@ class ReplicatedWrite:
         """Write to the underlying file, and return the changes that were made. Raises ``OSError``."""
         tree, node, offset = self._context.tree, self._node, self._offset
         fd = tree.open(node)
-        self._count = _write_as(self._uid, self._gid, fd, data, offset) if self._uid else os.pwrite(fd, data, offset)
+        self._count = (
+            _write_as_caller(self._uid, self._gid, fd, data, offset) if self._uid else os.pwrite(fd, data, offset)
+        )
         stat = os.fstat(fd)
         self._context.disk.record_write(node)
         changes: tuple[Change, ...] = (Written(self._id, offset, data[: self._count], stat.st_mtime_ns),)
@@ -123,7 +125,7 @@ class ReplicatedWrite:
             self._on_acknowledged()
 
 
-def _write_as(uid: int, gid: int, fd: int, data: memoryview, offset: int) -> int:
+def _write_as_caller(uid: int, gid: int, fd: int, data: memoryview, offset: int) -> int:
     """Write with the caller's identity, because the last free blocks of a file system are reserved for root."""
     fs_syscalls.set_fs_identity(uid, gid)
     try:

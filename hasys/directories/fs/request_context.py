@@ -12,7 +12,7 @@ from hasys.directories.fs.inode_numbers import LocalInodeNumbers
 from hasys.directories.fs.syscalls import clamp_time
 from hasys.directories.fs.tree import EXCLUDED, Node
 from hasys.directories.fuse.connection import FuseConnection
-from hasys.directories.fuse.protocol import ROOT_NODE, attr_out, entry_out
+from hasys.directories.fuse.protocol import ROOT_NODE, encode_attr_reply, encode_entry_reply
 from hasys.directories.protocol.changes import Allocated, Attributes, AttributesChanged, Change, ObjectId, XattrChanged
 from hasys.directories.protocol.object_ids import preexisting_id
 from hasys.directories.protocol.storage_interfaces import Replicator, Touched, TouchedDirectory, TouchedRange
@@ -87,17 +87,17 @@ class RequestContext:
     def entry_reply(self, node: Node, stat: os.stat_result) -> bytes:
         """Return the reply to a request that looks up or creates a name."""
         node_id = self.number(node)
-        return entry_out(node_id, stat, node_id if self.inode_numbers.stable else 0)
+        return encode_entry_reply(node_id, stat, node_id if self.inode_numbers.stable else 0)
 
     def attr_reply(self, node: Node, stat: os.stat_result) -> bytes:
         """Return the reply to a request for the attributes of a node that the kernel already knows."""
-        return attr_out(stat, self.number(node) if self.inode_numbers.stable else 0)
+        return encode_attr_reply(stat, self.number(node) if self.inode_numbers.stable else 0)
 
-    def replicator_for(self, node: Node) -> Replicator:
+    def replicator_for_object(self, node: Node) -> Replicator:
         """Return the replicator for changes to an object. One that is excluded or has no name is not replicated."""
         return self._null_replicator if node.inner is EXCLUDED or node.name is None else self.replicator
 
-    def replicator_in(self, directory: Node) -> Replicator:
+    def replicator_for_entries(self, directory: Node) -> Replicator:
         """Return the replicator for changes to the entries of a directory."""
         return self._null_replicator if self.is_excluded(directory) else self.replicator
 
@@ -106,7 +106,7 @@ class RequestContext:
         """Return whether the contents of a directory stay on this node."""
         return directory.inner is not None and not isinstance(directory.inner, dict)
 
-    def run_change(
+    def log_apply_and_replicate(
         self,
         unique: int,
         replicator: Replicator,
@@ -164,7 +164,7 @@ class RequestContext:
         id = self.tree.identify(node)
         replicator.resend_range(id, offset, length, lambda: self.connection.refuse(unique, code))
 
-    def touched_by_attributes(self, node: Node, links: int) -> tuple[Touched, ...]:
+    def attribute_write_intents(self, node: Node, links: int) -> tuple[Touched, ...]:
         """Return the parts that a change to the attributes of an object touches."""
         if node.parent is None:
             id = self.tree.identify(node)

@@ -77,7 +77,7 @@ _open_how_cache: dict[int, _OpenHow] = {}
 _dirent_buffer = ctypes.create_string_buffer(1 << 16)
 
 
-def _last_error() -> OSError:
+def _oserror_from_errno() -> OSError:
     return OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
 
 
@@ -88,20 +88,20 @@ def open_beneath(directory: int, name: bytes, flags: int) -> int:
         how = _open_how_cache[flags] = _OpenHow(flags | os.O_CLOEXEC | os.O_NOFOLLOW, 0, _RESOLVE_FLAGS)
     fd: int = _openat2(_OPENAT2, directory, name, how, 24)
     if fd < 0:
-        raise _last_error()
+        raise _oserror_from_errno()
     return fd
 
 
 def rename(directory: int, name: bytes, new_directory: int, new_name: bytes, flags: int) -> None:
     """Call renameat2(2). ``flags`` is ``NOREPLACE`` or ``EXCHANGE``."""
     if _renameat2(directory, name, new_directory, new_name, flags) < 0:
-        raise _last_error()
+        raise _oserror_from_errno()
 
 
 def allocate(fd: int, mode: int, offset: int, length: int) -> None:
     """Call fallocate(2) with any of its modes."""
     if _fallocate(fd, mode, offset, length) < 0:
-        raise _last_error()
+        raise _oserror_from_errno()
 
 
 def write_all(fd: int, data: bytes | memoryview, offset: int) -> None:
@@ -128,7 +128,7 @@ def seek_data(fd: int, offset: int) -> int:
 def sync_file_system(fd: int) -> None:
     """Call syncfs(2). Raises ``OSError`` for any write-back error since the last call with this descriptor."""
     if _syncfs(fd) < 0:
-        raise _last_error()
+        raise _oserror_from_errno()
 
 
 def set_times(path: bytes, accessed: int | None, modified: int | None) -> None:
@@ -138,7 +138,7 @@ def set_times(path: bytes, accessed: int | None, modified: int | None) -> None:
     """
     times = (_Timespec * 2)(_to_timespec(accessed), _to_timespec(modified))
     if _utimensat(-100, path, times, 0) < 0:
-        raise _last_error()
+        raise _oserror_from_errno()
 
 
 def clamp_time(time: int) -> int:
@@ -222,7 +222,7 @@ def read_directory(directory: int, start: int, size: int) -> Iterator[tuple[int,
     while True:
         count = _getdents(directory, _dirent_buffer, min(size, len(_dirent_buffer)) if size else len(_dirent_buffer))
         if count < 0:
-            raise _last_error()
+            raise _oserror_from_errno()
         entries, offset = _dirent_buffer.raw[:count], 0
         while offset < count:
             inode, next_position, length, kind = _DIRENT.unpack_from(entries, offset)
@@ -254,13 +254,13 @@ def enable_impersonation() -> None:
     """
     _prctl(_PR_SET_IO_FLUSHER, 1, 0, 0, 0)  # since Linux 5.6
     if _prctl(_PR_SET_SECUREBITS, _NO_SETUID_FIXUP, 0, 0, 0) < 0:
-        raise _last_error()
+        raise _oserror_from_errno()
     header, capabilities = _CapHeader(_CAPABILITIES_3, 0), (_CapData * 2)()
     if _libc.capget(ctypes.byref(header), capabilities) < 0:
-        raise _last_error()
+        raise _oserror_from_errno()
     capabilities[0].effective &= ~_SYS_RESOURCE
     if _libc.capset(ctypes.byref(header), capabilities) < 0:
-        raise _last_error()
+        raise _oserror_from_errno()
 
 
 def set_fs_identity(uid: int, gid: int) -> None:

@@ -107,7 +107,7 @@ class Tree:
         The caller either takes a reference to the node or passes it to :meth:`drop_if_unused`.
         """
         if name in RESERVED_NAMES and parent is self.root:
-            raise _error(errno.ENOENT)
+            raise _make_oserror(errno.ENOENT)
         directory = parent.file if parent.file is not None else self.open(parent)
         stat = os.stat(name, dir_fd=directory, follow_symlinks=False)
         node = self.nodes.get(stat.st_ino)
@@ -116,7 +116,7 @@ class Tree:
             node = None
         if node is None:
             if stat.st_dev != self.device:
-                raise _error(errno.EXDEV)
+                raise _make_oserror(errno.EXDEV)
             node = Node(stat.st_ino, stat.st_mode >> 12, parent, name, _child_exclusion(parent.inner, name))
             parent.refs += 1
             self.nodes[stat.st_ino] = node
@@ -129,7 +129,7 @@ class Tree:
         if node.file is not None:
             return os.fstat(node.file)
         if node.parent is None or node.name is None:
-            raise _error(errno.ESTALE)
+            raise _make_oserror(errno.ESTALE)
         return os.stat(node.name, dir_fd=self.open(node.parent), follow_symlinks=False)
 
     def open(self, node: Node) -> int:
@@ -142,7 +142,7 @@ class Tree:
         ancestor = node
         while ancestor.file is None:
             if ancestor.parent is None:
-                raise _error(errno.ESTALE)
+                raise _make_oserror(errno.ESTALE)
             unopened.append(ancestor)
             ancestor = ancestor.parent
         for child in reversed(unopened):
@@ -152,7 +152,7 @@ class Tree:
             self._opened[child] = None
             ancestor = child
         if len(self._opened) > self._max_open:
-            self._close_oldest()
+            self._close_oldest_descriptors()
         assert node.file is not None
         return node.file
 
@@ -194,7 +194,7 @@ class Tree:
         """Return the suffix that ties a stored ID to one inode of this replica."""
         return (inode ^ self.birth_time).to_bytes(8, "big")
 
-    def find_other_name(self, node: Node) -> None:
+    def find_other_hard_link(self, node: Node) -> None:
         """Search the tree for another name of a file whose known name was removed. This is rare, and may take long."""
         directories = [self.root]
         while directories:
@@ -226,7 +226,7 @@ class Tree:
             names.add((parent, name))
             parent.refs += 1
 
-    def remove_name(self, node: Node, parent: Node, name: bytes, is_last: bool) -> None:
+    def record_name_removed(self, node: Node, parent: Node, name: bytes, is_last: bool) -> None:
         """Record that a name was removed.
 
         The object stays usable, because the caller has called :meth:`open` before.
@@ -244,7 +244,7 @@ class Tree:
                 self._opened.pop(node, None)  # keep it open: no other path leads to it
         self.unref(parent)
 
-    def move_name(self, node: Node, parent: Node, name: bytes, new_parent: Node, new_name: bytes) -> None:
+    def record_rename(self, node: Node, parent: Node, name: bytes, new_parent: Node, new_name: bytes) -> None:
         """Record that a node was renamed. Its descendants move with it."""
         new_parent.refs += 1
         names = self._hard_links.get(node)
@@ -272,7 +272,7 @@ class Tree:
         for node, parent, name in reversed(descendants):
             if self.nodes.get(node.inode) is node:
                 links = os.fstat(self.open(node)).st_nlink
-                self.remove_name(node, parent, name, node.kind == DIRECTORY or links == 1)
+                self.record_name_removed(node, parent, name, node.kind == DIRECTORY or links == 1)
                 self.drop_if_unused(node)
 
     # ---- reference counting
@@ -299,7 +299,7 @@ class Tree:
             node = node.parent
             node.refs -= 1
 
-    def _close_oldest(self) -> None:
+    def _close_oldest_descriptors(self) -> None:
         """Close the older half of the open descriptors, except those that the current operation may be using."""
         for node in [
             candidate for candidate in list(self._opened)[: self._max_open // 2] if candidate not in self._recent
@@ -349,5 +349,5 @@ def _child_exclusion(inner: Exclusion, name: bytes) -> Exclusion:
     return inner.get(name) if isinstance(inner, dict) else EXCLUDED
 
 
-def _error(code: int) -> OSError:
+def _make_oserror(code: int) -> OSError:
     return OSError(code, os.strerror(code))

@@ -60,7 +60,7 @@ class VirtualRoot:
 
     def locate(self, id: ObjectId, parent: ObjectId, name: bytes) -> None:
         if parent != ROOT:
-            self._disk_with_entry(parent, name).locate(id, parent, name)
+            self._store_with_entry(parent, name).locate(id, parent, name)
         elif id not in self._roots or self._roots[id][0] != name:
             raise self._missing_directory_error(name)
         else:
@@ -74,19 +74,19 @@ class VirtualRoot:
     def location(self, id: ObjectId) -> Location | None:
         if id == ROOT:
             return None
-        return Location(ROOT, self._roots[id][0]) if id in self._roots else self._disk_of(id).location(id)
+        return Location(ROOT, self._roots[id][0]) if id in self._roots else self._store_with_object(id).location(id)
 
     def entry(self, directory: ObjectId, name: bytes) -> DirEntry | None:
         if directory == ROOT:
             return next((entry for entry in self.entries(ROOT) if entry.name == name), None)
-        return self._disk_with_entry(directory, name).entry(directory, name)
+        return self._store_with_entry(directory, name).entry(directory, name)
 
     def list_names(self, directory: ObjectId, directories_only: bool = False) -> Sequence[bytes]:
         if directory == STAGING:
             return [name for disk in self._disks for name in disk.list_names(STAGING, directories_only)]
         if directory == ROOT:
             return [name for id, (name, _) in self._roots.items() if id not in self._hidden]
-        return self._disk_of(directory).list_names(directory, directories_only)
+        return self._store_with_object(directory).list_names(directory, directories_only)
 
     def entries(
         self,
@@ -98,7 +98,7 @@ class VirtualRoot:
         if directory == STAGING:
             return [entry for disk in self._disks for entry in disk.entries(STAGING)]
         if directory != ROOT:
-            return self._disk_of(directory).entries(directory, names, depth, adoptable)
+            return self._store_with_object(directory).entries(directory, names, depth, adoptable)
         wanted = set(self.list_names(ROOT) if names is None else names)
         return [
             DirEntry(name, id, _DIRECTORY_MODE, digest=digest(disk.get_state(id)) if depth else b"")
@@ -107,7 +107,7 @@ class VirtualRoot:
         ]
 
     def foreign_names(self, directory: ObjectId, names: Iterable[bytes]) -> Collection[bytes]:
-        return () if directory == ROOT else self._disk_of(directory).foreign_names(directory, names)
+        return () if directory == ROOT else self._store_with_object(directory).foreign_names(directory, names)
 
     def is_empty(self) -> bool:
         return all(disk.is_empty() for disk in self._disks)
@@ -115,30 +115,30 @@ class VirtualRoot:
     def get_state(self, id: ObjectId) -> ObjectState:
         if id == ROOT:
             return ObjectState(ROOT, _DIRECTORY_MODE, Attributes(0o755, 0, 0, None, 0, 0))
-        return self._disk_of(id).get_state(id)
+        return self._store_with_object(id).get_state(id)
 
     # ---- file data
 
     def read(self, id: ObjectId, offset: int, size: int) -> bytes:
-        return self._disk_of(id).read(id, offset, size)
+        return self._store_with_object(id).read(id, offset, size)
 
     def digest(self, id: ObjectId, offset: int, size: int) -> bytes:
-        return self._disk_of(id).digest(id, offset, size)
+        return self._store_with_object(id).digest(id, offset, size)
 
     def seek_data(self, id: ObjectId, offset: int) -> int:
-        return self._disk_of(id).seek_data(id, offset)
+        return self._store_with_object(id).seek_data(id, offset)
 
     def prefetch(self, directory: ObjectId, names: Iterable[bytes]) -> None:
         if directory != ROOT:
-            self._disk_of(directory).prefetch(directory, names)
+            self._store_with_object(directory).prefetch(directory, names)
 
     def read_small_file(self, directory: ObjectId, entry: DirEntry) -> tuple[ObjectState, bytes] | None:
-        return None if directory == ROOT else self._disk_of(directory).read_small_file(directory, entry)
+        return None if directory == ROOT else self._store_with_object(directory).read_small_file(directory, entry)
 
     # ---- changes
 
     def create_file(self, parent: ObjectId, name: bytes, state: ObjectState, data: bytes) -> bool:
-        return self._disk_of(parent).create_file(parent, name, state, data)
+        return self._store_with_object(parent).create_file(parent, name, state, data)
 
     def apply(self, change: Change) -> None:
         match change:
@@ -148,13 +148,17 @@ class VirtualRoot:
                 self._hidden.add(id)
                 return self._on_layout_mismatch()
             case Renamed(parent, name, to, _):
-                disk = self._disk_with_entry(parent, name) if to == STAGING or parent != STAGING else self._disk_of(to)
+                disk = (
+                    self._store_with_entry(parent, name)
+                    if to == STAGING or parent != STAGING
+                    else self._store_with_object(to)
+                )
             case Removed(parent, name):
-                disk = self._disk_with_entry(parent, name)
+                disk = self._store_with_entry(parent, name)
             case Created(parent) | Linked(_, parent):
-                disk = self._disk_of(parent)
+                disk = self._store_with_object(parent)
             case _:
-                disk = self._disk_of(change.id)
+                disk = self._store_with_object(change.id)
         return disk.apply(change)
 
     def _missing_directory_error(self, name: bytes) -> ApplyError:
@@ -176,7 +180,7 @@ class VirtualRoot:
         relative_paths = {name: path.partition(b"/")[2] for name, path in original_paths.items()}
         names = [os.fsdecode(name) for name, _ in self._roots.values()]
         for disk in self._disks if backup_label else ():
-            disk.prepare_backup()  # no directory is moved unless all of them can be
+            disk.reserve_space_for_backup()  # no directory is moved unless all of them can be
         return [
             f"{name}/{backup}"
             for name, disk in zip(names, self._disks, strict=True)
@@ -201,14 +205,14 @@ class VirtualRoot:
             disk.sync(on_disk_synced)
 
     def fsync(self, id: ObjectId, data_only: bool, on_done: Callable[[str], None]) -> None:
-        self._disk_of(id).fsync(id, data_only, on_done)
+        self._store_with_object(id).fsync(id, data_only, on_done)
 
     def fsync_blocking(self, id: ObjectId) -> None:
-        self._disk_of(id).fsync_blocking(id)
+        self._store_with_object(id).fsync_blocking(id)
 
     # ---- routing
 
-    def _disk_of(self, id: ObjectId) -> DiskStore:
+    def _store_with_object(self, id: ObjectId) -> DiskStore:
         for disk in self._disks:
             if id in disk.tree.ids:
                 return disk
@@ -216,12 +220,12 @@ class VirtualRoot:
             msg("directory_replica.object_missing", "object {id} does not exist on this replica", id=id.hex())
         )
 
-    def _disk_with_entry(self, directory: ObjectId, name: bytes) -> DiskStore:
+    def _store_with_entry(self, directory: ObjectId, name: bytes) -> DiskStore:
         """Return the store that has a directory entry.
 
         Each store has its own staging directory, so those are searched.
         """
         if directory != STAGING:
-            return self._disk_of(directory)
+            return self._store_with_object(directory)
         candidates: Iterable[DiskStore] = (disk for disk in self._disks if disk.entry(STAGING, name) is not None)
         return next(iter(candidates), self._disks[0])

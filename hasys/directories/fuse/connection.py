@@ -7,7 +7,16 @@ import os
 from collections.abc import Callable, Sequence
 from typing import TypeAlias
 
-from hasys.directories.fuse.protocol import BUFFER_BYTES, IN_HEADER, INIT_IN, MAJOR, OUT_HEADER, InitFlag, Op, init_out
+from hasys.directories.fuse.protocol import (
+    BUFFER_BYTES,
+    IN_HEADER,
+    INIT_IN,
+    MAJOR,
+    OUT_HEADER,
+    InitFlag,
+    Op,
+    negotiate_init_reply,
+)
 
 Handler: TypeAlias = Callable[[int, int, memoryview, int, int], None]
 """Handles one request, given its unique ID, the node ID, the body after the header, and the caller's UID and GID.
@@ -43,12 +52,12 @@ class FuseConnection:
         :meth:`hasys.directories.fuse.event_loop.EventLoop.watch`.
         """
         for _ in range(_REQUESTS_PER_ITERATION):
-            if not self._process_next():
+            if not self._handle_next_request():
                 return
 
-    def _process_next(self) -> bool:
+    def _handle_next_request(self) -> bool:
         """Read and handle one request. Return False if there is none, or if the connection has ended."""
-        buffer = self._free_buffer()
+        buffer = self._acquire_request_buffer()
         try:
             size = os.readv(self.fd, (buffer,))
         except BlockingIOError:
@@ -81,7 +90,7 @@ class FuseConnection:
         """Send a successful reply."""
         self._write_reply((OUT_HEADER.pack(OUT_HEADER.size + len(payload), 0, unique) + payload,))
 
-    def answer_large(self, unique: int, payload: memoryview | bytes) -> None:
+    def reply_zero_copy(self, unique: int, payload: memoryview | bytes) -> None:
         """Send a successful reply without copying the payload."""
         self._write_reply((OUT_HEADER.pack(OUT_HEADER.size + len(payload), 0, unique), payload))
 
@@ -106,11 +115,11 @@ class FuseConnection:
         if major != MAJOR:
             self.refuse(unique, errno.EPROTO)
             return
-        self.features, reply = init_out(offered, readahead)
+        self.features, reply = negotiate_init_reply(offered, readahead)
         self.reply(unique, reply)
         self.on_initialized()
 
-    def _free_buffer(self) -> bytearray:
+    def _acquire_request_buffer(self) -> bytearray:
         """Return a request buffer that no view refers to any more, or a new one."""
         for buffer in self._buffers:
             try:

@@ -63,7 +63,7 @@ def unmount(path: str) -> None:
 
 def abort_connection(path: str) -> None:
     """Fail all current and future requests. The mount stays, so that no program can reach the directory underneath."""
-    _force(path, 0)
+    _force_unmount_if_owned(path, 0)
 
 
 def force_unmount(path: str) -> None:
@@ -71,10 +71,10 @@ def force_unmount(path: str) -> None:
 
     Call this only once its users are dead, because they would otherwise write to the directory underneath.
     """
-    _force(path, _DETACH)
+    _force_unmount_if_owned(path, _DETACH)
 
 
-def _force(path: str, flags: int) -> None:
+def _force_unmount_if_owned(path: str, flags: int) -> None:
     """Force-unmount the topmost mount at the path only if it belongs to hasys, even during a concurrent unmount.
 
     The open descriptor keeps the mount busy, so without ``_DETACH`` the connection is aborted but the mount stays.
@@ -100,7 +100,7 @@ def mount_points(inside: str = "/") -> list[str]:
     return [entry.point for entry in model_mount_table.mounts_under(mount_table(), inside) if entry.type == _FS_TYPE]
 
 
-def raise_read_ahead(path: str) -> None:
+def increase_read_ahead(path: str) -> None:
     """Raise the read-ahead from FUSE's default of 128 KiB to the request size.
 
     Call this only after the reply to INIT.

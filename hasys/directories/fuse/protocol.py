@@ -189,7 +189,7 @@ def attr_fields(stat: os.stat_result, inode: int = 0) -> tuple[int, ...]:
     )
 
 
-def entry_out(node_id: int, stat: os.stat_result, inode: int = 0) -> bytes:
+def encode_entry_reply(node_id: int, stat: os.stat_result, inode: int = 0) -> bytes:
     """Return the reply to LOOKUP, and to every request that creates a name."""
     return ENTRY.pack(node_id, 0, _CACHE_SECONDS, _CACHE_SECONDS, 0, 0, *attr_fields(stat, inode))
 
@@ -198,12 +198,12 @@ NEGATIVE_ENTRY = ENTRY.pack(0, 0, _CACHE_SECONDS, *[0] * 19)
 """The reply to LOOKUP for a name that does not exist. The kernel caches it."""
 
 
-def attr_out(stat: os.stat_result, inode: int = 0) -> bytes:
+def encode_attr_reply(stat: os.stat_result, inode: int = 0) -> bytes:
     """Return the reply to GETATTR and SETATTR."""
     return ATTR_OUT.pack(_CACHE_SECONDS, 0, 0, *attr_fields(stat, inode))
 
 
-def dirent(inode: int, next_position: int, kind: int, name: bytes) -> bytes:
+def encode_dirent(inode: int, next_position: int, kind: int, name: bytes) -> bytes:
     """Return one entry of a READDIR reply. ``next_position`` is where reading continues after it."""
     return DIRENT.pack(inode, next_position, len(name), kind) + name + bytes(-len(name) % 8)
 
@@ -213,7 +213,7 @@ def to_nanoseconds(seconds: int, nanoseconds: int) -> int:
     return (seconds - (1 << 64) if seconds >> 63 else seconds) * 1_000_000_000 + nanoseconds
 
 
-def init_out(offered: int, readahead: int) -> tuple[InitFlag, bytes]:
+def negotiate_init_reply(offered: int, readahead: int) -> tuple[InitFlag, bytes]:
     """Return the accepted subset of the offered features, and the reply to INIT."""
     accepted = InitFlag(offered & _WANTED_FEATURES)
     background = (_MAX_BACKGROUND, _MAX_BACKGROUND * 3 // 4)

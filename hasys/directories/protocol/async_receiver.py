@@ -61,7 +61,7 @@ class AsyncReceiver:
         """Whether a complete batch is being applied. Nothing else may use the replica during that time."""
         return self._commit is not None
 
-    def when_idle(self, on_done: Callback) -> None:
+    def call_when_idle(self, on_done: Callback) -> None:
         """Call ``on_done`` now, or as soon as the current batch is applied."""
         if self.is_applying:
             self._idle_callbacks.append(on_done)
@@ -111,10 +111,10 @@ class AsyncReceiver:
         if self._resync is None:
             self._spool.seal(self._start_apply)
         else:
-            self._replica.objects.sync(self._seal_after_resync)
+            self._replica.objects.sync(self._seal_spool_after_resync)
         return True
 
-    def _seal_after_resync(self, error: str) -> None:
+    def _seal_spool_after_resync(self, error: str) -> None:
         """Seal the spool once the resynced data is durable, so that only the batch is repeated after a crash."""
         if error:
             return self._on_failed(error)
@@ -215,11 +215,13 @@ class AsyncReceiver:
             clock=commit.node,
         )
         mark_durable = partial(
-            self._replica.log.mark_durable, commit.checkpoint.name, partial(self._spool.clear, self._finish)
+            self._replica.log.mark_durable,
+            commit.checkpoint.name,
+            partial(self._spool.clear, self._end_batch_and_notify_idle),
         )
         return metadata_store.write(metadata, mark_durable)
 
-    def _finish(self) -> None:
+    def _end_batch_and_notify_idle(self) -> None:
         self._commit = None
         callbacks, self._idle_callbacks = self._idle_callbacks, []
         for callback in callbacks:

@@ -157,7 +157,7 @@ class AsyncSender:
             idle and self._peer is not None and self._base is not None and self._dirty is not None and not self._dirty
         )
 
-    def possible_checkpoints(self) -> tuple[Checkpoint, ...]:
+    def possible_remote_checkpoints(self) -> tuple[Checkpoint, ...]:
         """Return the checkpoints at which the remote replica may currently be."""
         pending = self._commit.checkpoint if self._commit is not None else None
         return tuple(
@@ -187,7 +187,7 @@ class AsyncSender:
             self._base, self._max_id = common, common.max_id
         self._peer = peer
         if self._commit is not None:
-            self._query_progress()
+            self._query_received_progress()
 
     def on_disconnected(self) -> None:
         """Handle a broken connection. The rest of a completed spool is sent on the next connection."""
@@ -222,7 +222,7 @@ class AsyncSender:
             dirty.close()
         self._passes.clear()
 
-    def on_rejected(self, reason: str) -> None:
+    def on_batch_rejected(self, reason: str) -> None:
         """Abort the current batch, because the remote replica has no space for it."""
         if self.phase != BatchPhase.IDLE:
             self._abort_batch(reason)
@@ -262,7 +262,7 @@ class AsyncSender:
         if self._peer is None or not idle or self._recovery is not None:
             return
         if dirty is None:
-            self._start_recovery(self._peer)
+            self._start_dirty_set_recovery(self._peer)
         elif not dirty and self._base is not None:
             self._clean_at = self._context.clock()
             self.replicated_until = self.replicated_until or self._clean_at
@@ -273,7 +273,7 @@ class AsyncSender:
             self._batch_started_at = now
             self._start_batch()
 
-    def _start_recovery(self, peer: Peer) -> None:
+    def _start_dirty_set_recovery(self, peer: Peer) -> None:
         """Rebuild the dirty set from the write-intent log, because this node has not tracked the changes since the
         base.
         """
@@ -289,11 +289,11 @@ class AsyncSender:
         assert self._dirty is not None
         self._batch_name, self._unspooled_count, self.phase = self._context.random_bytes(8), 0, BatchPhase.COMPARING
         self._context.spool.clear()
-        self._query_progress()
+        self._query_received_progress()
         max_remote_id = MAX_OBJECT_ID if self._base == UNKNOWN_CHECKPOINT else self._max_id
         self._filter = BlockFilter(self._objects, self._dirty, max_remote_id, self._send_unspooled, self._send_message)
 
-    def _query_progress(self) -> None:
+    def _query_received_progress(self) -> None:
         """Announce the batch, and ask the remote replica how much of it has already arrived."""
         self._progress_known = False
         self._send_message(BeginBatch(self._batch_name))
@@ -308,11 +308,11 @@ class AsyncSender:
                 self._recovery = None
             return size
         if self._filter is not None:
-            return self._filter_step(self._filter, limits)
+            return self._run_block_filter_step(self._filter, limits)
         if self.phase == BatchPhase.SPOOLING:
             return self._spool_step(limits)
         if self.phase == BatchPhase.SENDING and self._can_send(limits):
-            return self._send_step()
+            return self._send_next_spooled_messages()
         commit = self._commit
         if (
             self.phase == BatchPhase.AWAITING_CHECKPOINT
@@ -326,13 +326,13 @@ class AsyncSender:
     def _can_send(self, limits: ReplicationLimits) -> bool:
         return self._peer is not None and self._progress_known and self._peer.can_send(limits)
 
-    def _filter_step(self, block_filter: BlockFilter, limits: ReplicationLimits) -> int | None:
+    def _run_block_filter_step(self, block_filter: BlockFilter, limits: ReplicationLimits) -> int | None:
         if not self._can_send(limits):
             return None
         size = block_filter.step()
         if size is None:
             self._filter, self.phase = None, BatchPhase.SPOOLING
-            self._start_pass()
+            self._start_dirty_set_pass()
         return size
 
     def on_compare_reply(self, message: CompareReply) -> None:
@@ -342,7 +342,7 @@ class AsyncSender:
 
     # ---- spooling
 
-    def _start_pass(self) -> BatchBuilder:
+    def _start_dirty_set_pass(self) -> BatchBuilder:
         """Start a pass over everything that is dirty now. A pass that does not fit into the spool is sent directly."""
         dirty, self._dirty = self._dirty, DirtySet(self._objects)
         assert dirty is not None
@@ -371,14 +371,14 @@ class AsyncSender:
         if self._spool_full:
             self._abort_batch(NO_SPOOL_SPACE_REASON)
         elif size is None and (self._bypass_spool or self._dirty.size > FINAL_PASS_BYTES * len(self._passes)):
-            self._start_pass()
+            self._start_dirty_set_pass()
         elif size is None:
             self._run_final_pass()
         return size or 1
 
     def _run_final_pass(self) -> None:
         """Spool the remaining changes and start the batch's checkpoint, all in the current event loop iteration."""
-        context, builder = self._context, self._start_pass()
+        context, builder = self._context, self._start_dirty_set_pass()
         if self._bypass_spool:
             return None  # free space has shrunk, so this pass is sent directly first
         while builder.step() is not None:
@@ -388,7 +388,7 @@ class AsyncSender:
         self._builder, self.phase = None, BatchPhase.SENDING
         self._commit = CommitBatch(context.checkpoint(), context.generation(), context.replica.node, context.clock())
         self.bytes_left = context.spool.size
-        return self._send_from(self._unspooled_count) if self._progress_known else None
+        return self._resume_sending_at(self._unspooled_count) if self._progress_known else None
 
     # ---- sending ----
 
@@ -400,16 +400,16 @@ class AsyncSender:
         if self._base is not None:
             self.replicated_until = self.replicated_until or message.replicated_until
         if self.phase == BatchPhase.SENDING or self._commit is not None:
-            self._send_from(message.count)
+            self._resume_sending_at(message.count)
 
-    def _send_from(self, count: int) -> None:
+    def _resume_sending_at(self, count: int) -> None:
         if count < self._unspooled_count:
             return self._abort_batch("")  # the unspooled messages were lost and cannot be repeated
         self.phase = BatchPhase.SENDING
         self._unsent = islice(self._context.spool.read(), count - self._unspooled_count, None)
         return None
 
-    def _send_step(self) -> int:
+    def _send_next_spooled_messages(self) -> int:
         sent = 0
         for message in islice(self._unsent, MESSAGES_PER_STEP):
             self._send_message(message)

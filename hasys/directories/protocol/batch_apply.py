@@ -59,11 +59,11 @@ class BatchApplier:
         }
         yield
         yield from self._stage_conflicts()
-        yield from self._fill_names()
+        yield from self._place_objects_under_names()
         yield from self._write_data()
         for id, put in self._final_states.items():
             if id in self._locations:
-                for change in object_diff.corrections(self._objects.get_state(id), put.state):
+                for change in object_diff.corrective_changes(self._objects.get_state(id), put.state):
                     self._objects.apply(change)
                 yield
 
@@ -111,10 +111,10 @@ class BatchApplier:
                     yield
                 else:
                     deferred.append(directory)
-            if len(deferred) == len(remaining) and not self._resync.extract_wanted(wanted):
+            if len(deferred) == len(remaining) and not self._resync.extract_from_unwanted_dirs(wanted):
                 return
             remaining = deferred
-        self._resync.extract_wanted(wanted)
+        self._resync.extract_from_unwanted_dirs(wanted)
 
     def _stage_conflicts_in(self, directory: ObjectId) -> None:
         names = self._names[directory]
@@ -122,7 +122,7 @@ class BatchApplier:
             names = dict.fromkeys(self._objects.list_names(directory), _NO_OBJECT) | names
         self._resync.stage_conflicts(directory, names)
 
-    def _fill_names(self) -> Iterator[None]:
+    def _place_objects_under_names(self) -> Iterator[None]:
         """Give each name its object. Existing objects are placed first, so that any object still missing is new."""
         remaining = [(directory, name) for directory, names in self._names.items() for name in names if names[name]]
         may_create = False
@@ -146,7 +146,7 @@ class BatchApplier:
         entry = self._objects.entry(directory, name)
         in_place = entry is not None and entry.id == id
         if put is None:  # only listed as the ancestor of a changed object
-            return in_place or self._resync.reuse_object(id, directory, name)
+            return in_place or self._resync.place_existing_object(id, directory, name)
         try:
             self._resync.put_object(PutObject(directory, name, put.state, may_create and id in self._creatable))
         except ApplyError as e:

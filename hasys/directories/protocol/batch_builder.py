@@ -13,8 +13,8 @@ from itertools import islice
 from stat import S_ISREG
 
 from hasys.directories.protocol.changes import ROOT, Allocated, ObjectId
-from hasys.directories.protocol.dirty_set import DirtyFile, DirtySet, page_runs
-from hasys.directories.protocol.intent_cache import ancestry
+from hasys.directories.protocol.dirty_set import DirtyFile, DirtySet, contiguous_page_ranges
+from hasys.directories.protocol.intent_cache import ancestor_locations
 from hasys.directories.protocol.messages import AbsentNames, FullListing, Located, PutObject, ToReceiver
 from hasys.directories.protocol.sparse import PUNCH_HOLE, split_at_holes
 from hasys.directories.protocol.storage_interfaces import BLOCK_BYTES, ApplyError, DirEntry, ObjectStore
@@ -54,13 +54,13 @@ class BatchBuilder:
                 self._emit(FullListing(directory))
             remaining = iter(names)
             while chunk := tuple(islice(remaining, ITEMS_PER_STEP)):
-                yield self._emit_names(directory, chunk)
+                yield self._emit_directory_entries(directory, chunk)
         for id, file in self._dirty.files.items():
             yield from self._emit_file(id, file)
 
     # ---- directory entries
 
-    def _emit_names(self, directory: ObjectId, names: Sequence[bytes]) -> int:
+    def _emit_directory_entries(self, directory: ObjectId, names: Sequence[bytes]) -> int:
         entries: Sequence[DirEntry] = ()
         try:
             if self._emit_location(directory):
@@ -72,19 +72,19 @@ class BatchBuilder:
             self._emit(AbsentNames(directory, absent))
         for entry in entries:
             self._objects.locate(entry.id, directory, entry.name)
-            self._emit_state(entry.id, directory, entry.name)
+            self._emit_object_state(entry.id, directory, entry.name)
             self._objects.forget(entry.id)
         return 128 * len(names)
 
     def _emit_location(self, id: ObjectId) -> bool:
         """Emit the location of an object and of its ancestors. Return False if it has no name any more."""
-        chain, named = ancestry(self._objects, id, self._located)
+        chain, named = ancestor_locations(self._objects, id, self._located)
         for link_id, location in chain if named else ():
             self._located.add(link_id)
             self._emit(Located(link_id, location.parent, location.name))
         return named
 
-    def _emit_state(self, id: ObjectId, parent: ObjectId, name: bytes) -> None:
+    def _emit_object_state(self, id: ObjectId, parent: ObjectId, name: bytes) -> None:
         self._emit_location(parent)
         may_create = id > self._max_id or id in self._created or parent in self._dirty.fully_listed
         self._emit(PutObject(parent, name, self._objects.get_state(id), may_create=may_create))
@@ -101,14 +101,14 @@ class BatchBuilder:
             return
         for change in file.layout_changes:
             self._emit(change)
-        for start, end in page_runs(file.pages, BLOCK_BYTES):
+        for start, end in contiguous_page_ranges(file.pages, BLOCK_BYTES):
             yield self._emit_data(id, start, end)
         for start, end in file.ranges:
             yield from self._emit_range(id, start, end)
         if self._ensure_located(id):
             location = self._objects.location(id)
             assert location is not None
-            self._emit_state(id, location.parent, location.name)
+            self._emit_object_state(id, location.parent, location.name)
             yield 128
 
     def _ensure_located(self, id: ObjectId) -> bool:

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 
 from hasys.directories.protocol.changes import ObjectId, Written
 from hasys.directories.protocol.messages import CompareBlock, CompareReply, ToReceiver
-from hasys.directories.protocol.object_diff import capability_changes
+from hasys.directories.protocol.object_diff import capability_restore_changes
 from hasys.directories.protocol.resync_queue import FileTransfer, ResyncCounters, extent_bytes, extent_ranges
 from hasys.directories.protocol.sparse import split_at_holes
 from hasys.directories.protocol.storage_interfaces import BLOCK_BYTES, ObjectStore
@@ -44,7 +44,7 @@ class BlockResync:
 
         ``is_new`` means that the other replica has none of its data. A ``hard_linked`` file stays located afterwards.
         """
-        self._counters.add_found(extent_bytes(extents, size))
+        self._counters.count_files_needing_work(extent_bytes(extents, size))
         parts = [(start, end, True) for start, end in extent_ranges(extents, size)]
         file = self._active[id] = FileTransfer(id, parts[::-1], is_new, hard_linked)
         self._queue.append(file)
@@ -56,14 +56,14 @@ class BlockResync:
         if self._differing:
             file, offset = self._differing.popleft()
             sent, file.written = self._send_block(file.id, offset), True
-            self._complete_operation(file)
+            self._complete_file_operation(file)
             return sent
         return self._process_next_block(self._queue[0]) if self._queue and may_request else None
 
     def _process_next_block(self, file: FileTransfer) -> int:
         if not file.ranges:
             self._queue.popleft()
-            self._complete_operation(file)
+            self._complete_file_operation(file)
             return 1
         start, end, sparse = file.ranges.pop()
         data_start = min(self._objects.seek_data(file.id, start), end) if sparse else start
@@ -102,13 +102,13 @@ class BlockResync:
                     self._send(change)
         return max(1, len(data))
 
-    def _complete_operation(self, file: FileTransfer) -> None:
+    def _complete_file_operation(self, file: FileTransfer) -> None:
         """Count one outstanding operation of a file as done, and finish the file after the last one."""
         file.outstanding -= 1
         if not file.outstanding:
             self._counters.files_done += 1
             if file.written:
-                for change in capability_changes(self._objects.get_state(file.id)):
+                for change in capability_restore_changes(self._objects.get_state(file.id)):
                     self._send(change)
             del self._active[file.id]
             self._on_file_done(file)
@@ -120,7 +120,7 @@ class BlockResync:
             return
         self.pending_compares -= 1
         if message.same:
-            self._complete_operation(file)
+            self._complete_file_operation(file)
         elif message.size <= BLOCK_BYTES:
             self._differing.append((file, message.offset))
         else:  # not a hole on the other replica: compare it block by block
@@ -129,7 +129,7 @@ class BlockResync:
             if file not in self._queue:
                 file.outstanding += 1
                 self._queue.append(file)
-            self._complete_operation(file)
+            self._complete_file_operation(file)
 
     def close(self) -> Iterable[ObjectId]:
         """Drop all queued work, and return the IDs of the files that are still located."""

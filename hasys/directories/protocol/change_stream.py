@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Protocol
 
 from hasys.directories.protocol.changes import ROOT, Change, Created, Linked, ObjectId, Removed, Renamed, Written
-from hasys.directories.protocol.intent_cache import ancestry
+from hasys.directories.protocol.intent_cache import ancestor_locations
 from hasys.directories.protocol.messages import Forgotten, Located, ToReceiver
 from hasys.directories.protocol.peer import Peer
 from hasys.directories.protocol.storage_interfaces import ObjectStore
@@ -68,7 +68,7 @@ class ChangeStream:
             if change.id not in self.located:
                 self.locate(change.id)
         else:
-            self._locate_referenced(change)
+            self._send_referenced_locations(change)
             if type(change) is Renamed:
                 for peer in receivers:
                     if peer.join is not None:
@@ -82,7 +82,7 @@ class ChangeStream:
             else:
                 peer.link.send(frame)
 
-    def _locate_referenced(self, change: Change) -> None:
+    def _send_referenced_locations(self, change: Change) -> None:
         match change:
             case Created(parent, _, id):
                 self.locate(parent)
@@ -102,7 +102,7 @@ class ChangeStream:
         """Make sure that all receivers know the location of an object. Return False if it has no name any more."""
         if id in self.located or id == ROOT:
             return True
-        chain, _ = ancestry(self._objects, id, self.located)
+        chain, _ = ancestor_locations(self._objects, id, self.located)
         for link_id, location in chain:
             self.located.add(link_id)
             self.send(Located(link_id, location.parent, location.name))

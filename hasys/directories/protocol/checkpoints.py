@@ -104,10 +104,10 @@ class CheckpointManager:
             self._replica.log.drop_before(self._segment_names[oldest])
             self._send(TruncateLog(self._segment_names[oldest]))
             del self._segment_names[:oldest]
-        self._merge_unneeded()
+        self._merge_unneeded_log_segments()
         self._on_progress()
 
-    def _merge_unneeded(self) -> None:
+    def _merge_unneeded_log_segments(self) -> None:
         """Merge the segments that are not the newest of any replica.
 
         Otherwise the log would grow by one segment at every checkpoint while a node is away.
@@ -130,7 +130,7 @@ class CheckpointManager:
         newest, names = self._durable_by_node.get(node), self._segment_names
         return newest in names and name in names and names.index(newest) >= names.index(name)
 
-    def is_clean_on(self, nodes: AbstractSet[str]) -> bool:
+    def is_fully_checkpointed_on(self, nodes: AbstractSet[str]) -> bool:
         """Return whether all these nodes have the latest checkpoint and nothing has changed since."""
         last = self._segment_names[-1] if self._segment_names else b""
         return not self.dirty and all(self._durable_by_node.get(node) == last for node in nodes)

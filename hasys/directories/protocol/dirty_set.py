@@ -190,7 +190,7 @@ class DirtySet:
         self.size = 0
 
 
-def page_runs(pages: set[int], max_bytes: int) -> Iterator[tuple[int, int]]:
+def contiguous_page_ranges(pages: set[int], max_bytes: int) -> Iterator[tuple[int, int]]:
     """Yield the start and end offsets of runs of adjacent pages in order, each at most ``max_bytes`` long."""
     start = end = -1
     for page in sorted(pages):

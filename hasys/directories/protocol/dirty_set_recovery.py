@@ -44,7 +44,7 @@ class DirtySetRecovery:
             if id and (change.exchange or id == change.id):
                 entry = self._objects.entry(parent, name)
                 if entry is not None and entry.id == id:
-                    self._visit_entry(parent, entry, is_new=False)
+                    self._mark_entry_if_new_or_logged(parent, entry, is_new=False)
 
     def _run(self) -> Iterator[int]:
         yield from self._scan_directory(ROOT, is_new=False)
@@ -73,12 +73,12 @@ class DirtySetRecovery:
                 for entry in self._objects.entries(directory, names[start : start + ITEMS_PER_STEP]):
                     if all_names:
                         self._dirty.mark_name(directory, entry.name)
-                    self._visit_entry(directory, entry, is_new)
+                    self._mark_entry_if_new_or_logged(directory, entry, is_new)
                 yield 1
         except ApplyError:  # removed in the meantime
             return
 
-    def _visit_entry(self, parent: ObjectId, entry: DirEntry, is_new: bool) -> None:
+    def _mark_entry_if_new_or_logged(self, parent: ObjectId, entry: DirEntry, is_new: bool) -> None:
         """Mark an entry if it is new or logged, and queue a directory that may contain such entries."""
         id, work = entry.id, self._plan.work.get(entry.id)
         is_new |= id > self._common.max_id
@@ -111,7 +111,7 @@ class DirtySetRecovery:
                 for entry in entries:
                     if entry.id in not_found:
                         not_found.discard(entry.id)
-                        self._visit_entry(directory, entry, is_new=False)
+                        self._mark_entry_if_new_or_logged(directory, entry, is_new=False)
                     elif S_ISDIR(entry.mode) and entry.id not in seen:
                         self._objects.locate(entry.id, directory, entry.name)
                         stack.append(entry.id)

@@ -131,7 +131,7 @@ class Spool(Protocol):
         """Empty the spool, and call ``on_done`` once that is durable."""
 
 
-class Link(Protocol):
+class PeerConnection(Protocol):
     """A connection to the worker on another node. Frames arrive in order and unchanged, or not at all."""
 
     def send(self, parts: Sequence[Buffer]) -> None:

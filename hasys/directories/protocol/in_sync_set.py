@@ -8,7 +8,7 @@ from functools import partial
 
 from hasys.directories.protocol.environment_interfaces import Callback, InSyncStore, LocalReplica, StoreResponse
 from hasys.model.errors import Refused
-from hasys.model.in_sync_set import Add, Begin, Change, CopySet, Drop, Report, Settle, apply_offline
+from hasys.model.in_sync_set import Add, Begin, Change, CopySet, Drop, Report, Settle, apply_change_without_store
 from hasys.model.text import msg
 
 
@@ -70,7 +70,7 @@ class InSyncSet:
     def _has_unreported_changes(self, record: CopySet) -> bool:
         """Return whether an earlier worker on this node changed the set locally without the store knowing it."""
         metadata = self._replica.metadata_store.metadata
-        return metadata.copies.writer == self._replica.node and metadata.newest_set(record) is not record
+        return metadata.copies.writer == self._replica.node and metadata.newest_in_sync_set(record) is not record
 
     def _latest_record(self, record: CopySet) -> CopySet:
         """Return the newest set that either the store or this replica knows.
@@ -86,7 +86,7 @@ class InSyncSet:
                     node=self._replica.node,
                 )
             )
-        return metadata.newest_set(record)
+        return metadata.newest_in_sync_set(record)
 
     def _on_report_response(self, begin: Begin, on_started: Callback, response: StoreResponse) -> None:
         """Continue the start after the store has responded to the report of earlier local decisions."""
@@ -102,7 +102,7 @@ class InSyncSet:
         record, node = self.record, self._replica.node
         if response.standalone:
             try:
-                self.record = apply_offline(self._latest_record(record), begin, node, self._epoch)
+                self.record = apply_change_without_store(self._latest_record(record), begin, node, self._epoch)
             except Refused as e:
                 return self._on_ended(str(e))
             self._base_start, self._base_generation = record.begun, record.generation
@@ -114,7 +114,7 @@ class InSyncSet:
         else:
             self.record = response.record
         self.start_generation = self.record.begun
-        self._persist()
+        self._write_to_replica_metadata()
         return on_started()
 
     def needed(self) -> set[str]:
@@ -165,10 +165,10 @@ class InSyncSet:
             return
         if self._base_start is None:
             self._base_start, self._base_generation = self.record.begun, self.record.generation
-        self.record = apply_offline(self.record, change, self._replica.node, self._epoch)
+        self.record = apply_change_without_store(self.record, change, self._replica.node, self._epoch)
         self.is_uncertain = False
         self._pending_adds.clear()  # no other node can start while this one may continue without quorum
-        self._persist()
+        self._write_to_replica_metadata()
 
     def _adopt(self, record: CopySet) -> None:
         """Adopt a newer record from the store, or stop if it names another primary."""
@@ -181,9 +181,9 @@ class InSyncSet:
         self._pending_adds = {
             node: generation for node, generation in self._pending_adds.items() if generation >= record.generation
         }
-        return self._persist()
+        return self._write_to_replica_metadata()
 
-    def _persist(self) -> None:
+    def _write_to_replica_metadata(self) -> None:
         """Write the current set to the replica metadata."""
         metadata_store, record = self._replica.metadata_store, self.record
         metadata = replace(

@@ -40,7 +40,7 @@ class IntentCache:
     def __bool__(self) -> bool:
         return bool(self._directories or self.extents)
 
-    def required_append(self, touched: Sequence[Touched]) -> int:
+    def required_durable_append_number(self, touched: Sequence[Touched]) -> int:
         """Return the number of the last append that must be durable before the change may be made.
 
         Returns 0 if the change needs no record, and -1 if some record is still missing.
@@ -112,7 +112,7 @@ def build_record(objects: ObjectStore, id: ObjectId, first: int = 0, count: int 
     return IntentRecord(id, tuple(reversed(ancestors)), first, count, location.links > 1, location.name)
 
 
-def ancestry(
+def ancestor_locations(
     objects: ObjectStore, id: ObjectId, known_ids: Container[ObjectId]
 ) -> tuple[list[tuple[ObjectId, Location]], bool]:
     """Return the locations of a located object and its ancestors up to the first known one, topmost first.

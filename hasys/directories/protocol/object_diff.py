@@ -28,7 +28,7 @@ def comparable_attributes(state: ObjectState) -> Attributes:
 def digest(state: ObjectState, data: bytes = b"") -> bytes:
     """Return a digest that is equal for equal states. Pass ``data`` to include the contents of a file."""
     attributes = comparable_attributes(state)
-    return digest_fields(
+    return digest_from_tuple(
         (
             state.mode,
             attributes.uid,
@@ -43,7 +43,7 @@ def digest(state: ObjectState, data: bytes = b"") -> bytes:
     )
 
 
-def digest_fields(fields: tuple[object, ...], data: bytes = b"") -> bytes:
+def digest_from_tuple(fields: tuple[object, ...], data: bytes = b"") -> bytes:
     """Return the same digest as :func:`digest` from a plain tuple, which saves building an ``ObjectState``."""
     hasher = blake2b(repr(fields).encode(), digest_size=8)
     hasher.update(data)
@@ -51,7 +51,7 @@ def digest_fields(fields: tuple[object, ...], data: bytes = b"") -> bytes:
 
 
 def creation_change(parent: ObjectId, name: bytes, state: ObjectState) -> Created:
-    """Return the change that creates an object in this state. :func:`corrections` adds its size and anything else."""
+    """Return the change that creates an object in this state. :func:`corrective_changes` adds the rest."""
     attributes = state.attributes
     return Created(
         parent,
@@ -67,7 +67,7 @@ def creation_change(parent: ObjectId, name: bytes, state: ObjectState) -> Create
     )
 
 
-def corrections(current: ObjectState, wanted: ObjectState) -> Iterator[Change]:
+def corrective_changes(current: ObjectState, wanted: ObjectState) -> Iterator[Change]:
     """Yield the changes that turn the state ``current`` into ``wanted``."""
     current_xattrs, wanted_xattrs = dict(current.xattrs), dict(wanted.xattrs)
     for name in current_xattrs.keys() - wanted_xattrs.keys():
@@ -77,12 +77,12 @@ def corrections(current: ObjectState, wanted: ObjectState) -> Iterator[Change]:
             yield XattrChanged(current.id, name, value)
     if comparable_attributes(current) != comparable_attributes(wanted):
         yield AttributesChanged(current.id, comparable_attributes(wanted))
-        yield from capability_changes(wanted)
+        yield from capability_restore_changes(wanted)
     if S_ISDIR(wanted.mode) and current.attributes.mtime != wanted.attributes.mtime:
         yield AttributesChanged(current.id, Attributes(mtime=wanted.attributes.mtime))
 
 
-def capability_changes(wanted: ObjectState) -> Iterator[Change]:
+def capability_restore_changes(wanted: ObjectState) -> Iterator[Change]:
     """Yield the change that gives a file its capabilities back, if it has any, after a resync has modified it."""
     for name, value in wanted.xattrs:
         if name == CAPABILITY_XATTR:

@@ -10,7 +10,7 @@ from collections.abc import Callable
 
 from hasys.directories.protocol.changes import ObjectId
 from hasys.directories.protocol.dirty_set import DIRTY_PAGE_BYTES, DirtySet
-from hasys.directories.protocol.intent_cache import ancestry
+from hasys.directories.protocol.intent_cache import ancestor_locations
 from hasys.directories.protocol.messages import CompareBlock, CompareReply, Located, ToReceiver
 from hasys.directories.protocol.storage_interfaces import ApplyError, ObjectStore
 
@@ -74,7 +74,7 @@ class BlockFilter:
 
     def _announce_location(self, id: ObjectId) -> bool:
         """Send the location of an object and of its ancestors. Return False if it has no name."""
-        chain, named = ancestry(self._objects, id, self._located)
+        chain, named = ancestor_locations(self._objects, id, self._located)
         for link_id, location in chain if named else ():
             self._located.add(link_id)
             self._send_location(Located(link_id, location.parent, location.name))

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from enum import IntEnum
 from typing import TYPE_CHECKING
 
-from hasys.directories.protocol.environment_interfaces import Checkpoint, IntentRecord, Link, WriteIntentLog
+from hasys.directories.protocol.environment_interfaces import Checkpoint, IntentRecord, PeerConnection, WriteIntentLog
 from hasys.directories.protocol.replica_stall_detector import StallMeter
 from hasys.directories.protocol.resync_sender import ResyncSender
 
@@ -75,7 +75,7 @@ class Peer:
     """
 
     node: str
-    link: Link
+    link: PeerConnection
     last_seen: float
     """The time of the last tick that found ``seen_since_tick`` set by an incoming message."""
     state: PeerState = PeerState.CONNECTED
@@ -130,7 +130,7 @@ class Peer:
         )
         return common, list(dict.fromkeys((*log.records_since(common.name), *self.records))) if common else []
 
-    def refill_budget(self, seconds: float, limits: ReplicationLimits) -> None:
+    def refill_send_budget(self, seconds: float, limits: ReplicationLimits) -> None:
         """Add the send budget for the elapsed time. At most one second's worth accumulates."""
         if self.join is not None:
             self.join.advance_time(seconds)

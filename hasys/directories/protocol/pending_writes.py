@@ -120,14 +120,14 @@ class PendingWrites:
             flush.synced_at == inf and now - flush.started >= limits.disk_timeout for flush in self.flushes.values()
         )
 
-    def oldest_waiting_for(self, peer: Peer) -> int | None:
+    def oldest_request_waiting_for(self, peer: Peer) -> int | None:
         """Return the number of the oldest request that is complete on this node and waits for that replica."""
         if self.waiting and peer.done < self.waiting[0][0]:
             return self.waiting[0][0]
         done_here = ((n, flush) for n, flush in self.flushes.items() if flush.synced_at != inf and not flush.local_only)
         return min((number for number, flush in done_here if not _has_flushed(peer, number, flush)), default=None)
 
-    def is_slow(self, peer: Peer, now: float, limits: ReplicationLimits) -> bool:
+    def is_replica_slow(self, peer: Peer, now: float, limits: ReplicationLimits) -> bool:
         """Return whether a request that is complete locally has waited for this replica longer than the slow
         timeout.
         """

@@ -15,7 +15,7 @@ from hasys.directories.protocol import intent_cache
 from hasys.directories.protocol.async_sender import AsyncSender, SenderContext
 from hasys.directories.protocol.change_stream import ChangeStream
 from hasys.directories.protocol.changes import Attributes, AttributesChanged, Change, ObjectId, Written
-from hasys.directories.protocol.environment_interfaces import Callback, InSyncStore, Link, LocalReplica, Spool
+from hasys.directories.protocol.environment_interfaces import Callback, InSyncStore, LocalReplica, PeerConnection, Spool
 from hasys.directories.protocol.in_sync_set import InSyncSet
 from hasys.directories.protocol.messages import Applied, Flush, Flushed, IntentRecords, PutObject, ToPrimary
 from hasys.directories.protocol.peer import Peer, PeerState, ReplicationLimits
@@ -62,7 +62,7 @@ class Primary:
         self._on_ended = on_ended
         self.stream = ChangeStream(replica.objects)
         self.pending = PendingWrites()
-        self.in_sync_set = InSyncSet(replica, store, self._on_set_changed, self.on_failed)
+        self.in_sync_set = InSyncSet(replica, store, self._on_in_sync_set_changed, self.on_failed)
         self._replicas = ReplicaSet(
             replica,
             frozenset(nodes),
@@ -120,14 +120,14 @@ class Primary:
 
     def _on_started(self, on_started: Callback) -> None:
         self._replicas.begin()
-        self._on_set_changed()
+        self._on_in_sync_set_changed()
         on_started()
 
-    def on_connected(self, node: str, link: Link) -> None:
+    def on_connected(self, node: str, link: PeerConnection) -> None:
         """Add a connection to the receiver on a node. It replaces any earlier one."""
         self._replicas.on_connected(node, link)
 
-    def on_disconnected(self, node: str, link: Link) -> None:
+    def on_disconnected(self, node: str, link: PeerConnection) -> None:
         """Remove a connection that has ended."""
         self._replicas.on_disconnected(node, link)
 
@@ -137,7 +137,7 @@ class Primary:
         self.checkpoints.nodes = frozenset(nodes)
         self._replicas.limits = limits
 
-    def configure_remote(self, spools: Mapping[str, Spool]) -> None:
+    def configure_async_replicas(self, spools: Mapping[str, Spool]) -> None:
         """Set the nodes that are at another site. They are replicated asynchronously, each through its own spool."""
         replicas = self._replicas
         for node in replicas.async_senders.keys() ^ spools.keys():
@@ -175,7 +175,7 @@ class Primary:
         """Stop waiting for a node that the agent knows to be dead."""
         self._replicas.mark_dead(node)
 
-    def on_message(self, node: str, link: Link, number: int, message: ToPrimary) -> None:
+    def on_message(self, node: str, link: PeerConnection, number: int, message: ToPrimary) -> None:
         """Handle a frame from a receiver."""
         if type(message) is Applied or type(message) is Flushed:
             return self.confirmed(node, link, number, type(message) is Flushed)
@@ -185,7 +185,7 @@ class Primary:
             self._replicas.on_message(peer, number, message)
         return None
 
-    def confirmed(self, node: str, link: Link, number: int, synced: bool) -> None:
+    def confirmed(self, node: str, link: PeerConnection, number: int, synced: bool) -> None:
         """Record that a replica has everything up to this number.
 
         ``synced`` means that the number is a completed fsync.
@@ -219,7 +219,7 @@ class Primary:
         if (sender := self.async_sender(handover_node)) is not None:
             self._handover_node, sender.urgent = handover_node, True
         self._replicas.checkpoint()
-        return self._replicas.reconcile_membership()
+        return self._replicas.reconcile_in_sync_set()
 
     def tick(self, now: float) -> None:
         """Check timeouts, start a checkpoint if one is due, and request any necessary change to the set."""
@@ -230,7 +230,7 @@ class Primary:
             return None
         self._replicas.tick(now)
         self.pending.tick(now)
-        if self._is_stuck(now):
+        if self._should_fail_over_for_disk_stall(now):
             return self.on_failed(
                 msg(
                     "directory_replica.disk_timeout",
@@ -241,9 +241,9 @@ class Primary:
         if self.checkpoints.is_due(now, self.stream.number, self.limits):
             self._replicas.checkpoint()
         self.in_sync_set.report_local_changes()
-        return self._advance() if self._handover_node else self._replicas.reconcile_membership()
+        return self._advance() if self._handover_node else self._replicas.reconcile_in_sync_set()
 
-    def _is_stuck(self, now: float) -> bool:
+    def _should_fail_over_for_disk_stall(self, now: float) -> bool:
         """Return whether the local disk has stalled and another in-sync replica could take over."""
         if self._log_progress[0] != self.durable or not self._awaiting_log:
             self._log_progress = self.durable, now
@@ -274,14 +274,14 @@ class Primary:
 
     def before_change(self, touched: Sequence[Touched], proceed: Callback) -> None:
         """Call ``proceed`` once the write-intent log durably covers the touched parts."""
-        append_number = self.checkpoints.cover.required_append(touched)
+        append_number = self.checkpoints.cover.required_durable_append_number(touched)
         if 0 <= append_number <= self.durable:
             proceed()
         elif append_number > 0:
             self._awaiting_log.append((append_number, touched, proceed))
         elif self._replicas.missing and not self.checkpoints.dirty:
             self._held.append((touched, proceed))
-            self._replicas.reconcile_membership()
+            self._replicas.reconcile_in_sync_set()
         else:
             self._log_intent(touched, proceed)
 
@@ -295,9 +295,9 @@ class Primary:
         self.checkpoints.dirty = True
         records = intent_cache.build_records(self.replica.objects, added)
         self.stream.send(IntentRecords(records))
-        self.replica.log.add(records, partial(self._on_logged, self._last_append))
+        self.replica.log.add(records, partial(self._on_log_append_durable, self._last_append))
 
-    def _on_logged(self, append_number: int) -> None:
+    def _on_log_append_durable(self, append_number: int) -> None:
         """Resume the changes that have waited for this append or an earlier one."""
         self.durable = max(self.durable, append_number)
         waiting = self._awaiting_log
@@ -359,9 +359,9 @@ class Primary:
     def _is_app_waiting(self) -> bool:
         return bool(self.pending or self._held or self._on_stopped)
 
-    def _on_set_changed(self) -> None:
+    def _on_in_sync_set_changed(self) -> None:
         if not self.stop_reason:
-            self._replicas.on_set_changed()
+            self._replicas.on_in_sync_set_changed()
 
     def _advance(self) -> None:
         """Release held changes, send the replies that are due and continue a shutdown, after the replicas have
@@ -383,14 +383,18 @@ class Primary:
         self.pending.answer()
         self.pending.complete_flushes()
         nodes = {self.replica.node, *(peer.node for peer in self.pending.needed)}
-        if self._on_stopped is not None and not self.pending.blocked and self.checkpoints.is_clean_on(nodes):
+        if (
+            self._on_stopped is not None
+            and not self.pending.blocked
+            and self.checkpoints.is_fully_checkpointed_on(nodes)
+        ):
             if self._handover_node:
-                return self._hand_over(self._handover_node)
+                return self._add_handover_target_to_in_sync(self._handover_node)
             on_stopped, self._on_stopped = self._on_stopped, None
             on_stopped()
-        return self._replicas.reconcile_membership()
+        return self._replicas.reconcile_in_sync_set()
 
-    def _hand_over(self, node: str) -> None:
+    def _add_handover_target_to_in_sync(self, node: str) -> None:
         """Add the replica at another site to the in-sync set once it is current, so that the group can start there.
 
         If that replica is not connected, the shutdown continues without it.

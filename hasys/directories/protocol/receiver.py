@@ -7,7 +7,7 @@ from contextlib import suppress
 
 from hasys.directories.protocol.async_receiver import AsyncReceiver
 from hasys.directories.protocol.changes import STAGING
-from hasys.directories.protocol.environment_interfaces import Link, LocalReplica, Spool
+from hasys.directories.protocol.environment_interfaces import LocalReplica, PeerConnection, Spool
 from hasys.directories.protocol.messages import ReplicaFailed, ToReceiver
 from hasys.directories.protocol.receiver_session import ReceiverSession
 from hasys.directories.protocol.resync_receiver import LocatedObjects, ResyncReceiver
@@ -47,7 +47,7 @@ class Receiver:
         """Do one step of applying a batch. Return False if there is nothing to do."""
         return self.async_receiver is not None and not self.stop_reason and self.async_receiver.work()
 
-    def on_connected(self, link: Link) -> None:
+    def on_connected(self, link: PeerConnection) -> None:
         """Accept a connection from a primary.
 
         It replaces the active one once the handshake shows that it is not stale.
@@ -61,28 +61,28 @@ class Receiver:
                 )
             self._pending_session = ReceiverSession(self, link)
 
-    def on_message(self, link: Link, number: int, message: ToReceiver) -> None:
+    def on_message(self, link: PeerConnection, number: int, message: ToReceiver) -> None:
         """Pass a frame from a primary to its session."""
-        session = self._session_of(link)
+        session = self._session_for_connection(link)
         if session is not None:
             session.on_message(number, message)
 
-    def fast_path_session(self, link: Link) -> object:
+    def fast_path_session(self, link: PeerConnection) -> object:
         """Return the session if the fast path may apply its writes directly, or None if they need
         :meth:`on_message`.
         """
         session = self._session
         return session if session is not None and session.link is link and session.can_use_fast_path() else None
 
-    def on_idle(self, link: Link) -> None:
+    def on_idle(self, link: PeerConnection) -> None:
         """Acknowledge what has been applied, because no more frames have arrived."""
-        session = self._session_of(link)
+        session = self._session_for_connection(link)
         if session is not None:
             session.acknowledge()
 
-    def on_disconnected(self, link: Link) -> None:
+    def on_disconnected(self, link: PeerConnection) -> None:
         """End the session of a connection that has broken."""
-        session = self._session_of(link)
+        session = self._session_for_connection(link)
         if session is not None:
             session.end()
 
@@ -101,7 +101,7 @@ class Receiver:
             if session is not None:
                 session.close(reason)
 
-    def back_up_staged(self) -> None:
+    def back_up_staged_objects(self) -> None:
         """Preserve the objects that an interrupted resync left staged, because this replica is about to become the
         primary.
 
@@ -116,7 +116,7 @@ class Receiver:
                     )
                 )
 
-    def _session_of(self, link: Link) -> ReceiverSession | None:
+    def _session_for_connection(self, link: PeerConnection) -> ReceiverSession | None:
         session = self._session
         if session is None or session.link is not link:
             session = self._pending_session

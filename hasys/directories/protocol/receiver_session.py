@@ -17,7 +17,7 @@ from typing import Protocol, cast, get_args
 from hasys.directories.protocol import verification_mismatches
 from hasys.directories.protocol.async_receiver import AsyncReceiver
 from hasys.directories.protocol.changes import Allocated, AttributesChanged, Change, Created, Written
-from hasys.directories.protocol.environment_interfaces import Callback, IntentRecord, Link, LocalReplica
+from hasys.directories.protocol.environment_interfaces import Callback, IntentRecord, LocalReplica, PeerConnection
 from hasys.directories.protocol.failed_change_dirty_records import affected_records, extent_record
 from hasys.directories.protocol.messages import (
     AbsentNames,
@@ -96,7 +96,7 @@ class ReceiverSession:
     acknowledged) and :meth:`flushed` by name.
     """
 
-    def __init__(self, owner: SessionOwner, link: Link) -> None:
+    def __init__(self, owner: SessionOwner, link: PeerConnection) -> None:
         self.link = link
         self._owner = owner
         self._async_receiver = owner.async_receiver
@@ -146,7 +146,7 @@ class ReceiverSession:
     def _is_spooling(self) -> bool:
         return self._async_receiver is not None and self._async_receiver.spooling
 
-    def _pause(self, on_resume: Callback | None = None) -> Callback:
+    def _pause_until_callback(self, on_resume: Callback | None = None) -> Callback:
         """Pause message processing, and return the callback that runs ``on_resume`` and then resumes it."""
         self._paused = True
         return partial(self._resume, on_resume)
@@ -224,7 +224,7 @@ class ReceiverSession:
                 for record in records:
                     with suppress(ApplyError):
                         self._replica.log.add(
-                            (verification_mismatches.record_for(self._objects, record.id),), lambda: None
+                            (verification_mismatches.build_mismatch_record(self._objects, record.id),), lambda: None
                         )
             self.close(str(error))  # later messages may depend on this one
         elif isinstance(error, NoSpaceError) and (
@@ -237,7 +237,7 @@ class ReceiverSession:
         assert self._async_receiver is not None
         if isinstance(message, CommitBatch):
             stored = self._async_receiver.commit(
-                message, self._pause(partial(self._send_durable, message.checkpoint.name))
+                message, self._pause_until_callback(partial(self._send_checkpoint_durable, message.checkpoint.name))
             )
         else:
             stored = self._async_receiver.add(message)
@@ -245,7 +245,7 @@ class ReceiverSession:
             self.send(ApplyFailed((), NO_SPOOL_SPACE_REASON))
             self.close(NO_SPOOL_SPACE_REASON)
 
-    def _on_unchanged(self, time: int) -> None:
+    def _advance_replicated_until(self, time: int) -> None:
         metadata = self._replica.metadata_store.metadata
         if metadata.until:
             self._replica.metadata_store.write(replace(metadata, until=time), lambda: None)
@@ -260,18 +260,20 @@ class ReceiverSession:
                 if resync is not None:
                     resync.locate(id, parent, name)
                 else:
-                    self._try(number, (IntentRecord(parent),), partial(self._located.locate, id, parent, name))
+                    self._apply_or_report_failure(
+                        number, (IntentRecord(parent),), partial(self._located.locate, id, parent, name)
+                    )
             case Forgotten(id):
                 self._located.forget(id)
             case IntentRecords(records):
                 if resync is not None:
-                    resync.add_mismatches(verification_mismatches.mismatched_ids(records))
-                log.add(records, self._pause())
+                    resync.mark_mismatches_for_backup(verification_mismatches.mismatched_ids(records))
+                log.add(records, self._pause_until_callback())
             case Flush(id, data_only):
                 sync = partial(self._objects.fsync, id, data_only, partial(self.flushed, number))
-                self._try(number, (IntentRecord(id),), sync)
+                self._apply_or_report_failure(number, (IntentRecord(id),), sync)
             case StartCheckpoint():
-                self._try(number, (), partial(self._on_checkpoint, message))
+                self._apply_or_report_failure(number, (), partial(self._on_checkpoint, message))
             case TruncateLog(name):
                 log.drop_before(name)
             case MergeSegment(name):
@@ -280,7 +282,7 @@ class ReceiverSession:
                 metadata = self._replica.metadata_store.metadata
                 timeline = metadata.line if metadata.joining else in_sync_set.line
                 min_generation = max(metadata.floor, in_sync_set.generation)
-                on_stored = partial(self._on_set_stored, in_sync_set.generation)
+                on_stored = partial(self._on_in_sync_set_stored, in_sync_set.generation)
                 self._replica.metadata_store.write(
                     replace(metadata, copies=in_sync_set, line=timeline, floor=min_generation, since=0), on_stored
                 )
@@ -298,22 +300,24 @@ class ReceiverSession:
                 for name in names:
                     log.mark_durable(name, lambda: None)
             case Unchanged(time):
-                self._on_unchanged(time)
+                self._advance_replicated_until(time)
             case Listing(step=step) if resync is not None or step == ListingStep.VERIFY:
-                self._on_listing(number, resync or self._resync_helper(), message)
+                self._on_directory_listing(number, resync or self._make_resync_receiver(), message)
             case PutObject(parent, _, state):
-                put = partial((resync or self._resync_helper()).put_object, message)
-                self._try(number, (IntentRecord(parent), IntentRecord(state.id, extent_count=ALL_EXTENTS)), put)
+                put = partial((resync or self._make_resync_receiver()).put_object, message)
+                self._apply_or_report_failure(
+                    number, (IntentRecord(parent), IntentRecord(state.id, extent_count=ALL_EXTENTS)), put
+                )
             case CompareBlock():
-                self._on_compare(number, message)
+                self._on_compare_block(number, message)
 
-    def _resync_helper(self) -> ResyncReceiver:
+    def _make_resync_receiver(self) -> ResyncReceiver:
         """Return a resync receiver for the operations that an in-sync replica performs in the same way."""
         if self._helper is None:
             self._helper = ResyncReceiver(self._objects, self._located, preserve_all=False)
         return self._helper
 
-    def _try(self, number: int, records: tuple[IntentRecord, ...], action: Callback) -> None:
+    def _apply_or_report_failure(self, number: int, records: tuple[IntentRecord, ...], action: Callback) -> None:
         try:
             action()
         except ApplyError as e:
@@ -332,10 +336,10 @@ class ReceiverSession:
             return None
         self._owner.activate(self)
         if self._async_receiver is not None and self._async_receiver.is_applying:
-            return self._async_receiver.when_idle(self._pause(partial(self._on_hello, hello)))
+            return self._async_receiver.call_when_idle(self._pause_until_callback(partial(self._on_hello, hello)))
         self._primary_has_all = _primary_has_all_writes(hello.in_sync_set, metadata)
         self._primary_timeline = hello.in_sync_set.line
-        on_stored = self._pause(partial(self._send_hello_reply, hello))
+        on_stored = self._pause_until_callback(partial(self._send_hello_reply, hello))
         return self._replica.metadata_store.write(replace(metadata, floor=hello.in_sync_set.generation), on_stored)
 
     def _send_hello_reply(self, hello: Hello) -> None:
@@ -350,16 +354,16 @@ class ReceiverSession:
     def _start_resync(self, message: StartResync) -> None:
         """Start a resync. The replica is marked as inconsistent before any file changes."""
         metadata_store, log = self._replica.metadata_store, self._replica.log
-        preserve_all, timeline = self._decide_retention(message)
+        preserve_all, timeline = self._decide_if_resync_preserves_all(message)
         self._resync = ResyncReceiver(self._objects, self._located, preserve_all)
-        on_stored = self._pause()
+        on_stored = self._pause_until_callback()
         metadata = replace(metadata_store.metadata, joining=True, line=timeline)
         if message.full:
             log.clear(partial(metadata_store.write, metadata, on_stored))
         else:
             metadata_store.write(metadata, on_stored)
 
-    def _decide_retention(self, message: StartResync) -> tuple[bool, str]:
+    def _decide_if_resync_preserves_all(self, message: StartResync) -> tuple[bool, str]:
         """Decide whether the resync preserves every version that it replaces.
 
         Also returns the timeline to store, which makes a resync that follows an interruption decide the same.
@@ -375,7 +379,7 @@ class ReceiverSession:
             return False, metadata.line  # this resumes the sync of a replica that was empty
         return True, ""  # no shared log explains the differences
 
-    def _on_listing(self, number: int, resync: ResyncReceiver, message: Listing) -> None:
+    def _on_directory_listing(self, number: int, resync: ResyncReceiver, message: Listing) -> None:
         differences: Sequence[IntentRecord] = ()
         if message.step == ListingStep.CLEAR:
             self._no_space_error = ""
@@ -383,24 +387,26 @@ class ReceiverSession:
             reply = resync.handle_listing(message)
             if message.step == ListingStep.VERIFY:
                 self._verifying = True
-                differences = verification_mismatches.records_for_listing(self._objects, message, reply)
+                differences = verification_mismatches.build_listing_mismatch_records(self._objects, message, reply)
         except ApplyError as e:
             missing = tuple(name for name, _, _ in message.entries) if message.step == ListingStep.CLEAR else ()
             reply = ListingReply(message.directory, missing, (b"",) if message.step == ListingStep.VERIFY else ())
             if message.step == ListingStep.FILL:
                 self._report_failure(number, (IntentRecord(message.directory, extent_count=ALL_EXTENTS),), e)
-        self._send_reply(reply, differences)
+        self._reply_after_logging_differences(reply, differences)
 
-    def _send_reply(self, reply: ListingReply | CompareReply, differences: Sequence[IntentRecord]) -> None:
+    def _reply_after_logging_differences(
+        self, reply: ListingReply | CompareReply, differences: Sequence[IntentRecord]
+    ) -> None:
         """Send a reply once the differences that it reports are durable."""
         new = [record for record in differences if record not in self._mismatches]
         if new:
             self._mismatches |= dict.fromkeys(new)
-            self._replica.log.add(new, self._pause(partial(self.send, reply)))
+            self._replica.log.add(new, self._pause_until_callback(partial(self.send, reply)))
         else:
             self.send(reply)
 
-    def _on_compare(self, number: int, message: CompareBlock) -> None:
+    def _on_compare_block(self, number: int, message: CompareBlock) -> None:
         id, offset, size = message.id, message.offset, message.size
         differences: Sequence[IntentRecord] = ()
         try:
@@ -411,12 +417,12 @@ class ReceiverSession:
                 same = same or (size <= BLOCK_BYTES and not self._objects.read(id, offset, size).lstrip(b"\0"))
             # A longer range is a hole on the primary, which goes on to compare it block by block.
             if not same and self._verifying and self._resync is None and size <= BLOCK_BYTES:
-                differences = (verification_mismatches.record_for(self._objects, id),)
+                differences = (verification_mismatches.build_mismatch_record(self._objects, id),)
         except ApplyError as e:
             same = self._resync is not None  # in a resync, the data is sent later with the object
             if same:
                 self._report_failure(number, (extent_record(id, offset, offset + size),), e)
-        self._send_reply(CompareReply(id, offset, size, same), differences)
+        self._reply_after_logging_differences(CompareReply(id, offset, size, same), differences)
 
     # ---- durability
 
@@ -427,7 +433,7 @@ class ReceiverSession:
         elif self._open:
             self.send(Flushed(), number)
 
-    def _on_set_stored(self, generation: int) -> None:
+    def _on_in_sync_set_stored(self, generation: int) -> None:
         if self._open:
             self.send(SetStored(generation))
 
@@ -450,16 +456,18 @@ class ReceiverSession:
         if not self._open:
             return None
         if message.resync_failures < 0:
-            return self._mark_durable(message.checkpoint.name)
+            return self._mark_checkpoint_durable(message.checkpoint.name)
         metadata = self._replica.metadata_store.metadata
         consistent = replace(metadata, joining=False, line=metadata.copies.line, until=0, clock="")
-        return self._replica.metadata_store.write(consistent, partial(self._mark_durable, message.checkpoint.name))
+        return self._replica.metadata_store.write(
+            consistent, partial(self._mark_checkpoint_durable, message.checkpoint.name)
+        )
 
-    def _mark_durable(self, name: bytes) -> None:
+    def _mark_checkpoint_durable(self, name: bytes) -> None:
         if self._open:
-            self._replica.log.mark_durable(name, partial(self._send_durable, name))
+            self._replica.log.mark_durable(name, partial(self._send_checkpoint_durable, name))
 
-    def _send_durable(self, name: bytes) -> None:
+    def _send_checkpoint_durable(self, name: bytes) -> None:
         if self._open:
             self.send(CheckpointDurable(name))
 

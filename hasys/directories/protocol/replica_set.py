@@ -15,7 +15,7 @@ from hasys.directories.protocol import messages
 from hasys.directories.protocol.async_sender import UNKNOWN_CHECKPOINT, AsyncSender
 from hasys.directories.protocol.change_stream import ChangeStream
 from hasys.directories.protocol.checkpoints import CheckpointManager
-from hasys.directories.protocol.environment_interfaces import Checkpoint, IntentRecord, Link, LocalReplica
+from hasys.directories.protocol.environment_interfaces import Checkpoint, IntentRecord, LocalReplica, PeerConnection
 from hasys.directories.protocol.in_sync_set import InSyncSet
 from hasys.directories.protocol.object_ids import IdGenerator
 from hasys.directories.protocol.peer import Peer, PeerState, ReplicationLimits
@@ -44,7 +44,7 @@ MAX_BACKOFF_FACTOR = 32
 """The longest resync delay, as a multiple of the initial one."""
 
 
-class DropBackoff:
+class ResyncBackoff:
     """The resync delays that one primary applies, by node. All times are in seconds.
 
     Every resync ends with a phase in which writes wait for the replica. A replica that was dropped because its disk
@@ -96,7 +96,7 @@ class ReplicaSet:
         self.missing: frozenset[str] = frozenset()
         """The required nodes that currently cannot acknowledge writes."""
         self.checkpoints = CheckpointManager(
-            replica, nodes, random_bytes, stream.send, on_failed, self.update_required, self._retained_segments
+            replica, nodes, random_bytes, stream.send, on_failed, self.update_required_replicas, self._retained_segments
         )
         self.id_generator = IdGenerator(0, bytes(4))
         """A placeholder until :meth:`begin`."""
@@ -114,7 +114,7 @@ class ReplicaSet:
         self._on_required_updated = on_required_updated
         self._last_contact: dict[str, float] = {}
         """The time since which each node has been unreachable."""
-        self._backoff = DropBackoff(limits.initial_backoff)
+        self._backoff = ResyncBackoff(limits.initial_backoff)
         self._drop_reasons: dict[str, str] = {}
         """The reason why each replica was dropped, until it receives changes again."""
         self._mismatches: dict[str, dict[IntentRecord, None]] = {}
@@ -127,7 +127,7 @@ class ReplicaSet:
 
     # ---- connections
 
-    def on_connected(self, node: str, link: Link) -> None:
+    def on_connected(self, node: str, link: PeerConnection) -> None:
         """Start the handshake on a new connection, which replaces any earlier one to that node."""
         if node in self.peers:
             self.on_disconnected(node, self.peers[node].link)
@@ -138,7 +138,7 @@ class ReplicaSet:
             peer, messages.Hello(self._replica.metadata_store.metadata.identity, self._in_sync_set.record, checkpoints)
         )
 
-    def on_disconnected(self, node: str, link: Link) -> None:
+    def on_disconnected(self, node: str, link: PeerConnection) -> None:
         """Clean up after a connection has ended."""
         peer = self.peers.get(node)
         if peer is not None and peer.link is link:
@@ -146,17 +146,17 @@ class ReplicaSet:
             if peer.join is not None:
                 peer.join.close()
             if isinstance(peer.join, Verifier):
-                self._remember_mismatches(peer, peer.join)
+                self._record_verification_mismatches(peer, peer.join)
             if peer.async_sender is not None:
                 peer.async_sender.on_disconnected()
             if peer.state >= PeerState.RESYNCING:  # a mere connection does not show that the replica works
                 self._last_contact[node] = peer.last_seen
-            self.update_required()
+            self.update_required_replicas()
 
     def mark_dead(self, node: str) -> None:
         """Stop waiting for a node that is known to be dead."""
         self._last_contact[node] = -self.limits.loss_timeout
-        self.reconcile_membership()
+        self.reconcile_in_sync_set()
 
     def close(self, reason: str) -> None:
         """Close all connections, because this node is no longer the primary."""
@@ -168,7 +168,7 @@ class ReplicaSet:
     def tick(self, now: float) -> None:
         """Close the connections to replicas that are unresponsive or too slow, and do the periodic work of the others.
 
-        :meth:`reconcile_membership` decides separately whether such a replica leaves the in-sync set.
+        :meth:`reconcile_in_sync_set` decides separately whether such a replica leaves the in-sync set.
         """
         elapsed, self.now = now - self.now, now
         for peer in list(self.peers.values()):
@@ -177,19 +177,19 @@ class ReplicaSet:
             elif now - peer.last_seen >= peer.loss_timeout(self.limits):
                 self.disconnect(peer, msg("directory_replica.timed_out", "the replica stopped responding"))
                 continue
-            peer.stalls.sample(self._pending.oldest_waiting_for(peer) if peer.followed else None, elapsed)
+            peer.stalls.sample(self._pending.oldest_request_waiting_for(peer) if peer.followed else None, elapsed)
             stalls_often = peer.stalls.seconds >= 2 * self.limits.slow_timeout
-            if peer.followed and (stalls_often or self._pending.is_slow(peer, now, self.limits)):
+            if peer.followed and (stalls_often or self._pending.is_replica_slow(peer, now, self.limits)):
                 self._backoff.record_drop(peer.node, now)
                 self._drop(peer, SLOW_DISK_REASON)
                 # it has already been waited for long enough
                 self._last_contact[peer.node] = now - self.limits.loss_timeout
                 continue
             if peer.state == PeerState.WAITING:
-                self._admit(peer)
+                self._start_replication_to(peer)
             elif peer.state == PeerState.ASYNC and peer.async_sender is not None:
                 peer.async_sender.tick(now, self.limits)
-            peer.refill_budget(elapsed, self.limits)
+            peer.refill_send_budget(elapsed, self.limits)
             if now - peer.last_ping >= self.limits.loss_timeout / 4:
                 peer.last_ping = now
                 self._stream.send_to(peer, messages.Ping())
@@ -234,7 +234,7 @@ class ReplicaSet:
                     self._in_sync_set.request(Settle(above=min_generation))
             case messages.SetStored(generation):
                 peer.stored_generation = max(peer.stored_generation, generation)
-                self.update_required()
+                self.update_required_replicas()
             case messages.CheckpointDurable(name):
                 if peer.async_sender is not None:
                     peer.async_sender.on_durable(name)
@@ -242,8 +242,8 @@ class ReplicaSet:
                 if peer.state == PeerState.FINALIZING and name == peer.final_checkpoint:
                     peer.state = PeerState.READY
                     self._mismatches.pop(peer.node, None)
-                    self._send_retained_names(peer)
-                    self.reconcile_membership()
+                    self._send_retained_segment_names(peer)
+                    self.reconcile_in_sync_set()
             case messages.ApplyFailed():
                 self._on_apply_failed(peer, message)
             case messages.CompareReply() if peer.state == PeerState.ASYNC and peer.async_sender is not None:
@@ -259,14 +259,14 @@ class ReplicaSet:
         """Schedule more resync work after a replica could not apply a message, or drop a replica that is required."""
         peer.failure_count += 1
         if peer.state == PeerState.ASYNC and peer.async_sender is not None and not message.records:
-            return peer.async_sender.on_rejected(message.reason)
+            return peer.async_sender.on_batch_rejected(message.reason)
         resyncing = (
             peer.state in (PeerState.RESYNCING, PeerState.FINALIZING) and peer.node not in self._in_sync_set.needed()
         )
         if resyncing and peer.join is not None:
             peer.state, peer.required_from = PeerState.RESYNCING, 0
             peer.join.on_apply_failed(message.records, message.reason)
-            self.update_required()
+            self.update_required_replicas()
         else:
             self._drop(peer, message.reason)
         return None
@@ -284,7 +284,7 @@ class ReplicaSet:
         common, records = self._differences(peer)
         peer.identical = common is not None and not records and not reply.inconsistent
         peer.state = PeerState.WAITING
-        self._admit(peer)
+        self._start_replication_to(peer)
 
     def _differences(self, peer: Peer) -> tuple[Checkpoint | None, list[IntentRecord]]:
         """Return the newest common checkpoint and the records of everything that may differ, including known
@@ -293,7 +293,7 @@ class ReplicaSet:
         common, records = peer.differences(self._replica.log)
         return common, [*records, *self._mismatches.get(peer.node, ())] if common else []
 
-    def _remember_mismatches(self, peer: Peer, verifier: Verifier) -> None:
+    def _record_verification_mismatches(self, peer: Peer, verifier: Verifier) -> None:
         """Remember what a verification has found.
 
         A replica that runs an earlier release does not record that itself.
@@ -301,7 +301,7 @@ class ReplicaSet:
         if verifier.mismatches:
             self._mismatches.setdefault(peer.node, {}).update(verifier.mismatches)
 
-    def _admit(self, peer: Peer) -> None:
+    def _start_replication_to(self, peer: Peer) -> None:
         """Start to send changes to a replica, if possible.
 
         An identical replica that is still a member resumes as a member. A replica that differs needs a resync, which
@@ -309,11 +309,11 @@ class ReplicaSet:
         """
         record = self._in_sync_set.record
         if self._backoff.is_delayed(peer.node, self.now):
-            return self.reconcile_membership()
+            return self.reconcile_in_sync_set()
         if peer.async_sender is not None and not peer.inconsistent and not peer.records:
             common, _ = self._differences(peer)
             if common is not None or peer.timeline == record.line:
-                return self._resume_async(peer, common or UNKNOWN_CHECKPOINT)
+                return self._resume_async_batches(peer, common or UNKNOWN_CHECKPOINT)
         if peer.identical and peer.async_sender is None and record.members.get(peer.node) == peer.incarnation:
             peer.state, peer.required_from, peer.done = PeerState.IN_SYNC, self._stream.number + 1, self._stream.number
         elif (peer.identical and peer.async_sender is None) or peer.node not in self._in_sync_set.needed():
@@ -326,15 +326,15 @@ class ReplicaSet:
             )
             peer.state, peer.records = PeerState.RESYNCING, []
         else:
-            return self.reconcile_membership()
+            return self.reconcile_in_sync_set()
         self._last_contact.pop(peer.node, None)
         self._drop_reasons.pop(peer.node, None)
         self._stream.located.clear()  # the new receiver knows no locations yet
         peer.sent_generation = record.generation
         self._stream.send_to(peer, messages.SetChanged(record))
-        return self.update_required()
+        return self.update_required_replicas()
 
-    def _resume_async(self, peer: Peer, common: Checkpoint) -> None:
+    def _resume_async_batches(self, peer: Peer, common: Checkpoint) -> None:
         """Resume batches to an asynchronous replica that has a consistent state."""
         assert peer.async_sender is not None
         peer.state, record = PeerState.ASYNC, self._in_sync_set.record
@@ -343,7 +343,7 @@ class ReplicaSet:
         self._stream.add_watcher(peer.async_sender)
         peer.async_sender.on_connected(peer, common)
         self._drop_reasons.pop(peer.node, None)
-        return self.reconcile_membership()
+        return self.reconcile_in_sync_set()
 
     def _finish_async_resync(self, peer: Peer, sender: AsyncSender) -> None:
         """Switch an asynchronous replica from resync to batches once it has acknowledged everything that was sent."""
@@ -358,7 +358,7 @@ class ReplicaSet:
             self._stream.located.clear()
             self._stream.add_watcher(sender)
             sender.on_resynced(peer, self.id_generator.max_id())
-            self.update_required()
+            self.update_required_replicas()
         return None
 
     def work(self, under_load: bool) -> bool:
@@ -389,7 +389,7 @@ class ReplicaSet:
                 peer.byte_budget -= sent
                 busy = True
             if peer.followed != followed:
-                self.update_required()
+                self.update_required_replicas()
         return busy
 
     def _finish_resync(self, peer: Peer) -> None:
@@ -397,7 +397,7 @@ class ReplicaSet:
         self._stream.located.clear()
         peer.required_from, peer.state = self._stream.number + 1, PeerState.FINALIZING
         self._send_retained_segments(peer)
-        self.update_required()
+        self.update_required_replicas()
         peer.final_checkpoint = self.checkpoint(peer)
 
     def verify(self) -> None:
@@ -425,7 +425,7 @@ class ReplicaSet:
                     SAME,
                 )
             )
-        self._remember_mismatches(peer, verifier)
+        self._record_verification_mismatches(peer, verifier)
         self.checkpoints.dirty = True
         count = len(verifier.mismatches)
         drop = partial(
@@ -477,7 +477,9 @@ class ReplicaSet:
         incremental replication.
         """
         return frozenset(
-            checkpoint.name for sender in self.async_senders.values() for checkpoint in sender.possible_checkpoints()
+            checkpoint.name
+            for sender in self.async_senders.values()
+            for checkpoint in sender.possible_remote_checkpoints()
         )
 
     def _remote_checkpoints(self) -> list[Checkpoint]:
@@ -486,7 +488,7 @@ class ReplicaSet:
         return [
             checkpoint
             for sender in self.async_senders.values()
-            for checkpoint in sender.possible_checkpoints()
+            for checkpoint in sender.possible_remote_checkpoints()
             if checkpoint.name in local_names
         ]
 
@@ -497,14 +499,14 @@ class ReplicaSet:
             for records in messages.chunk_records(tuple(self._replica.log.records_since(checkpoint.name))):
                 self._stream.send_to(peer, records)
 
-    def _send_retained_names(self, peer: Peer) -> None:
+    def _send_retained_segment_names(self, peer: Peer) -> None:
         """Send the names of the retained segments to a resynced replica, which then marks them as durable."""
         if checkpoints := self._remote_checkpoints():
             self._stream.send_to(peer, messages.SegmentsDurable(tuple(checkpoint.name for checkpoint in checkpoints)))
 
     # ---- in-sync set
 
-    def on_set_changed(self) -> None:
+    def on_in_sync_set_changed(self) -> None:
         """Send the current in-sync set to the replicas, and update their states to match it."""
         record = self._in_sync_set.record
         for node in record.members:
@@ -515,7 +517,7 @@ class ReplicaSet:
                 self._stream.send_to(peer, messages.SetChanged(record))
             is_member = record.members.get(peer.node) == peer.incarnation
             if peer.state == PeerState.WAITING:
-                self._admit(peer)
+                self._start_replication_to(peer)
             elif peer.state == PeerState.IN_SYNC and not is_member:
                 if peer.join is not None:
                     peer.join.close()
@@ -528,9 +530,9 @@ class ReplicaSet:
                 self._on_event(
                     ReplicaEvent(msg("directory_replica.in_sync", "the replica on {node} is in sync", node=peer.node))
                 )
-        self.update_required()
+        self.update_required_replicas()
 
-    def update_required(self) -> None:
+    def update_required_replicas(self) -> None:
         """Recompute which replicas must acknowledge each write, and whether writes can be acknowledged at all."""
         record, pending = self._in_sync_set.record, self._pending
         self._stream.receivers = tuple(peer for peer in self.peers.values() if peer.state >= PeerState.RESYNCING)
@@ -543,7 +545,7 @@ class ReplicaSet:
         pending.blocked = bool(self.missing) or stored_generation < record.generation
         self._on_required_updated()
 
-    def reconcile_membership(self) -> None:
+    def reconcile_in_sync_set(self) -> None:
         """Request the next necessary change to the in-sync set, if there is one.
 
         Dropping lost replicas comes first, then adding a ready one, then settling a request that got no response.
@@ -551,7 +553,7 @@ class ReplicaSet:
         in_sync_set = self._in_sync_set
         if in_sync_set.request_pending or not in_sync_set.start_generation:
             return None
-        lost = tuple(sorted(node for node in in_sync_set.needed() if self._should_drop(node)))
+        lost = tuple(sorted(node for node in in_sync_set.needed() if self._should_drop_from_in_sync_set(node)))
         if lost:
             self._on_event(
                 ReplicaEvent(
@@ -570,7 +572,7 @@ class ReplicaSet:
             return in_sync_set.request(Settle())
         return None
 
-    def _should_drop(self, node: str) -> bool:
+    def _should_drop_from_in_sync_set(self, node: str) -> bool:
         peer = self.peers.get(node)
         if peer is not None and peer.state == PeerState.WAITING:
             return True  # it differs and needs a resync; until then the group must not start there

@@ -41,14 +41,14 @@ class ResyncCounters:
     """The bytes and the number of the files that have been found to need work so far."""
     files_found: int = 0
 
-    def add_found(self, size: int, files: int = 1) -> None:
+    def count_files_needing_work(self, size: int, files: int = 1) -> None:
         """Count files that need work."""
         self.bytes_found += size
         self.files_found += files
 
-    def add_completed(self, size: int, files: int = 1) -> None:
+    def count_files_found_and_done(self, size: int, files: int = 1) -> None:
         """Count files that were found and completed at once."""
-        self.add_found(size, files)
+        self.count_files_needing_work(size, files)
         self.bytes_done += size
         self.files_done += files
 
@@ -142,7 +142,7 @@ class EntryChunk:
                 or entry.id in work
             ]
             size = sum([entry.size for entry in entries]) - sum([entry.size for entry in remaining])
-            counters.add_completed(size, len(entries) - len(remaining))
+            counters.count_files_found_and_done(size, len(entries) - len(remaining))
 
     def unlogged_records(self, max_id: ObjectId, work: Mapping[ObjectId, ObjectWork]) -> list[IntentRecord]:
         """Return records for the other replica's log: entries that differ, are not logged, and are not above

@@ -40,11 +40,11 @@ from hasys.directories.protocol.changes import (
     Renamed,
     Written,
 )
-from hasys.directories.protocol.intent_cache import ancestry
+from hasys.directories.protocol.intent_cache import ancestor_locations
 from hasys.directories.protocol.messages import Listing, ListingReply, ListingStep, PutObject
 from hasys.directories.protocol.object_ids import preexisting_id
 from hasys.directories.protocol.resync_queue import BACKED_UP_REASON
-from hasys.directories.protocol.sparse import nonzero_runs
+from hasys.directories.protocol.sparse import nonzero_page_runs
 from hasys.directories.protocol.storage_interfaces import (
     BLOCK_BYTES,
     ApplyError,
@@ -86,7 +86,7 @@ class LocatedObjects:
 
         Raises :class:`ApplyError`.
         """
-        for ancestor, location in ancestry(self._objects, id, self._ids)[0]:
+        for ancestor, location in ancestor_locations(self._objects, id, self._ids)[0]:
             self.locate(ancestor, location.parent, location.name)
 
     def add_created(self, id: ObjectId) -> None:
@@ -139,7 +139,7 @@ class _ListingCursor:
     created: set[bytes] = field(default_factory=set)
     """The names that the primary has created since the listing started."""
 
-    def pop_through(self, last: bytes | None) -> Iterator[bytes]:
+    def pop_names_up_to(self, last: bytes | None) -> Iterator[bytes]:
         """Remove and yield the names up to ``last``, or all names if it is None. Newly created names are skipped."""
         while self.remaining and (last is None or self.remaining[-1] <= last):
             name = self.remaining.pop()
@@ -167,11 +167,11 @@ class ResyncReceiver:
         """The original path of each preserved object, by its name in the staging directory."""
         self._cursors: dict[ObjectId, _ListingCursor] = {}
 
-    def add_mismatches(self, ids: Iterable[ObjectId]) -> None:
+    def mark_mismatches_for_backup(self, ids: Iterable[ObjectId]) -> None:
         """Preserve this replica's version of these files, and the entries that these directories lose."""
         self._mismatched.update(ids)
 
-    def _is_protected(self, id: ObjectId) -> bool:
+    def _needs_backup(self, id: ObjectId) -> bool:
         return (self._preserve_all or id in self._mismatched) and id not in self._replaceable
 
     # ---- concurrent changes
@@ -184,30 +184,30 @@ class ResyncReceiver:
         match change:
             case Removed(parent, name, id):
                 self._check_id(parent, name, id)
-                if self._is_protected(id):
-                    return self._stage(parent, name, id, preserve=True)
+                if self._needs_backup(id):
+                    return self._move_to_staging(parent, name, id, preserve=True)
             case Renamed(parent, name, to, new, id, replaced):
                 self._check_id(parent, name, id)
                 self._check_id(to, new, replaced)
-                if replaced and not change.exchange and self._is_protected(replaced):
-                    self._stage(to, new, replaced, preserve=True)
+                if replaced and not change.exchange and self._needs_backup(replaced):
+                    self._move_to_staging(to, new, replaced, preserve=True)
             case Written(id) | Allocated(id):
-                self._back_up(id)
+                self._back_up_before_change(id)
             case AttributesChanged(id, attributes) if attributes.size is not None:
-                self._back_up(id)
+                self._back_up_before_change(id)
         self._objects.apply(change)
         match change:
             case Created(parent, name, id):
-                self._note_new_name(parent, name, id)
+                self._record_name_on_primary(parent, name, id)
             case Linked(_, parent, name):
-                self._note_new_name(parent, name)
+                self._record_name_on_primary(parent, name)
             case Renamed(parent, name, to, new):
-                self._note_new_name(to, new)
+                self._record_name_on_primary(to, new)
                 if change.exchange:
-                    self._note_new_name(parent, name)
+                    self._record_name_on_primary(parent, name)
         return None
 
-    def _note_new_name(self, parent: ObjectId, name: bytes, id: ObjectId | None = None) -> None:
+    def _record_name_on_primary(self, parent: ObjectId, name: bytes, id: ObjectId | None = None) -> None:
         """Record that the primary has this name. ``id`` is given if the object itself is new."""
         if parent in self._cursors:
             self._cursors[parent].created.add(name)
@@ -220,26 +220,26 @@ class ResyncReceiver:
         if (entry.id if entry else b"") != id:
             raise ApplyError(msg("directory_replica.name_taken", "the name refers to another object"))
 
-    def _back_up(self, id: ObjectId) -> None:
+    def _back_up_before_change(self, id: ObjectId) -> None:
         """Back up a protected file before its data changes.
 
         Raises :class:`ApplyError` if the file was moved away, so that the primary has to send it again.
         """
-        if not self._is_protected(id):
+        if not self._needs_backup(id):
             return None
         location = self._objects.location(id)
         if location is not None:
             self._located.locate_ancestor(location.parent)
             if location.links > 1:
                 return self._back_up_by_copy(id, location.name)
-            self._stage(location.parent, location.name, id, preserve=True)
+            self._move_to_staging(location.parent, location.name, id, preserve=True)
         self._located.forget(id)
         raise ApplyError(BACKED_UP_REASON)
 
-    def _stage(self, parent: ObjectId, name: bytes, id: ObjectId, preserve: bool = False) -> None:
+    def _move_to_staging(self, parent: ObjectId, name: bytes, id: ObjectId, preserve: bool = False) -> None:
         """Move an object to the staging directory. With ``preserve``, it becomes a backup and is never restored."""
         # The name records the decision, because a resync that follows a crash no longer knows the parent directory.
-        is_backup = preserve or (not self._preserve_all and (parent in self._mismatched or self._is_protected(id)))
+        is_backup = preserve or (not self._preserve_all and (parent in self._mismatched or self._needs_backup(id)))
         staged_name = self._unused_staged_name(name, is_backup)
         if is_backup or self._preserve_all:
             self._record_original_path(staged_name, parent, name)
@@ -278,9 +278,9 @@ class ResyncReceiver:
         objects.apply(object_diff.creation_change(STAGING, staged_name, copy))
         try:
             for block_start in range(0, state.attributes.size or 0, BLOCK_BYTES):
-                for offset, run in nonzero_runs(objects.read(id, block_start, BLOCK_BYTES)):
+                for offset, run in nonzero_page_runs(objects.read(id, block_start, BLOCK_BYTES)):
                     objects.apply(Written(copy.id, block_start + offset, run))
-            for change in object_diff.corrections(objects.get_state(copy.id), copy):
+            for change in object_diff.corrective_changes(objects.get_state(copy.id), copy):
                 objects.apply(change)
             objects.fsync_blocking(copy.id)  # the original is overwritten next
         except ApplyError:
@@ -314,10 +314,10 @@ class ResyncReceiver:
         if message.first or id not in self._cursors:
             self._cursors[id] = _ListingCursor(sorted(self._objects.list_names(id), reverse=True))
         last = (message.entries[-1][0] if message.entries else b"") if message.more else None
-        extra = [name for name in self._cursors[id].pop_through(last) if name not in names]
+        extra = [name for name in self._cursors[id].pop_names_up_to(last) if name not in names]
         if not message.more:
             del self._cursors[id]
-        foreign = self._foreign_names(id, (*names, *extra)) if message.step == ListingStep.CLEAR else ()
+        foreign = self._externally_created_names(id, (*names, *extra)) if message.step == ListingStep.CLEAR else ()
         local = {
             entry.name: entry
             for entry in self._objects.entries(id, (*names, *extra), message.depth, self._adoptable_ids(message))
@@ -330,14 +330,16 @@ class ResyncReceiver:
             different = [name for name, digest in matching if local[name].digest != digest]
             return ListingReply(id, tuple(missing), (*different, *(local.keys() - names.keys())))
         for entry in [entry for entry in local.values() if names.get(entry.name) != entry.id]:
-            self._stage(id, entry.name, entry.id, preserve=entry.name in foreign)
+            self._move_to_staging(id, entry.name, entry.id, preserve=entry.name in foreign)
             del local[entry.name]
         if message.step == ListingStep.CLEAR:
             return ListingReply(
                 id, tuple(name for name in names.keys() - local.keys() if names[name] not in self._staged), ()
             )
         restored = [
-            name for name, child, _ in message.entries if name not in local and self.reuse_object(child, id, name)
+            name
+            for name, child, _ in message.entries
+            if name not in local and self.place_existing_object(child, id, name)
         ]
         local |= {entry.name: entry for entry in self._objects.entries(id, restored, message.depth)}
         different = [
@@ -345,7 +347,7 @@ class ResyncReceiver:
         ]
         return ListingReply(id, tuple(names.keys() - local.keys()), tuple(different))
 
-    def _foreign_names(self, directory: ObjectId, names: Iterable[bytes]) -> Collection[bytes]:
+    def _externally_created_names(self, directory: ObjectId, names: Iterable[bytes]) -> Collection[bytes]:
         """Return the names of objects that were created outside replication.
 
         Call this before listing gives them an ID.
@@ -367,7 +369,7 @@ class ResyncReceiver:
             if id not in staged_ids and id not in self._located
         }
 
-    def reuse_object(self, id: ObjectId, parent: ObjectId, name: bytes) -> bool:
+    def place_existing_object(self, id: ObjectId, parent: ObjectId, name: bytes) -> bool:
         """Give an object that the replica already has this name. Return False if the replica does not have it."""
         staged_name = self._staged.get(id)
         entry = self._objects.entry(STAGING, staged_name) if staged_name else None
@@ -391,12 +393,12 @@ class ResyncReceiver:
 
     def stage_conflicts(self, directory: ObjectId, wanted: Mapping[bytes, ObjectId]) -> None:
         """Stage every object that has one of these names but not the wanted ID."""
-        foreign = self._foreign_names(directory, wanted)
+        foreign = self._externally_created_names(directory, wanted)
         for entry in self._objects.entries(directory, wanted):
             if wanted[entry.name] != entry.id:
-                self._stage(directory, entry.name, entry.id, preserve=entry.name in foreign)
+                self._move_to_staging(directory, entry.name, entry.id, preserve=entry.name in foreign)
 
-    def extract_wanted(self, wanted: AbstractSet[ObjectId]) -> bool:
+    def extract_from_unwanted_dirs(self, wanted: AbstractSet[ObjectId]) -> bool:
         """Move wanted objects out of staged directories that are not wanted. Return False if there were none."""
         count, remaining = (
             self._name_counter,
@@ -408,7 +410,7 @@ class ResyncReceiver:
                 self._located.locate(directory, parent, name)
                 for entry in self._objects.entries(directory):
                     if entry.id in wanted:
-                        self._stage(directory, entry.name, entry.id)
+                        self._move_to_staging(directory, entry.name, entry.id)
                     elif S_ISDIR(entry.mode):
                         remaining.append((entry.id, directory, entry.name))
         return self._name_counter > count
@@ -456,7 +458,7 @@ class ResyncReceiver:
         """Create a small file that the replica lacks. Return False if its name belongs to another object."""
         if not self._objects.create_file(parent, name, wanted, data):
             return False
-        self._note_new_name(parent, name, wanted.id)
+        self._record_name_on_primary(parent, name, wanted.id)
         return True
 
     def _reconcile_object(self, message: PutObject) -> None:
@@ -464,9 +466,9 @@ class ResyncReceiver:
         parent, name, wanted, data = message.parent, message.name, message.state, message.data
         entry: DirEntry | None = self._objects.entry(parent, name)
         if entry is not None and entry.id != wanted.id:
-            self._stage(parent, name, entry.id)
+            self._move_to_staging(parent, name, entry.id)
             entry = None
-        if entry is not None or self.reuse_object(wanted.id, parent, name):
+        if entry is not None or self.place_existing_object(wanted.id, parent, name):
             self._located.locate(wanted.id, parent, name)
         elif not message.may_create:
             raise ObjectMissingError
@@ -474,9 +476,9 @@ class ResyncReceiver:
             self._located.forget(wanted.id)
             self._objects.apply(object_diff.creation_change(parent, name, wanted))
             self._located.add_created(wanted.id)
-            self._note_new_name(parent, name, wanted.id)
+            self._record_name_on_primary(parent, name, wanted.id)
         current = self._objects.get_state(wanted.id)
-        protected = self._is_protected(wanted.id)
+        protected = self._needs_backup(wanted.id)
         data_differs = data is not None and (
             (
                 not protected
@@ -491,7 +493,7 @@ class ResyncReceiver:
             or (current.attributes.size != wanted.attributes.size and not S_ISDIR(wanted.mode))
         ):
             try:
-                self._back_up(wanted.id)
+                self._back_up_before_change(wanted.id)
             except ApplyError:
                 if data is None or not self._create_small_file(parent, name, wanted, data):
                     raise
@@ -500,12 +502,12 @@ class ResyncReceiver:
         if data_differs and current.attributes.size:
             self._objects.apply(AttributesChanged(wanted.id, Attributes(size=0)))
             current = self._objects.get_state(wanted.id)
-        for change in object_diff.corrections(current, wanted):
+        for change in object_diff.corrective_changes(current, wanted):
             self._objects.apply(change)
         if data_differs and data:
-            for offset, run in nonzero_runs(data):
+            for offset, run in nonzero_page_runs(data):
                 self._objects.apply(Written(wanted.id, offset, run, wanted.attributes.mtime or 0))
-            for change in object_diff.capability_changes(wanted):
+            for change in object_diff.capability_restore_changes(wanted):
                 self._objects.apply(change)
 
     def finish(self, timeline: str) -> Sequence[str]:

@@ -123,17 +123,17 @@ class ResyncSender:
     ) -> None:
         """Start a pass. The other replica first logs everything that the pass may change."""
         if self._common is not None:
-            self._send_records(records)
+            self._send_intent_records(records)
         self.plan = ResyncPlan(records, not_found)
         self._moved: set[ObjectId] = set()  # renamed during this pass
         self._step = ListingStep.CLEAR
-        self._push_root()
+        self._queue_root_scan()
 
-    def _send_records(self, records: Sequence[IntentRecord]) -> None:
+    def _send_intent_records(self, records: Sequence[IntentRecord]) -> None:
         for message in chunk_records(records):
             self._send(message)
 
-    def _push_root(self) -> None:
+    def _queue_root_scan(self) -> None:
         deep = self._first_pass and self._common is None
         compared = deep or ROOT in self.plan.work
         self._push(DirectoryScan(ROOT, (), deep, compared, self._digest_depth(deep, compared)))
@@ -170,7 +170,7 @@ class ResyncSender:
         """Start the next phase or the next pass. Return None if no work is left."""
         if self._step == ListingStep.CLEAR:
             self._step = ListingStep.FILL
-            self._push_root()
+            self._queue_root_scan()
             return 1
         if self._pass_failed:
             self._locations.reset_hard_links()
@@ -209,7 +209,7 @@ class ResyncSender:
                 self._next_records[intent_cache.build_record(self._objects, directory.id)] = None
             else:
                 self._prepare_chunk(EntryChunk(directory, [entry], {entry.name}))
-                self._process_file(directory, entry, missing=True, different=False)
+                self._resync_non_directory(directory, entry, missing=True, different=False)
                 self._locations.pin(directory.id, entry)
         for id in dict.fromkeys(directory.id for directory, _ in deferred):
             self._restore_mtime(id)
@@ -231,7 +231,7 @@ class ResyncSender:
         """Return whether the other replica must keep an object located, even if the local kernel has forgotten it."""
         return id in self._blocks or id in self._locations.hard_links or id in self._active or id in self._pinned
 
-    def _is_located(self, id: ObjectId) -> bool:
+    def _is_location_known_to_replica(self, id: ObjectId) -> bool:
         """Return whether messages may refer to an object without sending its location first."""
         return id in self._locations.located or id in self._active or self.is_holding(id)
 
@@ -245,7 +245,7 @@ class ResyncSender:
 
     # ---- directories ----
 
-    def _is_created_since(self, id: ObjectId) -> bool:
+    def _is_created_after_checkpoint(self, id: ObjectId) -> bool:
         """Return whether an object was created after the common checkpoint, but before the resync started."""
         return self._first_pass and id <= self._max_id and (self._common is None or id > self._common.max_id)
 
@@ -307,7 +307,7 @@ class ResyncSender:
         if self._step == ListingStep.FILL and small:
             self._objects.prefetch(chunk.directory.id, small)
         if self._common is not None and self._step == ListingStep.FILL:
-            self._send_records(chunk.unlogged_records(self._common.max_id, self.plan.work))
+            self._send_intent_records(chunk.unlogged_records(self._common.max_id, self.plan.work))
 
     def _finish_directory(self, directory: DirectoryScan) -> None:
         """Complete a directory if none of its entries has work left."""
@@ -327,9 +327,9 @@ class ResyncSender:
         directory = chunk.directory
         if S_ISDIR(entry.mode):
             if self._step == ListingStep.CLEAR:
-                return 0 if missing else self._descend(directory, entry)
-            sent = (missing or different) and self._send_state(directory, entry, missing)
-            return self._descend(directory, entry, missing) or int(sent)
+                return 0 if missing else self._queue_subdirectory(directory, entry)
+            sent = (missing or different) and self._send_object_metadata(directory, entry, missing)
+            return self._queue_subdirectory(directory, entry, missing) or int(sent)
         if self._step == ListingStep.CLEAR:
             return 0
         if entry.links > 1:
@@ -338,13 +338,13 @@ class ResyncSender:
                 directory.has_deferred_links = True
                 return 0
             self._locations.pin(directory.id, entry)
-        return self._process_file(directory, entry, missing, different)
+        return self._resync_non_directory(directory, entry, missing, different)
 
-    def _descend(self, directory: DirectoryScan, entry: DirEntry, is_new: bool = False) -> int:
+    def _queue_subdirectory(self, directory: DirectoryScan, entry: DirEntry, is_new: bool = False) -> int:
         """Queue a subdirectory if it may contain work. Return 1 if it was queued, otherwise 0."""
         work = self.plan.work.get(entry.id)
         deep = is_new or directory.recursive or (work is not None and work.recursive)
-        compared = deep or work is not None or (directory.compared and self._is_created_since(entry.id))
+        compared = deep or work is not None or (directory.compared and self._is_created_after_checkpoint(entry.id))
         if not compared and not self._full_scan and entry.id not in self.plan.children:
             return 0
         if entry.id in self._active or not self._locations.locate(directory.id, entry):
@@ -355,26 +355,28 @@ class ResyncSender:
 
     # ---- files ----
 
-    def _process_file(self, directory: DirectoryScan, entry: DirEntry, missing: bool, different: bool) -> int:
+    def _resync_non_directory(self, directory: DirectoryScan, entry: DirEntry, missing: bool, different: bool) -> int:
         """Resync an entry that is not a directory. The result is that of :meth:`_process_entry`."""
         may_have_moved = entry.id in self.plan.work and (entry.links > 1 or entry.id in self._moved)
         if may_have_moved and getattr(self._objects.entry(directory.id, entry.name), "id", b"") != entry.id:
             return 0  # it was renamed, and is handled under its new name
         work = self.plan.work.pop(entry.id, None)
         if directory.depth == DigestDepth.DATA and not missing and not different and entry.size <= SMALL_FILE_BYTES:
-            self.counters.add_completed(entry.size)
+            self.counters.count_files_found_and_done(entry.size)
             return 0
-        entire_file = missing or directory.recursive or (directory.compared and self._is_created_since(entry.id))
+        entire_file = (
+            missing or directory.recursive or (directory.compared and self._is_created_after_checkpoint(entry.id))
+        )
         if S_ISREG(entry.mode) and (entire_file or work is not None):
             sent = self._send_small_file(directory, entry, missing)
             if sent:
                 return sent
             extents = [(0, ALL_EXTENTS)] if entire_file or work is None else work.extents
             if missing or different or work is not None:
-                self._send_state(directory, entry, missing)
+                self._send_object_metadata(directory, entry, missing)
             self._queue_blocks(directory, entry, extents, missing)
             return 1
-        return int((missing or different or work is not None) and self._send_state(directory, entry, missing))
+        return int((missing or different or work is not None) and self._send_object_metadata(directory, entry, missing))
 
     def _send_small_file(self, directory: DirectoryScan, entry: DirEntry, missing: bool) -> int:
         """Send a small file in one frame, and return the bytes sent.
@@ -385,18 +387,20 @@ class ResyncSender:
         if result is None:
             return 0
         state, data = result
-        self._send(PutObject(directory.id, entry.name, state, missing, self._is_located(entry.id), data))
-        self.counters.add_completed(len(data))
+        self._send(
+            PutObject(directory.id, entry.name, state, missing, self._is_location_known_to_replica(entry.id), data)
+        )
+        self.counters.count_files_found_and_done(len(data))
         return len(data) or 1
 
-    def _send_state(self, directory: DirectoryScan, entry: DirEntry, missing: bool) -> bool:
+    def _send_object_metadata(self, directory: DirectoryScan, entry: DirEntry, missing: bool) -> bool:
         """Send everything about an object except its data. Return False if it no longer has this name."""
         try:
             self._objects.locate(entry.id, directory.id, entry.name)
         except ApplyError:
             return False  # it was moved, and that change is replicated as usual
         state = self._objects.get_state(entry.id)
-        self._send(PutObject(directory.id, entry.name, state, missing, self._is_located(entry.id)))
+        self._send(PutObject(directory.id, entry.name, state, missing, self._is_location_known_to_replica(entry.id)))
         self._objects.forget(entry.id)
         return True
 
@@ -463,18 +467,22 @@ class ResyncSender:
                 self._full_scan_next = True
             elif source not in self._filled and (self._has_work(id) or self._has_work(source)):
                 has_work, deep = self._has_work(id), source in self._active and self._active[source].recursive
-                if not self._will_list(destination) or (deep and not has_work):
+                if not self._is_listing_pending(destination) or (deep and not has_work):
                     self._next_records[
                         intent_cache.build_record(self._objects, id, 0, ALL_EXTENTS if deep or has_work else 0)
                     ] = None
 
-    def _will_list(self, id: ObjectId) -> bool:
+    def _is_listing_pending(self, id: ObjectId) -> bool:
         """Return whether the entries of a directory will still be compared in this pass."""
         directory = self._active.get(id)
         if directory is not None:
             return directory.compared and (self._step == ListingStep.CLEAR or directory.names is None)
-        return id not in self._filled and (id in self.plan.work or self._is_created_since(id))
+        return id not in self._filled and (id in self.plan.work or self._is_created_after_checkpoint(id))
 
     def _has_work(self, id: ObjectId) -> bool:
         """Return whether this pass still has work to do on an object."""
-        return id in self.plan.work or (id in self._active and self._active[id].compared) or self._is_created_since(id)
+        return (
+            id in self.plan.work
+            or (id in self._active and self._active[id].compared)
+            or self._is_created_after_checkpoint(id)
+        )

@@ -35,7 +35,7 @@ def split_at_holes(
         yield Written(id, offset + done, data[done:], mtime)
 
 
-def nonzero_runs(data: bytes) -> Iterator[tuple[int, bytes]]:
+def nonzero_page_runs(data: bytes) -> Iterator[tuple[int, bytes]]:
     """Yield the offset and the bytes of each run of pages that are not all zeros, for a whole small file."""
     zeros, start = bytes(MIN_HOLE_BYTES), 0
     for position in range(0, len(data), MIN_HOLE_BYTES) if zeros in data else ():

@@ -41,7 +41,7 @@ class Verifier(ResyncSender):
         self, records: Sequence[IntentRecord], not_found: Mapping[ObjectId, ObjectWork] | None = None
     ) -> None:
         self._step = ListingStep.VERIFY
-        self._push_root()
+        self._queue_root_scan()
 
     def _advance_pass(self) -> None:
         return None
@@ -56,7 +56,7 @@ class Verifier(ResyncSender):
         if missing:
             return 0
         if S_ISDIR(entry.mode):
-            return self._descend(directory, entry)
+            return self._queue_subdirectory(directory, entry)
         if S_ISREG(entry.mode) and entry.size > SMALL_FILE_BYTES:
             self._queue_blocks(directory, entry, [(0, ALL_EXTENTS)], is_new=False)
             return 1
@@ -64,7 +64,7 @@ class Verifier(ResyncSender):
             self.mismatches[
                 IntentRecord(entry.id, directory.ancestors, 0, ALL_EXTENTS, entry.links > 1, entry.name)
             ] = None
-        self.counters.add_completed(entry.size)
+        self.counters.count_files_found_and_done(entry.size)
         return 0
 
     def on_reply(self, message: ListingReply | CompareReply) -> None:

@@ -35,7 +35,7 @@ def mismatched_ids(records: Iterable[IntentRecord]) -> set[ObjectId]:
     return {record.id for record in records if record.extent_count == MISMATCH_MARKER}
 
 
-def record_for(objects: ObjectStore, id: ObjectId) -> IntentRecord:
+def build_mismatch_record(objects: ObjectStore, id: ObjectId) -> IntentRecord:
     """Return the mismatch record for a located file, or for the entries of a located directory.
 
     Raises :class:`ApplyError`.
@@ -44,14 +44,14 @@ def record_for(objects: ObjectStore, id: ObjectId) -> IntentRecord:
     return replace(intent_cache.build_record(objects, id, 0, MISMATCH_MARKER), hard_linked=True)
 
 
-def records_for_listing(objects: ObjectStore, request: Listing, reply: ListingReply) -> list[IntentRecord]:
+def build_listing_mismatch_records(objects: ObjectStore, request: Listing, reply: ListingReply) -> list[IntentRecord]:
     """Return the mismatch records for the differences that one part of a directory listing has revealed.
 
     Raises :class:`ApplyError`.
     """
     if not reply.missing and not reply.different:
         return []
-    directory = record_for(objects, request.directory)
+    directory = build_mismatch_record(objects, request.directory)
     ancestors = () if directory.id == ROOT else (*directory.ancestors, directory.id)
     listed = {name: id for name, id, _ in request.entries}
     files = [

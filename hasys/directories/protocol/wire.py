@@ -108,7 +108,7 @@ def unpack(kind: int, body: memoryview) -> Message:
     decode = _UNPACKERS.get(kind)
     if decode is None:
         raise Malformed(f"unknown message kind {kind}")
-    reader = _Reader(body)
+    reader = _FrameFieldReader(body)
     message: Message = decode(reader)
     if reader.position != reader.size:
         raise Malformed(f"{type(message).__name__} is longer than its fields")
@@ -134,7 +134,7 @@ class FrameDecoder:
         if self._end and self._start == self._end:
             self._start = self._end = 0
             self._view.release()
-            if not _has_no_views(self._buffer):
+            if not _has_no_memoryviews(self._buffer):
                 self._buffer = bytearray()
             self._view = memoryview(self._buffer)
         if len(self._view) - self._end < min_size or len(self._view) - self._start < self._needed:
@@ -167,7 +167,7 @@ class FrameDecoder:
         return self.decode(len(data))
 
 
-def _has_no_views(data: bytearray) -> bool:
+def _has_no_memoryviews(data: bytearray) -> bool:
     """Return whether no memoryview refers to the buffer."""
     try:
         data.append(0)  # a bytearray cannot grow while it has a view
@@ -177,7 +177,7 @@ def _has_no_views(data: bytearray) -> bool:
     return True
 
 
-class _Reader:
+class _FrameFieldReader:
     """Reads the fields of a frame sequentially."""
 
     __slots__ = ("body", "position", "size")
@@ -209,32 +209,32 @@ class _Reader:
 
 
 _Encoder: TypeAlias = Callable[[bytearray, Any], None]
-_Decoder: TypeAlias = Callable[[_Reader], Any]
+_Decoder: TypeAlias = Callable[[_FrameFieldReader], Any]
 
 
-def _codec(hint: Any) -> tuple[_Encoder, _Decoder]:
+def _codec_for_type(hint: Any) -> tuple[_Encoder, _Decoder]:
     """Return the encoder and the decoder for values of a type."""
     if hint is bytes:
-        return _encode_bytes, _Reader.bytes
+        return _encode_bytes, _FrameFieldReader.bytes
     if hint is str:
         return lambda out, value: _encode_bytes(out, value.encode()), _decode_text
     if hint is bool:
         return lambda out, value: out.append(value), lambda reader: reader.take(1)[0] != 0
     if hint is int:
-        return lambda out, value: out.extend(_NUMBER.pack(value)), _Reader.number
+        return lambda out, value: out.extend(_NUMBER.pack(value)), _FrameFieldReader.number
     if isinstance(hint, type) and issubclass(hint, IntEnum):
         return lambda out, value: out.append(value), lambda reader: _decode_enum(hint, reader.take(1)[0])
     if is_dataclass(hint):
         return _dataclass_codec(hint)
     origin, args = get_origin(hint), get_args(hint)
     if origin in (Union, UnionType) and args[1:] == (type(None),):
-        return _optional_codec(*_codec(args[0]))
+        return _optional_codec(*_codec_for_type(args[0]))
     if origin is tuple and args[1:] == (...,):
-        return _sequence_codec(*_codec(args[0]))
+        return _sequence_codec(*_codec_for_type(args[0]))
     if origin is tuple:
-        return _tuple_codec([_codec(arg) for arg in args])
+        return _tuple_codec([_codec_for_type(arg) for arg in args])
     if origin is Mapping:
-        encode, decode = _sequence_codec(*_tuple_codec([_codec(arg) for arg in args]))
+        encode, decode = _sequence_codec(*_tuple_codec([_codec_for_type(arg) for arg in args]))
         return lambda out, value: encode(out, tuple(value.items())), lambda reader: dict(decode(reader))
     raise TypeError(f"no codec for {hint}")
 
@@ -244,7 +244,7 @@ def _encode_bytes(out: bytearray, value: bytes) -> None:
     out += value
 
 
-def _decode_text(reader: _Reader) -> str:
+def _decode_text(reader: _FrameFieldReader) -> str:
     try:
         return str(reader.bytes(), "utf-8")
     except UnicodeDecodeError:
@@ -273,7 +273,7 @@ def _sequence_codec(encode: _Encoder, decode: _Decoder) -> tuple[_Encoder, _Deco
         for value in values:
             encode(out, value)
 
-    def decode_all(reader: _Reader) -> Any:
+    def decode_all(reader: _FrameFieldReader) -> Any:
         count = reader.length()
         if count > reader.size - reader.position:  # every element takes at least one byte
             raise Malformed("element count exceeds the size of the frame")
@@ -292,7 +292,7 @@ def _tuple_codec(codecs: list[tuple[_Encoder, _Decoder]]) -> tuple[_Encoder, _De
 
 def _dataclass_codec(kind: Any) -> tuple[_Encoder, _Decoder]:
     hints = get_type_hints(kind)
-    codecs = [(field.name, *_codec(hints[field.name])) for field in fields(kind)]
+    codecs = [(field.name, *_codec_for_type(hints[field.name])) for field in fields(kind)]
 
     def encode_all(out: bytearray, value: Any) -> None:
         for name, encode, _ in codecs:
@@ -301,7 +301,7 @@ def _dataclass_codec(kind: Any) -> tuple[_Encoder, _Decoder]:
     return encode_all, lambda reader: kind(*[decode(reader) for _, _, decode in codecs])
 
 
-_CODECS = {number: _codec(kind) for number, kind in _KINDS.items() if kind is not Written}
+_CODECS = {number: _codec_for_type(kind) for number, kind in _KINDS.items() if kind is not Written}
 _PACKERS = {_KINDS[number]: (number, encode) for number, (encode, _) in _CODECS.items()}
 _UNPACKERS = {number: decode for number, (_, decode) in _CODECS.items()}
 _EMPTY_MESSAGES: Mapping[int, Message] = {number: kind() for number, kind in _KINDS.items() if not fields(kind)}

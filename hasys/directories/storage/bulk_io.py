@@ -19,9 +19,9 @@ from hasys.directories.fs import syscalls as fs_syscalls
 from hasys.directories.fs.syscalls import clamp_time
 from hasys.directories.fs.tree import DIRECTORY, EXCLUDED_ROOT, FILE, ID_XATTR, RESERVED_NAMES, SYMLINK, Node, Tree
 from hasys.directories.protocol.changes import Attributes, ObjectId
-from hasys.directories.protocol.object_diff import digest_fields
+from hasys.directories.protocol.object_diff import digest_from_tuple
 from hasys.directories.protocol.object_ids import preexisting_id
-from hasys.directories.protocol.sparse import nonzero_runs
+from hasys.directories.protocol.sparse import nonzero_page_runs
 from hasys.directories.protocol.storage_interfaces import SMALL_FILE_BYTES, DigestDepth, DirEntry, ObjectState
 from hasys.directories.storage.writeback import Writeback
 
@@ -64,7 +64,7 @@ class BulkIO:
     ) -> list[DirEntry]:
         """Return the entries with these names. Only regular files and directories get a digest."""
         if native.DISABLED_REASON:
-            return self._entries_in_python(directory, names, depth, adoptable)
+            return self._read_entries_in_python(directory, names, depth, adoptable)
         tree, entries = self._tree, list[DirEntry]()
         for result in native.extension.entries(
             tree.open(directory),
@@ -80,10 +80,10 @@ class BulkIO:
             if isinstance(result, DirEntry):
                 entries.append(result)
             elif result is not None:
-                entries += self._entries_in_python(directory, (result,), depth, adoptable)
+                entries += self._read_entries_in_python(directory, (result,), depth, adoptable)
         return entries
 
-    def _entries_in_python(
+    def _read_entries_in_python(
         self,
         directory: Node,
         names: Iterable[bytes],
@@ -109,14 +109,14 @@ class BulkIO:
                         os.posix_fadvise(opened[-1][2], 0, 0, os.POSIX_FADV_WILLNEED)
                 else:
                     id, digest = adoptable.get(name, _NOT_ADOPTABLE)
-                    id = id if id and _special_digest(fd, name, stat) == digest else b""
-                    entry.id = self._identify(directory, name, stat, b"/proc/self/fd/%d/%s" % (fd, name), id)
+                    id = id if id and _symlink_or_special_digest(fd, name, stat) == digest else b""
+                    entry.id = self._object_id_of(directory, name, stat, b"/proc/self/fd/%d/%s" % (fd, name), id)
             for entry, stat, file in opened:
-                entry.digest = _digest(
+                entry.digest = _file_or_directory_digest(
                     stat, file, entry.size if depth == DigestDepth.DATA and entry.size <= SMALL_FILE_BYTES else 0
                 )
                 id, digest = adoptable.get(entry.name, _NOT_ADOPTABLE)
-                entry.id = self._identify(directory, entry.name, stat, file, id if digest == entry.digest else b"")
+                entry.id = self._object_id_of(directory, entry.name, stat, file, id if digest == entry.digest else b"")
         finally:
             for _, _, file in opened:
                 os.close(file)
@@ -158,7 +158,7 @@ class BulkIO:
             return None
         fd = _open_noatime(dir_fd, entry.name)
         try:
-            if self._identify(directory, entry.name, stat, fd, b"") != entry.id:
+            if self._object_id_of(directory, entry.name, stat, fd, b"") != entry.id:
                 return None
             data, xattrs = os.read(fd, stat.st_size), read_xattrs(fd)
         finally:
@@ -181,7 +181,7 @@ class BulkIO:
             # data without an ID would count as foreign
             os.setxattr(fd, ID_XATTR, state.id + self._tree.id_suffix(stat.st_ino))
             end = 0
-            for offset, run in nonzero_runs(data):
+            for offset, run in nonzero_page_runs(data):
                 fs_syscalls.write_all(fd, run, offset)
                 end = offset + len(run)
             if end < len(data):
@@ -211,11 +211,11 @@ class BulkIO:
             raise OSError(errno.EXDEV, os.strerror(errno.EXDEV))
         node = self._tree.nodes.get(stat.st_ino)
         if node is not None and node.file is not None:
-            self._writeback.apply_mtime(node)
+            self._writeback.apply_primary_mtime(node)
             stat = os.stat(name, dir_fd=directory, follow_symlinks=False)
         return stat
 
-    def _identify(
+    def _object_id_of(
         self, parent: Node, name: bytes, stat: os.stat_result, target: int | bytes, adoptable_id: ObjectId
     ) -> ObjectId:
         """Return the ID of an object, like :meth:`hasys.directories.fs.tree.Tree.identify`.
@@ -248,15 +248,15 @@ def _read_id_xattr(target: int | bytes, follow: bool) -> bytes:
         return b""
 
 
-def _digest(stat: os.stat_result, fd: int, size: int) -> bytes:
+def _file_or_directory_digest(stat: os.stat_result, fd: int, size: int) -> bytes:
     """Return the digest of a regular file or a directory, including the first ``size`` bytes of its data."""
     is_file = stat.st_mode >> 12 == FILE
     size_and_mtime = (stat.st_size, clamp_time(stat.st_mtime_ns)) if is_file else (None, None)
     fields = (stat.st_mode, stat.st_uid, stat.st_gid, *size_and_mtime, stat.st_rdev, b"", read_xattrs(fd))
-    return digest_fields(fields, os.read(fd, size) if size else b"")
+    return digest_from_tuple(fields, os.read(fd, size) if size else b"")
 
 
-def _special_digest(directory: int, name: bytes, stat: os.stat_result) -> bytes:
+def _symlink_or_special_digest(directory: int, name: bytes, stat: os.stat_result) -> bytes:
     """Return the digest of a symbolic link or a special file, as :func:`hasys.directories.protocol.object_diff.digest`
     computes it.
     """
@@ -266,7 +266,7 @@ def _special_digest(directory: int, name: bytes, stat: os.stat_result) -> bytes:
         xattrs = read_xattrs(b"/proc/self/fd/%d" % fd)
     finally:
         os.close(fd)
-    return digest_fields(
+    return digest_from_tuple(
         (stat.st_mode, stat.st_uid, stat.st_gid, None, clamp_time(stat.st_mtime_ns), stat.st_rdev, target, xattrs)
     )
 

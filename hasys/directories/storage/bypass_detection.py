@@ -26,17 +26,17 @@ _STOP_ADVICE = msg(
 )
 
 
-def describe_writers(directories: Mapping[str, Collection[str]]) -> str:
+def describe_bypassing_writers(directories: Mapping[str, Collection[str]]) -> str:
     """Describe what can write past the worker and what to do about it, or return an empty string.
 
     ``directories`` maps each path to its excluded subdirectories.
     """
-    if description := describe_openers(directories):
+    if description := describe_writing_processes(directories):
         return concat(description, ": ", _STOP_ADVICE)
     return describe_bind_mounts(directories)
 
 
-def describe_openers(directories: Mapping[str, Collection[str]]) -> str:
+def describe_writing_processes(directories: Mapping[str, Collection[str]]) -> str:
     """Describe the processes and containers that have one of the directories open for writing, or return an empty
     string.
     """
@@ -129,13 +129,13 @@ def _bypassing_containers(location: _Location, local_mounts: Sequence[Mount]) ->
     pids = []
     for pid in first.values():
         table = mount_table(Path(f"/proc/{pid}/mountinfo"))
-        inherited = own if _root(table) == _root(local_mounts) else set()
+        inherited = own if _root_mount_identity(table) == _root_mount_identity(local_mounts) else set()
         if any(location.is_bypassed_by(m) and (m.point, m.root) not in inherited for m in table):
             pids.append(pid)
     return process_holders.identify(pids)
 
 
-def _root(table: Sequence[Mount]) -> tuple[str, str] | None:
+def _root_mount_identity(table: Sequence[Mount]) -> tuple[str, str] | None:
     top = model_mount_table.mount_at(table, "/")
     return None if top is None else (top.device, top.root)
 
@@ -144,12 +144,12 @@ def _find_opener(pid: int, path: str, local_mounts: dict[int, Mount]) -> HolderP
     process = f"/proc/{pid}"
     with suppress(OSError):
         for link in (f"{process}/cwd", *(f"{process}/fd/{name}" for name in os.listdir(f"{process}/fd"))):
-            if f"{os.readlink(link)}/".startswith(f"{path}/") and _is_writable(pid, link, local_mounts):
+            if f"{os.readlink(link)}/".startswith(f"{path}/") and _is_on_live_writable_mount(pid, link, local_mounts):
                 return next(iter(process_holders.identify([pid])), None)
     return None
 
 
-def _is_writable(pid: int, link: str, local_mounts: dict[int, Mount]) -> bool:
+def _is_on_live_writable_mount(pid: int, link: str, local_mounts: dict[int, Mount]) -> bool:
     """Return False for a file in a read-only mount, and for one in the file system of a worker that has died."""
     target = process_holders.stat_link(link)
     if target is None:

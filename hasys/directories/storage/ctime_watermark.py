@@ -58,10 +58,10 @@ def current_boot() -> Boot:
     """Describe the current boot. In a container, that is the start of the container."""
     ticks, now = procfs.started_at(1) or 0, time.time_ns()
     start = now - time.clock_gettime_ns(time.CLOCK_BOOTTIME) + ticks * SECOND_NS // os.sysconf("SC_CLK_TCK")
-    return Boot(crc32(f"{procfs.boot_id()} {ticks}".encode()) or 1, start, _creation_of_run() or start, now)
+    return Boot(crc32(f"{procfs.boot_id()} {ticks}".encode()) or 1, start, _run_dir_mount_time() or start, now)
 
 
-def _creation_of_run() -> int:
+def _run_dir_mount_time() -> int:
     """Return the time stamp that ``/run`` got when it was mounted early in this boot, or 0 if there is none."""
     with suppress(OSError):
         if os.path.ismount("/run"):

@@ -42,10 +42,10 @@ class _IncarnationState:
     mounts: Mapping[str, int] = field(default_factory=dict)
     """The ID of the mount in which each directory was opened."""
     ended: int = 0
-    """The number of incarnations that :meth:`Incarnation.end` has ended."""
+    """The number of incarnations that :meth:`IncarnationTracker.end` has ended."""
 
 
-class Incarnation:
+class IncarnationTracker:
     """Tracks the incarnation of a group's replica on this node."""
 
     def __init__(self, file: Path) -> None:

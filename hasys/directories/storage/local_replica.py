@@ -20,7 +20,7 @@ from hasys.directories.fuse.event_loop import EventLoop
 from hasys.directories.protocol.environment_interfaces import LocalReplica
 from hasys.directories.storage import sole_writer_tracking, standby_read_only_mount
 from hasys.directories.storage.disk_stall_detector import DiskStallDetector
-from hasys.directories.storage.incarnation import Incarnation, birth_time
+from hasys.directories.storage.incarnation import IncarnationTracker, birth_time
 from hasys.directories.storage.metadata_file import METADATA_DIR, MetadataFile
 from hasys.directories.storage.metadata_writer import MetadataWriter
 from hasys.directories.storage.object_store import DiskStore
@@ -131,25 +131,27 @@ class OpenReplica:
         """The directory that held the metadata before, and that no longer belongs to the group."""
         self._lag = read_lag(Path(settings.data_dir), settings.group)
         self._marker_written = marker == ReplicaMarker(self._metadata_path)
-        self.incarnation = incarnation_of(run_dir, settings.group)
+        self.incarnation = incarnation_tracker_for(run_dir, settings.group)
         self._roots: dict[str, int] = {}
         self._mount_ids: dict[str, int] = {}
         with ExitStack() as undo:  # a descriptor left open would prevent unmounting the disk
             for entry in directories:
-                self._roots[entry.name], self._mount_ids[entry.name] = standby_read_only_mount.open_past_view(
-                    entry.path
+                self._roots[entry.name], self._mount_ids[entry.name] = (
+                    standby_read_only_mount.open_underlying_directory(entry.path)
                 )
                 undo.callback(os.close, self._roots[entry.name])
             if marker is not None and not os.path.exists(f"{self._metadata_path}/{METADATA_DIR}/notes"):
                 self._migrate_metadata(marker.path or self._metadata_path, self._roots[directories[0].name])
-            last_record = _last_record(f"{self._metadata_path}/{METADATA_DIR}")
+            last_record = _last_metadata_write_ns(f"{self._metadata_path}/{METADATA_DIR}")
             self._metadata_writer = MetadataWriter(loop, on_failed)
             self._open_metadata(directories, self._metadata_writer, undo)
             layout_file = Path(f"/proc/self/fd/{self._metadata_fd}/shape")
             self.write_tracker = sole_writer_tracking.WriteTracker(
                 run_dir, settings.group, directories, self._roots, undo
             )
-            self.write_tracker.prepare(self._previous_directories(layout_file), last_record, self._is_idle())
+            self.write_tracker.prepare(
+                self._previous_directories(layout_file), last_record, self._is_unchanged_since_checkpoint()
+            )
             self.disks: dict[str, DiskStore] = {}
             for entry in directories:
                 tree = Tree(self._roots[entry.name], [os.fsencode(path) for path in entry.exclude], root_id(entry.name))
@@ -160,7 +162,7 @@ class OpenReplica:
             self.replica = LocalReplica(
                 settings.node, self.incarnation.name(self._mount_ids), self.virtual_root, self.log, self.metadata_file
             )
-            self._check_layout(layout_file, left=marker is not None and marker.left)
+            self._force_resync_if_layout_changed(layout_file, left=marker is not None and marker.left)
             undo.pop_all()
 
     def _open_metadata(
@@ -196,7 +198,7 @@ class OpenReplica:
         self.log = IntentLogFile(self._metadata_fd, metadata_writer)
         undo.callback(self.log.close)
 
-    def _check_layout(self, file: Path, *, left: bool) -> None:
+    def _force_resync_if_layout_changed(self, file: Path, *, left: bool) -> None:
         """Force a full resync that preserves all replaced files if the layout has changed or the node had left the
         group.
 
@@ -225,7 +227,7 @@ class OpenReplica:
         except (FileNotFoundError, SyntaxError, TypeError, ValueError):
             return {directory.name: () for directory in self.settings.directories}
 
-    def _is_idle(self) -> bool:
+    def _is_unchanged_since_checkpoint(self) -> bool:
         """Return whether hasys has changed nothing since the last checkpoint."""
         checkpoints = self.log.durable_checkpoints()
         return (
@@ -342,7 +344,7 @@ class OpenReplica:
                     Path(self._old_metadata_path, METADATA_DIR, name).unlink(missing_ok=True)
 
 
-def _last_record(metadata: str) -> int:
+def _last_metadata_write_ns(metadata: str) -> int:
     """Return when a worker last wrote the replica metadata or the log, in nanoseconds since the epoch."""
     files = (Path(metadata, name) for name in ("notes", "lists"))
     return max((file.stat().st_mtime_ns for file in files if file.exists()), default=0)
@@ -356,7 +358,7 @@ def _disable_cow(metadata_dir: str) -> None:
     os.close(fd)
 
 
-def release_replica(data_dir: Path, run_dir: Path, group: str, paths: Collection[str]) -> None:
+def mark_replica_unmanaged(data_dir: Path, run_dir: Path, group: str, paths: Collection[str]) -> None:
     """Record that this node no longer maintains the replica, so that any program may change its files.
 
     If the node returns to the group, all files are compared. Raises ``OSError``.
@@ -369,7 +371,7 @@ def release_replica(data_dir: Path, run_dir: Path, group: str, paths: Collection
         sole_writer_tracking.release(run_dir, group, paths)
         ensure_private_directory(file.parent)
         replace_file(file, dataclass_json.encode(replace(marker, left=True)))
-        incarnation_of(run_dir, group).end()
+        incarnation_tracker_for(run_dir, group).end()
 
 
 def marker_file(data_dir: Path, group: str) -> Path:
@@ -377,9 +379,9 @@ def marker_file(data_dir: Path, group: str) -> Path:
     return data_dir / "directories" / f"{group}.known"
 
 
-def incarnation_of(run_dir: Path, group: str) -> Incarnation:
+def incarnation_tracker_for(run_dir: Path, group: str) -> IncarnationTracker:
     """Return the incarnation tracker for the group's replica on this node."""
-    return Incarnation(run_dir / "directories" / f"{group}.life")
+    return IncarnationTracker(run_dir / "directories" / f"{group}.life")
 
 
 def _read_marker(file: Path) -> ReplicaMarker | None:

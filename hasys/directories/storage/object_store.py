@@ -11,7 +11,14 @@ from hashlib import blake2b
 from types import MappingProxyType
 
 from hasys.directories.fs import syscalls as fs_syscalls
-from hasys.directories.fs.namespace_operations import check_name, create, format_name, remove, rename, undo_create
+from hasys.directories.fs.namespace_operations import (
+    create,
+    quote_name,
+    remove,
+    rename,
+    undo_create,
+    validate_entry_name,
+)
 from hasys.directories.fs.tree import DIRECTORY, FILE, ID_XATTR, SYMLINK, Node, Tree
 from hasys.directories.protocol import object_diff
 from hasys.directories.protocol.changes import (
@@ -78,14 +85,14 @@ class DiskStore:
 
     def locate(self, id: ObjectId, parent: ObjectId, name: bytes) -> None:
         with self._translating_errors():
-            node, _ = self.tree.lookup(self._node(parent), check_name(name))
+            node, _ = self.tree.lookup(self._node(parent), validate_entry_name(name))
             if self.tree.identify(node) != id:
                 self.tree.drop_if_unused(node)
                 raise IdMismatchError(
                     msg(
                         "directory_replica.id_mismatch",
                         "{name} refers to another object on this replica",
-                        name=format_name(name),
+                        name=quote_name(name),
                     )
                 )
             node.refs += 1
@@ -93,13 +100,13 @@ class DiskStore:
     def forget(self, id: ObjectId) -> None:
         node = self.tree.ids.get(id)
         if node is not None and id != STAGING and node is not self.tree.root:
-            self._writeback.apply_mtime(node)
+            self._writeback.apply_primary_mtime(node)
             self.tree.unref(node)
 
     def location(self, id: ObjectId) -> Location | None:
         node = self._node(id)
         if node.parent is None and node.name == b"" and node is not self.tree.root and id != STAGING:
-            self.tree.find_other_name(node)
+            self.tree.find_other_hard_link(node)
         if node.parent is None or node.name is None:
             return None
         links = 1 if node.kind == DIRECTORY else self.tree.stat(node).st_nlink
@@ -108,7 +115,7 @@ class DiskStore:
     def entry(self, directory: ObjectId, name: bytes) -> DirEntry | None:
         with self._translating_errors():
             try:
-                node, stat = self.tree.lookup(self._node(directory), check_name(name))
+                node, stat = self.tree.lookup(self._node(directory), validate_entry_name(name))
             except FileNotFoundError:
                 return None
             return self._entry(name, node, stat)
@@ -155,7 +162,7 @@ class DiskStore:
     def get_state(self, id: ObjectId) -> ObjectState:
         node = self._node(id)
         with self._translating_errors():
-            self._writeback.apply_mtime(node)
+            self._writeback.apply_primary_mtime(node)
             stat = self.tree.stat(node)
             attributes = Attributes(
                 modes.S_IMODE(stat.st_mode),
@@ -174,14 +181,14 @@ class DiskStore:
 
     def read(self, id: ObjectId, offset: int, size: int) -> bytes:
         with self._translating_errors():
-            return os.pread(self.tree.open(self._file(id)), size, offset)
+            return os.pread(self.tree.open(self._require_file_node(id)), size, offset)
 
     def digest(self, id: ObjectId, offset: int, size: int) -> bytes:
         return blake2b(self.read(id, offset, size), digest_size=16).digest()
 
     def seek_data(self, id: ObjectId, offset: int) -> int:
         with self._translating_errors():
-            return fs_syscalls.seek_data(self.tree.open(self._file(id)), offset)
+            return fs_syscalls.seek_data(self.tree.open(self._require_file_node(id)), offset)
 
     def prefetch(self, directory: ObjectId, names: Iterable[bytes]) -> None:
         parent = self._node(directory)
@@ -199,11 +206,11 @@ class DiskStore:
         directory = self._node(parent)
         with self._translating_errors():
             try:
-                return self._bulk.create_file(directory, check_name(name), state, data)
+                return self._bulk.create_file(directory, validate_entry_name(name), state, data)
             except PermissionError:
                 if not fs_syscalls.clear_immutable(self.tree.open(directory)):
                     raise
-                return self._bulk.create_file(directory, check_name(name), state, data)
+                return self._bulk.create_file(directory, validate_entry_name(name), state, data)
 
     def apply(self, change: Change) -> None:
         """Apply a change. If an immutable or append-only flag prevents it, clear the flag and retry."""
@@ -225,11 +232,11 @@ class DiskStore:
         for directory, field in ((nodes[1], "name"), (nodes[2], "new")):
             with suppress(OSError):
                 if directory is not None:
-                    nodes.append(self.tree.lookup(directory, check_name(getattr(change, field)))[0])
+                    nodes.append(self.tree.lookup(directory, validate_entry_name(getattr(change, field)))[0])
         return bool([node for node in nodes if node is not None and fs_syscalls.clear_immutable(self.tree.open(node))])
 
     def _create(self, change: Created) -> None:
-        name = check_name(change.name)
+        name = validate_entry_name(change.name)
         parent = self._node(change.parent)
         directory = self.tree.open(parent)
         create(directory, name, change.mode, change.device, change.target)
@@ -256,31 +263,31 @@ class DiskStore:
         self.tree.ids[change.id] = node
 
     def _link(self, change: Linked) -> None:
-        node, parent, name = self._node(change.id), self._node(change.parent), check_name(change.name)
+        node, parent, name = self._node(change.id), self._node(change.parent), validate_entry_name(change.name)
         target = b"/proc/self/fd/%d" % self.tree.open(node)
         os.link(target, name, dst_dir_fd=self.tree.open(parent), follow_symlinks=True)
         self.tree.add_name(node, parent, name)
 
     def _remove(self, change: Removed) -> None:
-        parent, name = self._node(change.parent), check_name(change.name)
-        node, stat = self._lookup_expected(parent, name, change.id)
+        parent, name = self._node(change.parent), validate_entry_name(change.name)
+        node, stat = self._lookup_and_verify_id(parent, name, change.id)
         remove(self.tree, parent, name, node, stat)
 
     def _rename(self, change: Renamed) -> None:
-        parent, name = self._node(change.parent), check_name(change.name)
-        to, new = self._node(change.to), check_name(change.new)
-        node, _ = self._lookup_expected(parent, name, change.id)
-        replaced = self._lookup_expected(to, new, change.replaced) if change.replaced else None
+        parent, name = self._node(change.parent), validate_entry_name(change.name)
+        to, new = self._node(change.to), validate_entry_name(change.new)
+        node, _ = self._lookup_and_verify_id(parent, name, change.id)
+        replaced = self._lookup_and_verify_id(to, new, change.replaced) if change.replaced else None
         flags = fs_syscalls.EXCHANGE if change.exchange else 0 if replaced else fs_syscalls.NOREPLACE
         rename(self.tree, (parent, name, node), (to, new, replaced), flags)
 
     def _write(self, change: Written) -> None:
-        node = self._file(change.id)
+        node = self._require_file_node(change.id)
         fs_syscalls.write_all(self.tree.open(node), change.data, change.offset)
         self._writeback.record_write(node, change.mtime)
 
     def _allocate(self, change: Allocated) -> None:
-        node = self._file(change.id)
+        node = self._require_file_node(change.id)
         fs_syscalls.allocate(self.tree.open(node), change.mode, change.offset, change.length)
         self._writeback.record_write(node, change.mtime)
 
@@ -300,7 +307,7 @@ class DiskStore:
         if wanted.atime is not None or wanted.mtime is not None:
             fs_syscalls.set_times(as_path(target), wanted.atime, wanted.mtime)
             if wanted.mtime is not None:
-                self._writeback.update_mtime(node, wanted.mtime)
+                self._writeback.record_explicit_mtime(node, wanted.mtime)
 
     def _set_xattr(self, change: XattrChanged) -> None:
         target = self.tree.fd_or_path(self._node(change.id))
@@ -313,7 +320,7 @@ class DiskStore:
             if error.errno != errno.ENODATA:
                 raise
 
-    def _lookup_expected(self, parent: Node, name: bytes, id: ObjectId) -> tuple[Node, os.stat_result]:
+    def _lookup_and_verify_id(self, parent: Node, name: bytes, id: ObjectId) -> tuple[Node, os.stat_result]:
         """Look up a name, and raise :class:`IdMismatchError` unless it belongs to the object with this ID."""
         node, stat = self.tree.lookup(parent, name)
         if self.tree.identify(node) != id:
@@ -322,7 +329,7 @@ class DiskStore:
                 msg(
                     "directory_replica.id_mismatch",
                     "{name} refers to another object on this replica",
-                    name=format_name(name),
+                    name=quote_name(name),
                 )
             )
         return node, stat
@@ -359,7 +366,7 @@ class DiskStore:
         with self._translating_errors():
             return self._staging.clear(backup_label, original_paths)
 
-    def prepare_backup(self) -> None:
+    def reserve_space_for_backup(self) -> None:
         """Make sure that :meth:`clear_staging` needs no free space. Raises :class:`ApplyError`."""
         with self._translating_errors():
             self._staging.create_spare()
@@ -377,7 +384,7 @@ class DiskStore:
             )
         return node
 
-    def _file(self, id: ObjectId) -> Node:
+    def _require_file_node(self, id: ObjectId) -> Node:
         node = self._node(id)
         if node.kind != FILE:
             raise ApplyError(

@@ -44,7 +44,7 @@ class Cutoff:
         return ctime > self.possible or any(first <= ctime <= last for first, last in self.repeated)
 
 
-def compute_cutoff(mark: Watermark, boot: Boot, *, idle: bool, ordered: bool) -> Cutoff:
+def compute_ctime_cutoff(mark: Watermark, boot: Boot, *, idle: bool, ordered: bool) -> Cutoff:
     """Compute the cutoff for one directory.
 
     ``idle`` means that the write-intent log shows no change since the last checkpoint. ``ordered`` means that the file
@@ -97,7 +97,7 @@ class Finding:
 def inspect(path: str, root: int, exclude: Collection[str], cutoff: Cutoff) -> Finding | None:
     """Return the most relevant change in the directory at ``path``, which is open as ``root``. Raises ``OSError``."""
     best = None
-    for parents, name, status in _walk(root, exclude):
+    for parents, name, status in _walk_replicated_entries(root, exclude):
         if cutoff.is_suspect(status.st_ctime_ns):
             rank = status.st_ctime_ns > cutoff.certain, not S_ISDIR(status.st_mode)
             if best is None or rank > best.rank:
@@ -108,7 +108,9 @@ def inspect(path: str, root: int, exclude: Collection[str], cutoff: Cutoff) -> F
     return best
 
 
-def _walk(root: int, exclude: Collection[str]) -> Iterator[tuple[list[bytes], bytes, os.stat_result]]:
+def _walk_replicated_entries(
+    root: int, exclude: Collection[str]
+) -> Iterator[tuple[list[bytes], bytes, os.stat_result]]:
     """Yield the parent directories, the name and the status of everything that is replicated, the root first.
 
     The walk uses descriptors and no recursion, because a tree can be deeper than any path or stack allows.

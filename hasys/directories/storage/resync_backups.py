@@ -66,7 +66,7 @@ class StagingDirectory:
             with suppress(FileNotFoundError):
                 os.rename(_SPARE, "aside", src_dir_fd=metadata_fd, dst_dir_fd=metadata_fd)
             if backup_label:
-                backups = restore_paths(metadata_fd, name, original_paths)
+                backups = restore_backup_layout(metadata_fd, name, original_paths)
                 os.fsync(metadata_fd)  # the quarantine is about to refer to this name
         finally:
             os.close(metadata_fd)
@@ -84,11 +84,11 @@ class StagingDirectory:
     def create_spare(self) -> None:
         """Create the spare directory if it is missing. Raises ``OSError``."""
         with suppress(FileExistsError):
-            os.mkdir(self._path(_SPARE), 0o700)
+            os.mkdir(self._metadata_path(_SPARE), 0o700)
 
     def has_backup(self, directory: str) -> bool:
         """Implement :meth:`hasys.directories.protocol.storage_interfaces.ObjectStore.has_backup`."""
-        return os.path.isdir(self._path(os.path.basename(directory)))
+        return os.path.isdir(self._metadata_path(os.path.basename(directory)))
 
     def _empty_trash(self) -> None:
         """Delete discarded objects in a thread, including those that an earlier process left."""
@@ -96,9 +96,11 @@ class StagingDirectory:
             self._executor.run_in_thread(lambda: self._delete(paths), lambda _: None)
 
     def _trash_paths(self) -> Sequence[str]:
-        return [self._path(name) for name in os.listdir(self._path("")) if name.startswith(_TRASH_PREFIX)]
+        return [
+            self._metadata_path(name) for name in os.listdir(self._metadata_path("")) if name.startswith(_TRASH_PREFIX)
+        ]
 
-    def _path(self, name: str) -> str:
+    def _metadata_path(self, name: str) -> str:
         return f"/proc/self/fd/{_fd(self._tree.root)}/{METADATA_NAME.decode()}/{name}"
 
     @staticmethod
@@ -123,7 +125,7 @@ class StagingDirectory:
         self._tree.nodes[node.inode] = self._tree.ids[STAGING] = node
 
 
-def restore_paths(metadata_fd: int, backup_name: str, original_paths: Mapping[bytes, bytes]) -> list[str]:
+def restore_backup_layout(metadata_fd: int, backup_name: str, original_paths: Mapping[bytes, bytes]) -> list[str]:
     """Move the objects in a backup directory to their original paths below it.
 
     ``original_paths`` is keyed by their current names. An object whose path is unknown or in use stays where it is.
@@ -164,7 +166,7 @@ def remove_tree(path: str) -> None:
         while names or parents:
             if names:
                 name = names.pop()
-                if (child := _unlink_or_open(fd, name)) is not None:
+                if (child := _unlink_file_or_open_directory(fd, name)) is not None:
                     parent_fd, fd = fd, child
                     parents.append((os.fstat(parent_fd).st_ino, name, names))
                     os.close(parent_fd)
@@ -182,7 +184,7 @@ def remove_tree(path: str) -> None:
     os.rmdir(path)
 
 
-def _unlink_or_open(directory: int, name: str) -> int | None:
+def _unlink_file_or_open_directory(directory: int, name: str) -> int | None:
     """Delete a file, or open a subdirectory. Errors are ignored, so that the other entries still free their space."""
     with suppress(OSError):
         try:

@@ -17,7 +17,7 @@ from hasys.directories.control_protocol import Directory
 from hasys.directories.storage import bypass_detection, ctime_watermark, standby_read_only_mount
 from hasys.directories.storage.ctime_watermark import Heartbeat, Watermark
 from hasys.directories.storage.metadata_file import METADATA_DIR
-from hasys.directories.storage.offline_change_scan import IDLE_LAG_NS, Finding, compute_cutoff, inspect
+from hasys.directories.storage.offline_change_scan import IDLE_LAG_NS, Finding, compute_ctime_cutoff, inspect
 from hasys.model.errors import Refused
 from hasys.util.files import ensure_private_directory
 
@@ -47,7 +47,7 @@ class WriteTracker:
 
         ``roots`` are the open directories by name. Raises ``OSError``.
         """
-        self._flag_file = _flag_path(run_dir, group)
+        self._flag_file = _inspection_flag_path(run_dir, group)
         self._directories = []
         for directory in directories:
             metadata = os.open(METADATA_DIR, _OPEN_FLAGS, dir_fd=roots[directory.name])
@@ -78,7 +78,7 @@ class WriteTracker:
             if tracked.directory.name not in replicated:
                 ctime_watermark.advance(tracked.metadata, boot)
                 continue
-            if not standby_read_only_mount.is_protected(tracked.directory.path):
+            if not standby_read_only_mount.is_write_protected(tracked.directory.path):
                 self._create_flag_file()
             if ctime_watermark.read(tracked.metadata) is None:  # An earlier release wrote this replica.
                 ctime_watermark.write(tracked.metadata, Watermark(last_record, last_record))
@@ -93,7 +93,7 @@ class WriteTracker:
         findings, boot = list[Finding | None](), ctime_watermark.current_boot()
         directories = [tracked for tracked in self._directories if tracked.directory.name in self._to_inspect]
         # The agent has checked this too, but a service that starts at boot may have come in between.
-        if writers := bypass_detection.describe_writers(
+        if writers := bypass_detection.describe_bypassing_writers(
             {tracked.directory.path: tracked.directory.exclude for tracked in directories}
         ):
             raise Refused(writers)
@@ -104,7 +104,7 @@ class WriteTracker:
             )
             if self._idle and not mark.final and mark.highest < self._last_record <= mark.highest + IDLE_LAG_NS:
                 mark = replace(mark, highest=self._last_record, last=self._last_record)  # The checkpoint came last.
-            limit = compute_cutoff(mark, boot, idle=self._idle, ordered=tracked.ordered)
+            limit = compute_ctime_cutoff(mark, boot, idle=self._idle, ordered=tracked.ordered)
             findings.append(
                 inspect(directory.path, tracked.root, {*directory.exclude, *self._to_inspect[directory.name]}, limit)
             )
@@ -142,18 +142,18 @@ class WriteTracker:
 
 def release(run_dir: Path, group: str, paths: Iterable[str]) -> None:
     """Record the exact moment at which the directories become ordinary ones. No worker may be running."""
-    if _flag_path(run_dir, group).exists():
+    if _inspection_flag_path(run_dir, group).exists():
         return
     for path in paths:
         with suppress(OSError), ExitStack() as opened:
-            if standby_read_only_mount.is_protected(path):
-                root, _ = standby_read_only_mount.open_past_view(path)
+            if standby_read_only_mount.is_write_protected(path):
+                root, _ = standby_read_only_mount.open_underlying_directory(path)
                 opened.callback(os.close, root)
                 metadata = os.open(METADATA_DIR, _OPEN_FLAGS, dir_fd=root)
                 opened.callback(os.close, metadata)
                 ctime_watermark.advance(metadata, ctime_watermark.current_boot().id, final=True)
 
 
-def _flag_path(run_dir: Path, group: str) -> Path:
+def _inspection_flag_path(run_dir: Path, group: str) -> Path:
     """Return the file that exists while an inspection is due. A reboot removes it, but also removes the view."""
     return run_dir / "directories" / f"{group}.unprotected"

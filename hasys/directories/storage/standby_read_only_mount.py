@@ -37,9 +37,9 @@ def mount_view(path: str, hidden: bool) -> None:
     """
     if is_view_intact(path, hidden):
         return
-    if _own_mount(path) is None:
+    if _find_hasys_mount(path) is None:
         # Other mount namespaces receive a new mount but no remount, so it must be read-only before it is attached.
-        with _clone(path, readonly=True) as tree:
+        with _detached_bind_mount(path, readonly=True) as tree:
             fuse.call_libc("syscall", _MOVE_MOUNT, tree, b"", _AT_FDCWD, os.fsencode(path), _FROM_DESCRIPTOR)
     if hidden:
         _mount(_SOURCE, path, "tmpfs", _READONLY | _NOSUID | _NODEV | _NOEXEC, "size=4k,mode=755")
@@ -47,13 +47,13 @@ def mount_view(path: str, hidden: bool) -> None:
 
 def is_view_intact(path: str, hidden: bool) -> bool:
     """Return False if the view has been unmounted or made writable."""
-    top = _own_mount(path)
+    top = _find_hasys_mount(path)
     return top is not None and not top.writable and (top.source == _SOURCE) == hidden
 
 
-def is_protected(path: str) -> bool:
+def is_write_protected(path: str) -> bool:
     """Return whether a mount of hasys keeps other programs from writing to the directory itself."""
-    return _own_mount(path) is not None
+    return _find_hasys_mount(path) is not None
 
 
 def file_system_type(path: str) -> str:
@@ -67,7 +67,7 @@ def restore_view(path: str, hidden: bool) -> None:
 
     Processes that have files open for writing can still write to them.
     """
-    if _own_mount(path, include_writable=True) is not None:
+    if _find_hasys_mount(path, include_writable=True) is not None:
         with suppress(OSError):  # files are open for writing
             _remount_readonly(path)
     mount_view(path, hidden)
@@ -78,24 +78,24 @@ def _remount_readonly(path: str) -> None:
     _mount("", path, "", _BIND | _REMOUNT | _READONLY | inherited, "")
 
 
-def open_past_view(path: str) -> tuple[int, int]:
+def open_underlying_directory(path: str) -> tuple[int, int]:
     """Open the directory itself for writing, and return the descriptor and the ID of the mount that contains it.
 
     Other processes still see the view. Raises ``OSError``.
     """
     flags = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
-    visible, view = os.open(path, flags), _own_mount(path)
+    visible, view = os.open(path, flags), _find_hasys_mount(path)
     if view is None:
         return visible, incarnation.mount_id(visible)
     try:
-        with _clone(path, readonly=False) as tree:
+        with _detached_bind_mount(path, readonly=False) as tree:
             return os.open(".", flags, dir_fd=tree), incarnation.parent_mount_id(visible, view.parent)
     finally:
         os.close(visible)
 
 
 @contextmanager
-def _clone(path: str, *, readonly: bool) -> Iterator[int]:
+def _detached_bind_mount(path: str, *, readonly: bool) -> Iterator[int]:
     """Yield the descriptor of a bind mount of the path that is not attached anywhere."""
     tree = fuse.call_libc("syscall", _OPEN_TREE, _AT_FDCWD, os.fsencode(path), _CLONE | os.O_CLOEXEC)
     try:
@@ -115,7 +115,7 @@ def unmount(path: str, fail_if_busy: bool = False, keep_view: bool = False) -> N
     view stays. Raises ``OSError``.
     """
     for _ in range(16):  # no mount is added meanwhile; the bound is only a precaution
-        top = _own_mount(path)
+        top = _find_hasys_mount(path)
         if top is None or (keep_view and not top.type.startswith("fuse") and top.source != _SOURCE):
             return
         if top.type.startswith("fuse") and fail_if_busy:
@@ -142,7 +142,7 @@ def unmount_in_namespace(path: str) -> None:
     Raises ``OSError``.
     """
     for _ in range(16):
-        if _own_mount(path) is None:
+        if _find_hasys_mount(path) is None:
             return
         fuse.call_libc("umount2", os.fsencode(path), _DETACH | _NOFOLLOW)
 
@@ -189,7 +189,7 @@ def check_replicable(path: str) -> None:
         )
 
 
-def _own_mount(path: str, include_writable: bool = False) -> Mount | None:
+def _find_hasys_mount(path: str, include_writable: bool = False) -> Mount | None:
     """Return the topmost mount at the path if hasys made it.
 
     The view is recognized as a bind mount of the directory onto itself. With ``include_writable``, it is also

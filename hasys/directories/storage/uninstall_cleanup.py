@@ -15,14 +15,14 @@ from hasys.util import dataclass_json
 from hasys.util.files import ensure_private_directory, replace_file
 
 
-def record_paths(run_dir: Path, group: str, paths: Iterable[str]) -> None:
+def record_mount_paths(run_dir: Path, group: str, paths: Iterable[str]) -> None:
     """Record where the group's worker may have mounted something. Raises ``OSError``."""
     file = run_dir / "directories" / f"{group}.paths"
     ensure_private_directory(file.parent)
     replace_file(file, dataclass_json.encode(sorted(paths)))
 
 
-def recorded_paths(run_dir: Path) -> Mapping[str, tuple[str, ...]]:
+def recorded_mount_paths(run_dir: Path) -> Mapping[str, tuple[str, ...]]:
     """Return the recorded paths by group."""
     paths = {}
     for file in (run_dir / "directories").glob("*.paths"):
@@ -33,7 +33,7 @@ def recorded_paths(run_dir: Path) -> Mapping[str, tuple[str, ...]]:
 
 def unmount_all(run_dir: Path) -> None:
     """Remove every mount that the node's workers made. No worker may be running. The files stay as they are."""
-    for group, paths in recorded_paths(run_dir).items():
+    for group, paths in recorded_mount_paths(run_dir).items():
         sole_writer_tracking.release(run_dir, group, paths)
         for path in paths:
             with suppress(OSError):

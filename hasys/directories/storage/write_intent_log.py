@@ -78,25 +78,25 @@ class IntentLogFile:
     def add(self, records: Sequence[IntentRecord], on_done: Callback) -> None:
         if not self._segments and not self._writes_in_flight:
             return on_done()
-        return self._log_entry(RECORDS, b"".join(map(_encode_record, records)), on_done)
+        return self._apply_and_queue_entry(RECORDS, b"".join(map(_encode_record, records)), on_done)
 
     def open(self, checkpoint: Checkpoint) -> None:
-        self._log_entry(OPEN, checkpoint.max_id + checkpoint.name)
+        self._apply_and_queue_entry(OPEN, checkpoint.max_id + checkpoint.name)
 
     def mark_durable(self, name: bytes, on_done: Callback) -> None:
-        self._log_entry(DURABLE, name, on_done)
+        self._apply_and_queue_entry(DURABLE, name, on_done)
 
     def drop_before(self, name: bytes) -> None:
-        self._log_entry(DROP, name)
+        self._apply_and_queue_entry(DROP, name)
 
     def merge(self, name: bytes) -> None:
-        self._log_entry(MERGE, name)
+        self._apply_and_queue_entry(MERGE, name)
 
     def clear(self, on_done: Callback) -> None:
-        self._log_entry(CLEAR, b"", on_done)
+        self._apply_and_queue_entry(CLEAR, b"", on_done)
 
     # ------------------------------------------------------------ file I/O
-    def _log_entry(self, kind: int, body: bytes, on_done: Callback = lambda: None) -> None:
+    def _apply_and_queue_entry(self, kind: int, body: bytes, on_done: Callback = lambda: None) -> None:
         """Apply an entry in memory, and queue it for writing."""
         self._apply(kind, body)
         self._queued.append((_encode_entry(kind, body), on_done))

@@ -52,12 +52,12 @@ class Writeback:
         """Record a write. ``mtime`` is the time that the file must get if the write came from the primary."""
         self.written[node] = mtime
 
-    def update_mtime(self, node: Node, mtime: int) -> None:
+    def record_explicit_mtime(self, node: Node, mtime: int) -> None:
         """Record that a written file was given this modification time explicitly."""
         if node in self.written:
             self.written[node] = mtime
 
-    def apply_mtime(self, node: Node) -> None:
+    def apply_primary_mtime(self, node: Node) -> None:
         """Replace the modification time that a local write has set with the primary's."""
         mtime = self.written.get(node, 0)
         if mtime and node.file is not None:
@@ -67,12 +67,12 @@ class Writeback:
     def sync(self, on_done: Callable[[str], None]) -> None:
         """Start to flush all earlier changes to disk."""
         for node in list(self.written):
-            self.apply_mtime(node)
+            self.apply_primary_mtime(node)
         self.written.clear()
         retained, self._retained_fds = self._retained_fds, []
 
         def job() -> str:
-            error = _error_of(lambda: fs_syscalls.sync_file_system(self._syncfs_fd))
+            error = _call_capturing_error(lambda: fs_syscalls.sync_file_system(self._syncfs_fd))
             for fd in retained:
                 os.close(fd)
             return error
@@ -82,14 +82,14 @@ class Writeback:
     def fsync(self, node: Node, data_only: bool, on_done: Callable[[str], None]) -> None:
         """Start to flush one file or directory. Its modification time is not applied for ``data_only``."""
         if not data_only:
-            self.apply_mtime(node)
+            self.apply_primary_mtime(node)
         self._executor.fsync(self._tree.open(node), data_only, on_done)
 
     def _on_close(self, node: Node, fd: int) -> bool:
         """Take over the descriptor of a written file until the next sync. Return False if it can be closed now."""
         if node not in self.written:
             return False
-        self.apply_mtime(node)
+        self.apply_primary_mtime(node)
         del self.written[node]
         if node.name is None:
             return False  # closing the descriptor deletes the file and frees its space
@@ -103,7 +103,7 @@ class Writeback:
         self.sync(lambda error: self._on_failed(error) if error else None)
 
 
-def _error_of(call: Callable[[], object]) -> str:
+def _call_capturing_error(call: Callable[[], object]) -> str:
     try:
         call()
     except OSError as error:

@@ -89,9 +89,9 @@ class AgentChannel:
             self._disconnect()
             sock.setblocking(False)
             self._socket, self._decoder, self._unsent = sock, MessageDecoder(ToWorker), b""
-            self._loop.watch(sock.fileno(), self._on_ready)
+            self._loop.watch(sock.fileno(), self._on_socket_ready)
 
-    def _on_ready(self, events: int) -> None:
+    def _on_socket_ready(self, events: int) -> None:
         if events & WRITABLE:
             self._flush()
         if not events & ~WRITABLE or self._socket is None:
@@ -122,7 +122,7 @@ class AgentChannel:
         if len(self._unsent) > _MAX_UNSENT_BYTES:
             self._disconnect()
         else:
-            self._loop.watch(sock.fileno(), self._on_ready, READABLE | WRITABLE if self._unsent else READABLE)
+            self._loop.watch(sock.fileno(), self._on_socket_ready, READABLE | WRITABLE if self._unsent else READABLE)
 
     def _disconnect(self) -> None:
         if self._socket is not None:

@@ -157,7 +157,7 @@ class TlsLink:
             with self._lock:  # held until the whole frame is encrypted
                 self.is_idle = False
                 for part in parts:
-                    for piece in (part,) if len(part) <= _PUSH_BYTES else _split(part):
+                    for piece in (part,) if len(part) <= _PUSH_BYTES else _split_into_chunks(part):
                         self._sock.encrypt(piece)
                         if self._sock.unpushed >= _PUSH_BYTES:
                             self._push_locked()
@@ -290,7 +290,7 @@ class TlsLink:
             self._on_broken(self, reason)
 
 
-def _split(data: Buffer) -> Iterator[memoryview]:
+def _split_into_chunks(data: Buffer) -> Iterator[memoryview]:
     view = memoryview(data)
     return (view[start : start + _PUSH_BYTES] for start in range(0, len(view), _PUSH_BYTES))
 

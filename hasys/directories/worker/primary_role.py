@@ -23,7 +23,7 @@ from hasys.directories.storage.object_store import DISK_ERROR_PREFIX
 from hasys.directories.storage.spool_file import SpoolFile
 from hasys.directories.worker.agent_channel import AgentChannel
 from hasys.directories.worker.peer_connections import ConnectError, TlsLink, dial
-from hasys.directories.worker.resync_progress import ResyncProgress, TreeSize, measure_trees
+from hasys.directories.worker.resync_progress import ResyncProgress, TreeSize, estimate_tree_size
 from hasys.directories.worker.tls_socket import FastPathHooks, TlsSocket
 from hasys.model.in_sync_set import RESYNCING, CopySet
 from hasys.model.message_codes import SAME
@@ -61,13 +61,20 @@ class PrimaryRole:
         self._agent = agent
         self._exit = exit_process
         self._on_state_changed = on_state_changed
-        nodes, limits = (settings.node, *settings.peers), _limits(settings)
+        nodes, limits = (settings.node, *settings.peers), _replication_limits(settings)
         self._primary = Primary(
-            opened.replica, agent, nodes, os.urandom, self._on_ended, self._on_event, limits, time.time_ns
+            opened.replica,
+            agent,
+            nodes,
+            os.urandom,
+            self._exit_without_replying,
+            self._on_replica_event,
+            limits,
+            time.time_ns,
         )
         self._spools: dict[str, SpoolFile] = {}
         """The spools for the replicas at another site, by node."""
-        self._configure_remote()
+        self._configure_async_replicas()
         self._handover_node = ""
         self._outdated: set[str] = set()
         """The remote replicas that have been reported as outdated."""
@@ -87,8 +94,8 @@ class PrimaryRole:
     def configure(self, settings: Settings) -> None:
         """Apply new settings, in which nodes may have been added, removed or moved."""
         previous, self.settings = self.settings, settings
-        self._primary.configure((settings.node, *settings.peers), _limits(settings))
-        self._configure_remote()
+        self._primary.configure((settings.node, *settings.peers), _replication_limits(settings))
+        self._configure_async_replicas()
         for node in previous.peers.keys() - settings.peers.keys():
             if node in self._links:
                 self._links[node].close(msg("directory_worker.node_removed", "the node no longer belongs to the group"))
@@ -98,13 +105,13 @@ class PrimaryRole:
             for node in settings.peers.keys() - previous.peers.keys():
                 self._dial(node, settings.peers[node])
 
-    def _configure_remote(self) -> None:
+    def _configure_async_replicas(self) -> None:
         remote = {node for node, peer in self.settings.peers.items() if peer.far}
         for node in remote - self._spools.keys():
             self._spools[node] = self._opened.outgoing_spool(node)
             self._spools[node].clear()
         self._spools = {node: spool for node, spool in self._spools.items() if node in remote}
-        self._primary.configure_remote(self._spools)
+        self._primary.configure_async_replicas(self._spools)
 
     def begin(self, request: Promote) -> None:
         """Ask the store to make this node the primary. Then mount the directories and connect to the other nodes."""
@@ -124,14 +131,16 @@ class PrimaryRole:
                         opened.disks[directory.name],
                         self._primary,
                         self._loop,
-                        self._on_unmounted,
+                        self._on_external_unmount,
                         self._on_disk_error,
                         f"hasys:{self.settings.group}",
                         directory.exported,
                     )
                 )
         except OSError as e:
-            self._on_ended(msg("directory_worker.mount_failed", "cannot mount the directories: {cause}", cause=e))
+            self._exit_without_replying(
+                msg("directory_worker.mount_failed", "cannot mount the directories: {cause}", cause=e)
+            )
             return
         self.role = Role.WRITING
         for node in absent:
@@ -183,11 +192,11 @@ class PrimaryRole:
         self._primary.on_failed(reason)
         return True
 
-    def _on_unmounted(self) -> None:
+    def _on_external_unmount(self) -> None:
         if self.role != Role.ENDING:
-            self._on_ended(msg("directory_worker.unmounted", "the directory was unmounted outside hasys"))
+            self._exit_without_replying(msg("directory_worker.unmounted", "the directory was unmounted outside hasys"))
 
-    def _on_ended(self, reason: str) -> None:
+    def _exit_without_replying(self, reason: str) -> None:
         """Exit without replying to any more requests.
 
         The end of the process aborts the requests that are still waiting, and the next worker removes the dead mount.
@@ -267,7 +276,7 @@ class PrimaryRole:
                 detail = concat(": ", status.why) if status.why else ""
                 self._agent.send(Event("CopyOutdated", lag + detail, node))
 
-    def _maintain_links(self) -> None:
+    def _reconnect_and_adjust_rates(self) -> None:
         """Reconnect every closed connection, whichever side closed it, and adjust the rate limits."""
         for node, link in list(self._links.items()):
             if not link.open:
@@ -279,7 +288,7 @@ class PrimaryRole:
     # ------------------------------------------------------------ scheduling
     def _tick(self) -> None:
         self._primary.tick(time.monotonic())
-        self._maintain_links()
+        self._reconnect_and_adjust_rates()
         self._check_remote_lag()
         interval = self.settings.compare_every
         members = [peer for peer in self._primary.peers.values() if peer.state == PeerState.IN_SYNC]
@@ -311,7 +320,7 @@ class PrimaryRole:
         self._work()
 
     # ------------------------------------------------------------ status for the agent
-    def _on_event(self, event: ReplicaEvent) -> None:
+    def _on_replica_event(self, event: ReplicaEvent) -> None:
         if event.verdict == SAME:
             self._opened.record_verification()
         self._agent.send(Event("DirectoryCopies", event.text, replica=event.replica, verdict=event.verdict))
@@ -322,7 +331,7 @@ class PrimaryRole:
         in_sync_set = self._primary.in_sync_set.record
         return in_sync_set, {node: self._replica_status(node, in_sync_set) for node in self.settings.peers}
 
-    def logged_record_count(self) -> int:
+    def intent_log_record_count(self) -> int:
         """Return the number of places in which a replica that is not in sync may differ.
 
         The number is rounded to one significant digit, because users only need to see its growth.
@@ -371,7 +380,7 @@ class PrimaryRole:
         if progress is None:
             progress = self._progress[node] = ResyncProgress(now)
             if not peer.common_checkpoint:  # everything is compared
-                self._measure_total(progress)
+                self._measure_resync_size(progress)
         if peer.common_checkpoint:
             progress.total = TreeSize(resync.counters.bytes_found, resync.counters.files_found + len(resync.plan.work))
         progress.update(resync.counters.bytes_done, resync.counters.files_done, now)
@@ -384,16 +393,16 @@ class PrimaryRole:
             False, since[1], activity, remaining.size, remaining.files, rate, stalled, True, progress.seconds_left()
         )
 
-    def _measure_total(self, progress: ResyncProgress) -> None:
+    def _measure_resync_size(self, progress: ResyncProgress) -> None:
         roots = [disk.tree.root.file for disk in self._opened.disks.values()]
 
         def on_measured(total: TreeSize) -> None:
             progress.total = total
 
-        self._loop.run_in_thread(lambda: measure_trees([f"/proc/self/fd/{root}/." for root in roots]), on_measured)
+        self._loop.run_in_thread(lambda: estimate_tree_size([f"/proc/self/fd/{root}/." for root in roots]), on_measured)
 
 
-def _limits(settings: Settings) -> ReplicationLimits:
+def _replication_limits(settings: Settings) -> ReplicationLimits:
     return ReplicationLimits(
         loss_timeout=settings.loss_timeout,
         slow_timeout=settings.slow_timeout,

@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from hasys.directories import control_protocol, native
-from hasys.directories.control_protocol import Role, Settings, State, ToWorker, control_socket, handoff_socket
+from hasys.directories.control_protocol import Role, Settings, State, ToWorker, control_socket_path, handoff_socket_path
 from hasys.directories.fuse.event_loop import EventLoop
 from hasys.directories.protocol.receiver import Receiver
 from hasys.directories.storage import resync_backup_registration, standby_read_only_mount
@@ -51,9 +51,9 @@ class Worker:
         """Create the worker and its sockets. The caller must hold the group's lock."""
         self._run_dir = run_dir
         self._loop = EventLoop()
-        self._agent = AgentChannel(self._loop, control_socket(run_dir, group), self._on_agent_message)
-        self._handoff_socket = bind_private_socket(handoff_socket(run_dir, group), socket.SOCK_DGRAM)
-        self._loop.watch(self._handoff_socket.fileno(), lambda _: self._on_handoff())
+        self._agent = AgentChannel(self._loop, control_socket_path(run_dir, group), self._on_agent_message)
+        self._handoff_socket = bind_private_socket(handoff_socket_path(run_dir, group), socket.SOCK_DGRAM)
+        self._loop.watch(self._handoff_socket.fileno(), lambda _: self._on_connection_handoff())
         self._settings: Settings | None = None
         self._opened: OpenReplica | None = None
         self._receiver: Receiver | None = None
@@ -65,7 +65,7 @@ class Worker:
         """The directories in the latest settings. The open replica may have others."""
         self._layout_mismatch = False
         """Whether the primary has other directories than this replica."""
-        self._mount_watcher = MountWatcher(self._loop, self._check_views)
+        self._mount_watcher = MountWatcher(self._loop, self._check_read_only_views)
         self._deferred_start: control_protocol.Promote | None = None
         """A request to become the primary that has to wait until a batch has been applied."""
         self._frozen = False
@@ -191,10 +191,10 @@ class Worker:
                 )
             )
             if metadata is not None and metadata.modified and not metadata.joining:
-                error = error or _describe_modified(opened.settings, self._finding)
+                error = error or _describe_modified_replica(opened.settings, self._finding)
             return State(Role.RECEIVING, opened.replica.incarnation, metadata, error, directories=directories)
         in_sync_set, nodes = primary.status()
-        error, record_count = self._error or primary.error, primary.logged_record_count()
+        error, record_count = self._error or primary.error, primary.intent_log_record_count()
         return State(
             primary.role, opened.replica.incarnation, metadata, error, in_sync_set, nodes, directories, record_count
         )
@@ -243,17 +243,17 @@ class Worker:
             for directory in settings.directories:
                 standby_read_only_mount.mount_view(directory.path, directory.hidden)
         except (Refused, OSError) as e:
-            self._retry_open(e)
+            self._retry_opening_replica(e)
             return
         self._mount_watcher.start()
         opened = self._opened
         if opened.write_tracker.needs_inspection:
-            self._loop.call_later(SLOW_INSPECTION_SECONDS, self._show_inspection)
-            self._in_thread(opened.write_tracker.inspect, partial(self._on_inspected, opened))
+            self._loop.call_later(SLOW_INSPECTION_SECONDS, self._report_inspection_running)
+            self._run_open_step_in_thread(opened.write_tracker.inspect, partial(self._on_inspected, opened))
         else:
             self._on_inspected(opened, None)
 
-    def _retry_open(self, error: Refused | OSError) -> None:
+    def _retry_opening_replica(self, error: Refused | OSError) -> None:
         assert self._settings is not None
         paths = ", ".join(directory.path for directory in self._settings.directories)
         self._error = (
@@ -268,18 +268,18 @@ class Worker:
         )
         self._loop.call_later(OPEN_RETRY_SECONDS, self._open_replica)
 
-    def _in_thread(self, job: Callable[[], T], on_done: Callable[[T], None]) -> None:
+    def _run_open_step_in_thread(self, job: Callable[[], T], on_done: Callable[[T], None]) -> None:
         """Run one step of opening the replica in a thread. If it fails, opening the replica is retried."""
 
         def attempt() -> Callable[[], None]:
             try:
                 return partial(on_done, job())
             except (Refused, OSError) as e:
-                return partial(self._retry_open, e)
+                return partial(self._retry_opening_replica, e)
 
         self._loop.run_in_thread(attempt, lambda proceed: None if self._exiting else proceed())
 
-    def _show_inspection(self) -> None:
+    def _report_inspection_running(self) -> None:
         if self._receiver is None and not self._error:
             self._error = msg(
                 "directory_replica.scanning", "hasys is checking whether files changed while it was not running"
@@ -288,7 +288,9 @@ class Worker:
 
     def _on_inspected(self, opened: OpenReplica, finding: Finding | None) -> None:
         """Record a finding durably. Only then may the watermark pass it."""
-        resume = partial(self._in_thread, opened.write_tracker.resume, lambda _: self._start_receiving(opened))
+        resume = partial(
+            self._run_open_step_in_thread, opened.write_tracker.resume, lambda _: self._start_receiving(opened)
+        )
         if finding is None:
             return resume()
         self._finding = finding
@@ -299,16 +301,16 @@ class Worker:
         try:
             return opened.invalidate(finding, resume)
         except OSError as e:
-            return self._retry_open(e)
+            return self._retry_opening_replica(e)
 
     def _start_receiving(self, opened: OpenReplica) -> None:
-        self._check_views()  # The view may have disappeared during the inspection.
+        self._check_read_only_views()  # The view may have disappeared during the inspection.
         if self._exiting:
             return
         opened.write_tracker.mark_protected()
         self._error = ""
         self._receiver = Receiver(opened.replica, self._on_replica_lost, opened.incoming_spool())
-        self._receiver.on_backup = self._on_backup
+        self._receiver.on_backup = self._on_resync_backup_created
         self._keepalives = KeepaliveSender(opened.settings.loss_timeout, opened.stall_detectors())
         self._record_lag()
         self._register_backups()
@@ -317,14 +319,14 @@ class Worker:
     def _register_backups(self) -> None:
         if self._opened is not None:
             register = partial(resync_backup_registration.register_backups, self._opened.settings, self._opened.roots)
-            self._loop.run_in_thread(register, self._on_registered)
+            self._loop.run_in_thread(register, self._on_backups_registered)
 
-    def _on_registered(self, error: str) -> None:
+    def _on_backups_registered(self, error: str) -> None:
         if error:
             log(f"quarantined files are not in the quarantine index yet: {error}")
             self._loop.call_later(REGISTER_RETRY_SECONDS, self._register_backups)
 
-    def _on_backup(self, backups: Sequence[str]) -> None:
+    def _on_resync_backup_created(self, backups: Sequence[str]) -> None:
         """Report and register the backups in which a resync has preserved files that only this replica had."""
         opened = self._opened
         paths = {item.name: item.path for item in opened.settings.directories} if opened is not None else {}
@@ -334,7 +336,7 @@ class Worker:
         )
         self._register_backups()
 
-    def _check_views(self) -> None:
+    def _check_read_only_views(self) -> None:
         """Fail a secondary replica whose read-only view is gone, because other programs may have written to it."""
         if self._primary is not None or self._opened is None or self._exiting:
             return
@@ -379,7 +381,7 @@ class Worker:
             )
 
     # ------------------------------------------------------------ connections from a primary
-    def _on_handoff(self) -> None:
+    def _on_connection_handoff(self) -> None:
         _, descriptors, _, _ = socket.recv_fds(self._handoff_socket, 16, 1)
         for descriptor in descriptors:
             sock = socket.socket(fileno=descriptor)
@@ -421,13 +423,13 @@ class Worker:
                 "the cluster has a replica recorded for this node, but none was found; mount its disk",
             )
             return
-        if request.is_refused(opened.replica.node, opened.metadata_file.metadata):
+        if request.is_blocked_by_external_change(opened.replica.node, opened.metadata_file.metadata):
             return  # the status says why
         if receiver.async_receiver is not None and receiver.async_receiver.is_applying:
             self._deferred_start = request
             return
         receiver.stop(msg("directory_replica.primary_replaced", "{node} is now the primary", node=opened.replica.node))
-        receiver.back_up_staged()
+        receiver.back_up_staged_objects()
         assert self._settings is not None
         self._primary = PrimaryRole(self._settings, opened, self._loop, self._agent, self._exit, self._report_state)
         self._primary.begin(request)
@@ -461,7 +463,7 @@ def _handshake(sock: socket.socket, settings: Settings) -> TlsSocket | str:
         return str(e)
 
 
-def _describe_modified(settings: Settings, finding: Finding | None) -> str:
+def _describe_modified_replica(settings: Settings, finding: Finding | None) -> str:
     """Explain why a modified replica does not serve."""
     return msg(
         "directory_replica.modified",

@@ -71,7 +71,7 @@ class ResyncProgress:
         return now - self._progressed_at
 
 
-def measure_trees(directories: Iterable[str]) -> TreeSize:
+def estimate_tree_size(directories: Iterable[str]) -> TreeSize:
     """Measure directory trees without reading any file. With very many files, the size is estimated from a sample.
 
     Call this in a thread.

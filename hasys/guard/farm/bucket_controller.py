@@ -11,7 +11,7 @@ from hasys.guard.address_filter import FilterError
 from hasys.guard.fence_plan_entries import FarmEntry
 from hasys.guard.state import GuardState
 from hasys.guard.system_interfaces import GuardDependencies
-from hasys.lease.group_hold_rules import Right
+from hasys.lease.group_hold_rules import HoldBasis
 from hasys.lease.holder_actions import Revoke, SetBuckets
 from hasys.model.errors import Refused
 from hasys.model.farm_names import farm_of, instance_name, is_instance
@@ -49,13 +49,13 @@ class BucketController:
             new = desired.keys() - self._installed.keys()
             for group in filter(is_instance, new):  # the previous guard may have left buckets open
                 held = self._deps.holder.holdings().get(group)
-                is_running = held is not None and (held.right is Right.TOKEN or held.until > self._deps.clock())
+                is_running = held is not None and (held.right is HoldBasis.TOKEN or held.until > self._deps.clock())
                 restored = (
                     self._deps.address_filter is not None and self._deps.address_filter.found_restored
                 )  # stale buckets
                 if is_running and not restored and (opened := self._filter.open_buckets(group)):
                     self._instances.adopt(group, opened)
-                    self._instances.record_open(group, opened, self._filter.draining_buckets(group))
+                    self._instances.record_open_buckets(group, opened, self._filter.draining_buckets(group))
                 elif not self._instances.is_ready(group):
                     self._filter.set_buckets(group, 0, 0)
         except FilterError as e:
@@ -98,7 +98,7 @@ class BucketController:
         self._overridden_farms.add(farm)
         return held.epoch
 
-    def take_whole_farms(self, now: float, policy_allows: Callable[[str, float], bool]) -> list[SetBuckets]:
+    def open_all_buckets_if_alone(self, now: float, policy_allows: Callable[[str, float], bool]) -> list[SetBuckets]:
         """Open all buckets of the farms that no other node serves, according to an operator or to the policy."""
         holder = self._deps.holder
         if not self._installed or holder.lease_status(now)[0]:
@@ -108,7 +108,7 @@ class BucketController:
         overridden = {
             group
             for group, h in held
-            if h.right is Right.OVERRIDE and h.override is not None and h.override.not_before <= now
+            if h.right is HoldBasis.OVERRIDE and h.override is not None and h.override.not_before <= now
         }
         overridden |= self._overridden_farms
         instances = [
@@ -116,30 +116,30 @@ class BucketController:
             for g in self._installed
             if self.manages(g) and (farm_of(g) in overridden or policy_allows(farm_of(g), now))
         ]
-        return [effect for group in instances for effect in self._instances.take_all(group)]
+        return [effect for group in instances for effect in self._instances.open_all_buckets(group)]
 
     def prepare(self, group: str) -> list[Revoke]:
         """Close any buckets left open from earlier, before the group's addresses are unblocked."""
-        return self._set_or_repair(group, *self._instances.allowed_buckets(group))
+        return self._set_buckets_or_repair_filter(group, *self._instances.allowed_buckets(group))
 
     def apply(self, effect: SetBuckets) -> list[Revoke]:
         """Open the buckets that the lease holder requested, limited to those that may still be open now."""
         owned, exclusive = self._instances.allowed_buckets(effect.group)
-        return self._set_or_repair(effect.group, effect.owned & owned, effect.exclusive & exclusive)
+        return self._set_buckets_or_repair_filter(effect.group, effect.owned & owned, effect.exclusive & exclusive)
 
     def close(self, groups: Iterable[str]) -> bool:
         """Close all buckets of these groups, which are being given up. Return True if any were open."""
         opened = [group for group in groups if self._instances.open_buckets().get(group)]
         for group in opened:
             self._instances.give_up(group)
-            self._set_or_repair(group, 0, 0)
+            self._set_buckets_or_repair_filter(group, 0, 0)
         return bool(opened)
 
-    def on_blocked(self, groups: Iterable[str]) -> None:
+    def on_groups_blocked(self, groups: Iterable[str]) -> None:
         """Record that the address filter has blocked these groups, so their open buckets no longer have any effect."""
         for group in groups:
             self._instances.give_up(group)
-            self._instances.record_open(group, 0, 0)
+            self._instances.record_open_buckets(group, 0, 0)
 
     def check(self) -> list[Revoke]:
         """Repair the rules if another process changed them, and refresh which buckets still have connections here."""
@@ -149,13 +149,13 @@ class BucketController:
             if self._filter.repair():
                 return self._reopen()
             for group, opened in self._instances.open_buckets().items():
-                self._instances.record_open(group, opened, self._filter.draining_buckets(group))
+                self._instances.record_open_buckets(group, opened, self._filter.draining_buckets(group))
             self._state.problems["filter"] = ""
         except FilterError as e:
-            return self._revocations(self._installed, e)
+            return self._revocations_for_error(self._installed, e)
         return []
 
-    def _set_or_repair(self, group: str, owned: int, exclusive: int) -> list[Revoke]:
+    def _set_buckets_or_repair_filter(self, group: str, owned: int, exclusive: int) -> list[Revoke]:
         if not self.manages(group):
             return []
         try:
@@ -169,10 +169,10 @@ class BucketController:
         assert self._filter is not None
         try:
             if not self._filter.repair():
-                return self._revocations([group], error)
+                return self._revocations_for_error([group], error)
             self._set_buckets(group, owned, exclusive)
         except FilterError as e:
-            return self._revocations([group], e)
+            return self._revocations_for_error([group], e)
         return self._reopen(skip=group)
 
     def _reopen(self, skip: str = "") -> list[Revoke]:
@@ -183,15 +183,15 @@ class BucketController:
                 if group != skip:
                     self._set_buckets(group, *self._instances.allowed_buckets(group))
             except FilterError as e:
-                lost += self._revocations([group], e)
+                lost += self._revocations_for_error([group], e)
         return lost
 
     def _set_buckets(self, group: str, owned: int, exclusive: int) -> None:
         assert self._filter is not None
         self._filter.set_buckets(group, owned, exclusive)
-        self._instances.record_open(group, owned, self._filter.draining_buckets(group))
+        self._instances.record_open_buckets(group, owned, self._filter.draining_buckets(group))
 
-    def _revocations(self, groups: Iterable[str], error: FilterError) -> list[Revoke]:
+    def _revocations_for_error(self, groups: Iterable[str], error: FilterError) -> list[Revoke]:
         self._state.problems["filter"] = str(error)
         held = self._deps.holder.holdings()
         return [Revoke(group, held[group].epoch, str(error)) for group in groups if group in held]

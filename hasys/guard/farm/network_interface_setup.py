@@ -57,7 +57,7 @@ class FarmInterfaces:
         self._route = route
         self._state_path = state_path
         self._socket = socket.socket(socket.AF_INET, socket.SOCK_DGRAM | socket.SOCK_CLOEXEC)
-        self._interfaces = _load(state_path)
+        self._interfaces = _load_saved_settings(state_path)
 
     @property
     def has_changes(self) -> bool:
@@ -90,7 +90,9 @@ class FarmInterfaces:
             record, desired = self._interfaces[interface], frozenset(farms.get(interface, ()))
             for address in record.addresses:
                 with suppress(OSError) if address not in desired else nullcontext():  # it may have been recreated
-                    self._change_membership(_SIOCADDMULTI if address in desired else _SIOCDELMULTI, interface, address)
+                    self._set_multicast_membership(
+                        _SIOCADDMULTI if address in desired else _SIOCDELMULTI, interface, address
+                    )
             if desired:
                 records[interface] = _FarmInterface(record.original_settings, desired)
             else:
@@ -128,7 +130,7 @@ class FarmInterfaces:
         if code:
             raise OSError(code, msg("farm_filter.interface_settings", "cannot configure the interface of a farm"))
 
-    def _change_membership(self, command: int, interface: str, address: str) -> None:
+    def _set_multicast_membership(self, command: int, interface: str, address: str) -> None:
         """Add or remove a multicast membership.
 
         The kernel counts a membership that is added this way only once, and keeps it after the process exits.
@@ -155,7 +157,7 @@ def _with_ipv6_setting(interface: str, settings: Mapping[int, int]) -> Mapping[i
         return settings
 
 
-def _load(path: Path) -> dict[str, _FarmInterface]:
+def _load_saved_settings(path: Path) -> dict[str, _FarmInterface]:
     """Load the saved state. If the file is missing or unreadable, return nothing, so the current settings stay."""
     try:
         return {

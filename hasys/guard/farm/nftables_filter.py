@@ -11,7 +11,7 @@ from typing import TypeVar
 from hasys.guard.address_filter import FilterError
 from hasys.guard.farm import ruleset
 from hasys.guard.farm.network_interface_setup import FarmInterfaces
-from hasys.guard.farm.ruleset import BucketSets
+from hasys.guard.farm.ruleset import BucketSetNames
 from hasys.guard.fence_plan_entries import FarmEntry
 from hasys.guard.nft import HANDLES, STATELESS, TERSE, Nft, NftError
 from hasys.guard.nft_elements import ElementOperation, NftElements
@@ -36,10 +36,10 @@ class NftFarmFilter:
         """The kernel's listing of the rules that distribute clients."""
         self._relay_state: tuple[list[str], str, str] = [], "", ""
         """The commands that created the relay rules, the listing of those rules, and the listing of the ARP filter."""
-        self._sets: dict[str, BucketSets] = {}
+        self._sets: dict[str, BucketSetNames] = {}
         self._open: dict[str, tuple[int, int]] = {}
         """The open buckets of each group, and the exclusive ones among them."""
-        self._in_use: dict[BucketSets, int] = {}
+        self._in_use: dict[BucketSetNames, int] = {}
         """Buckets that may have connections here. The kernel's own record is lost when the ruleset is flushed."""
 
     def install(self, shared: Mapping[str, Collection[FarmEntry]]) -> None:
@@ -88,7 +88,7 @@ class NftFarmFilter:
         if self._list("inet", self._table) != self._listing or self._read_open_buckets() != self._open:
             self._install(shared, "", recreate=True)
             return True
-        if self._relay_state != (self._relay_scripts(shared), *self._relay_listings()):
+        if self._relay_state != (self._relay_transactions(shared), *self._relay_listings()):
             self._install(shared, self._listing)  # an interface was recreated, or its MAC or ports changed
         return False
 
@@ -101,16 +101,18 @@ class NftFarmFilter:
         farms = defaultdict[str, set[str]](set)
         for entry in (e for entries in shared.values() for e in entries):
             farms[entry.interface].add(entry.address)
-        relay_scripts = self._relay_scripts(shared)
+        relay_scripts = self._relay_transactions(shared)
         self._interfaces.prepare(farms)
         delete_table = [f"add table inet {self._table}", f"delete table inet {self._table}"] if recreate else []
-        sets = {g: ruleset.bucket_sets(g, entries[0]) for g, entries in ruleset.hashed_entries(shared).items()}
+        sets = {
+            g: ruleset.bucket_set_names(g, entries[0]) for g, entries in ruleset.kernel_balanced_entries(shared).items()
+        }
         in_use = {s: buckets for s, buckets in self._in_use.items() if s in sets.values()}
         noted = [
             c
             for s, buckets in in_use.items()
             if recreate
-            for c in ruleset.note_buckets_commands(self._table, s, buckets)
+            for c in ruleset.record_used_buckets_commands(self._table, s, buckets)
         ]
         self._nft.run(
             "\n".join(
@@ -134,7 +136,7 @@ class NftFarmFilter:
         self._relay_state = relay_scripts, *self._relay_listings()
         self._shared = dict(shared)
 
-    def _relay_scripts(self, shared: Mapping[str, Collection[FarmEntry]]) -> list[str]:
+    def _relay_transactions(self, shared: Mapping[str, Collection[FarmEntry]]) -> list[str]:
         """Return the transactions that relay frames: the first for all interfaces, then one for each bridge port."""
         links = self._route.links()
         macs = {link.name: link.mac for link in links if link.hardware == ETHERNET and len(link.mac) == 6}
@@ -154,7 +156,7 @@ class NftFarmFilter:
             arp_listing = self._list("arp", self._relay_table)
         return self._list("netdev", self._relay_table), arp_listing
 
-    def _update_sets(self, sets: BucketSets, before: tuple[int, int], after: tuple[int, int]) -> None:
+    def _update_sets(self, sets: BucketSetNames, before: tuple[int, int], after: tuple[int, int]) -> None:
         """Update the sets in one transaction, which fails if their elements are not as expected."""
         operations = [
             ElementOperation(bool(new >> bucket & 1), name, struct.pack("=I", bucket))

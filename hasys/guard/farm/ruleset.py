@@ -21,7 +21,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 from hasys.guard.address_filter_ruleset import chain_suffix, format_element
-from hasys.guard.fence_plan_entries import FarmEntry, RelayEntry, SharedEntry
+from hasys.guard.fence_plan_entries import FarmEntry, RelayEntry, SharedAddressEntry
 from hasys.model.buckets import BUCKET_COUNT
 from hasys.model.farm_names import MULTICAST_PROBE_PROTOCOL, multicast_mac
 
@@ -48,7 +48,7 @@ _HOOKS = {
 """The first hook runs after defragmentation and before connection tracking."""
 
 
-class BucketSets(NamedTuple):
+class BucketSetNames(NamedTuple):
     """The names of a group's nftables sets.
 
     The names include the hash parameters, because a different hash defines different buckets, which must start closed.
@@ -60,15 +60,15 @@ class BucketSets(NamedTuple):
     noted: str
 
 
-def bucket_sets(group: str, entry: SharedEntry) -> BucketSets:
+def bucket_set_names(group: str, entry: SharedAddressEntry) -> BucketSetNames:
     suffix = f"{chain_suffix(group)}_{entry.seed:x}{'s' if entry.sticky else ''}"
-    return BucketSets(f"mine_{suffix}", f"whole_{suffix}", f"used_{suffix}", f"noted_{suffix}")
+    return BucketSetNames(f"mine_{suffix}", f"whole_{suffix}", f"used_{suffix}", f"noted_{suffix}")
 
 
-def hashed_entries(shared: Mapping[str, Collection[FarmEntry]]) -> dict[str, list[SharedEntry]]:
+def kernel_balanced_entries(shared: Mapping[str, Collection[FarmEntry]]) -> dict[str, list[SharedAddressEntry]]:
     """Return the entries, by group, whose clients the kernel distributes instead of a load balancer."""
     by_group = {
-        g: [e for e in entries if isinstance(e, SharedEntry) and not e.balanced] for g, entries in shared.items()
+        g: [e for e in entries if isinstance(e, SharedAddressEntry) and not e.balanced] for g, entries in shared.items()
     }
     return {group: entries for group, entries in by_group.items() if entries}
 
@@ -79,9 +79,11 @@ def distribution_commands(table: str, shared: Mapping[str, Collection[FarmEntry]
     The elements of sets that remain are not changed.
     """
     t = f"inet {table}"
-    desired = hashed_entries(shared)
-    sets = {name for group, entries in desired.items() for e in entries for name in bucket_sets(group, e)}
-    chains = {name for g, entries in desired.items() for e in entries for name in _address_chains(e, bucket_sets(g, e))}
+    desired = kernel_balanced_entries(shared)
+    sets = {name for group, entries in desired.items() for e in entries for name in bucket_set_names(group, e)}
+    chains = {
+        name for g, entries in desired.items() for e in entries for name in _address_chains(e, bucket_set_names(g, e))
+    }
     if not desired:
         yield from (f"add table {t}", f"delete table {t}")
         return
@@ -101,7 +103,7 @@ def distribution_commands(table: str, shared: Mapping[str, Collection[FarmEntry]
     yield from (f"add chain {t} {name}" for name in sorted(chains))
     for group, entries in sorted(desired.items()):
         for entry in sorted(entries):
-            for name, rules in _address_chains(entry, bucket_sets(group, entry)).items():
+            for name, rules in _address_chains(entry, bucket_set_names(group, entry)).items():
                 yield from (f"add rule {t} {name} {rule}" for rule in rules)
     for hook, address_field in zip(_HOOKS, ("daddr", "daddr", "saddr"), strict=True):
         for family in ("ip", "ip6"):
@@ -137,7 +139,7 @@ def relay_commands(table: str, shared: Mapping[str, Collection[FarmEntry]], macs
             yield from (f"add rule {chains[1]} {rule}" for rule in _mac_rewrite_rules(macs[interface], address))
 
 
-def note_buckets_commands(table: str, sets: BucketSets, buckets: int) -> Iterator[str]:
+def record_used_buckets_commands(table: str, sets: BucketSetNames, buckets: int) -> Iterator[str]:
     """Yield the command that records that these buckets may have connections on this node."""
     if elements := ", ".join(
         f"{n} timeout {ESTABLISHED_TIMEOUT_SECONDS}s" for n in range(BUCKET_COUNT) if buckets >> n & 1
@@ -161,8 +163,8 @@ def port_relay_commands(
         if _family(address) == "ip6":
             yield f"add rule {chain} {_neighbor_discovery_match(address)} return"
         yield (
-            f"add rule {chain} {_duplicate_rule(bridge, own_mac, address)} ether saddr set {_RELAYED_MAC} ether daddr "
-            f"set {own_mac}"
+            f"add rule {chain} {_forward_to_multicast_rule(bridge, own_mac, address)} "
+            f"ether saddr set {_RELAYED_MAC} ether daddr set {own_mac}"
         )
 
 
@@ -186,7 +188,7 @@ def _relayed_entries(shared: Mapping[str, Collection[FarmEntry]]) -> list[FarmEn
     return [e for entries in shared.values() for e in entries if isinstance(e, RelayEntry) or not e.balanced]
 
 
-def _address_chains(entry: SharedEntry, sets: BucketSets) -> dict[str, tuple[str, ...]]:
+def _address_chains(entry: SharedAddressEntry, sets: BucketSetNames) -> dict[str, tuple[str, ...]]:
     """Return the rules of each chain of one address."""
     ip = _family(entry.address)
     client = f"{ip} saddr" if entry.sticky else f"{ip} saddr . th sport"
@@ -246,14 +248,14 @@ def _relay_rules(interface: str, own_mac: str, address: str) -> Iterator[str]:
         # This must happen before the inet rules, because IPv6 applies its own drop setting before it runs them.
         yield f"ip6 daddr {address} ether daddr {farm_mac} meta pkttype set host"
         yield f"{_neighbor_discovery_match(address)} return"
-    yield _duplicate_rule(interface, own_mac, address)
+    yield _forward_to_multicast_rule(interface, own_mac, address)
 
 
 def _neighbor_discovery_match(address: str) -> str:
     return f"ip6 daddr {address} icmpv6 type {{ nd-neighbor-solicit, nd-neighbor-advert }}"
 
 
-def _duplicate_rule(interface: str, own_mac: str, address: str) -> str:
+def _forward_to_multicast_rule(interface: str, own_mac: str, address: str) -> str:
     """Return a rule that sends a frame for this node's own hardware address on to the farm's multicast address."""
     match, farm_mac = f"ether daddr {own_mac} {_family(address)} daddr {address}", _format_mac(multicast_mac(address))
     return f'{match} ether saddr set {own_mac} ether daddr set {farm_mac} dup to "{interface}"'
@@ -277,7 +279,7 @@ def _mac_words(mac: bytes) -> Iterable[int]:
     return (int.from_bytes(mac[i : i + 2], "big") for i in (0, 2, 4))
 
 
-def _chain_name(hook: str, entry: SharedEntry) -> str:
+def _chain_name(hook: str, entry: SharedAddressEntry) -> str:
     return f"{hook}_{chain_suffix(entry.address)}"
 
 

@@ -8,7 +8,7 @@ from hasys.importing.keepalived import preprocessor, standalone_load_balancer
 from hasys.importing.keepalived.groups import GroupTranslator, find_failover_units
 from hasys.importing.keepalived.parser import parse
 from hasys.importing.keepalived.setting_tracker import SettingTracker
-from hasys.importing.keepalived.stop_script_detection import ScriptReader, read_nothing
+from hasys.importing.keepalived.stop_script_detection import ScriptReader, null_script_reader
 from hasys.importing.keepalived.virtual_servers import VirtualServerTranslator
 from hasys.importing.result import ImportResult
 from hasys.model.text import msg
@@ -19,7 +19,7 @@ MAX_QUOTED_CHARS = 160
 """How much of an untranslated line is quoted in the report."""
 
 
-def translate(text: str, nodes: Sequence[str], read_script: ScriptReader = read_nothing) -> ImportResult:
+def translate(text: str, nodes: Sequence[str], read_script: ScriptReader = null_script_reader) -> ImportResult:
     """Translate the ``keepalived.conf`` of the first node into manifests.
 
     Unrecognized input never raises. Every line is either translated or reported as not translated.
@@ -60,7 +60,7 @@ def translate(text: str, nodes: Sequence[str], read_script: ScriptReader = read_
     ]
     used_by_others = {number for other in other_settings.values() for number in other.used_lines}
     untranslated += [
-        (line.number, line.text, _other_host_reason(host, names))
+        (line.number, line.text, _host_specific_skip_reason(host, names))
         for line, host in preprocessed.for_other_hosts
         if line.number not in used_by_others
     ]
@@ -81,7 +81,7 @@ def translate(text: str, nodes: Sequence[str], read_script: ScriptReader = read_
     return result
 
 
-def _other_host_reason(host: str, names: Sequence[str]) -> str:
+def _host_specific_skip_reason(host: str, names: Sequence[str]) -> str:
     if host in names:
         return msg(
             "keepalived.host_specific", "applies only to {host}, but a group is the same on every node", host=host

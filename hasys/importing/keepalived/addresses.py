@@ -9,7 +9,7 @@ from hasys.api.schema import string_formats
 from hasys.importing.keepalived import unsupported_settings
 from hasys.importing.keepalived.parser import ConfigEntry
 from hasys.importing.keepalived.setting_tracker import SettingTracker
-from hasys.importing.result import ImportResult, to_label
+from hasys.importing.result import ImportResult, to_dns_label
 from hasys.model.text import msg
 
 _OPTIONS_WITH_VALUE = ("dev", "label", "scope", "brd", "broadcast", "peer", "preferred_lft", "track_group")
@@ -37,7 +37,7 @@ class AddressTranslator:
         """
         address = self._parse_address(entry)
         interface = interface_for(entry)
-        error = next(filter(None, map(interface_fault, _interface_names(interface))), "")
+        error = next(filter(None, map(interface_name_error, _interface_names(interface))), "")
         if address is None or error:
             if error:
                 self._settings.skip(
@@ -55,7 +55,7 @@ class AddressTranslator:
             "interface": interface,
             **({"announceInterval": announce_interval} if announce_interval else {}),
         }
-        return self._result.add("VirtualIP", to_label(f"ip-{address.ip}", "ip"), spec, group)
+        return self._result.add("VirtualIP", to_dns_label(f"ip-{address.ip}", "ip"), spec, group)
 
     def _parse_address(self, entry: ConfigEntry) -> ipaddress.IPv4Interface | ipaddress.IPv6Interface | None:
         self._settings.mark_used(entry)
@@ -64,7 +64,7 @@ class AddressTranslator:
         except ValueError:
             self._settings.skip(
                 entry,
-                unsupported_settings.placeholder_reason(entry)
+                unsupported_settings.placeholder_skip_reason(entry)
                 or msg("importer.not_an_ip_address", "not an IP address"),
             )
             return None
@@ -80,7 +80,7 @@ class AddressTranslator:
         return address
 
 
-def interface_fault(name: str) -> str:
+def interface_name_error(name: str) -> str:
     """Return why a word cannot name an interface, or "" if it can."""
     try:
         ipaddress.ip_interface(name)
@@ -93,7 +93,7 @@ def interface_fault(name: str) -> str:
     )
 
 
-def explicit_device(entry: ConfigEntry) -> str:
+def explicit_interface(entry: ConfigEntry) -> str:
     """Return the interface that the line names with ``dev``, or "" if it names none."""
     words = entry.words
     return next((words[n + 1] for n in range(1, len(words) - 1) if words[n] == "dev"), "")
@@ -115,7 +115,7 @@ def _unsupported_options(words: Sequence[str]) -> list[str]:
     return options
 
 
-def add_ip_command(
+def add_route_or_rule_command(
     result: ImportResult, settings: SettingTracker, entry: ConfigEntry, kind: str, group: str, after: Sequence[str]
 ) -> None:
     """Add a ``Command`` for a line of ``virtual_routes`` or ``virtual_rules``.
@@ -124,7 +124,7 @@ def add_ip_command(
     """
     ignored = ("no_track", "to") if kind == "route" else ("no_track",)
     words = ["via" if word == "gw" else word for word in entry.words if word not in ignored]
-    error = unsupported_settings.placeholder_reason(entry)
+    error = unsupported_settings.placeholder_skip_reason(entry)
     if not error and set(_UNSUPPORTED_ROUTE_WORDS) & set(words):
         error = msg(
             "keepalived.ip_command_unsupported",

@@ -11,10 +11,10 @@ from hasys.importing.keepalived.addresses import AddressTranslator
 from hasys.importing.keepalived.notify_scripts import NotifyTranslator
 from hasys.importing.keepalived.parser import ConfigEntry
 from hasys.importing.keepalived.priorities import PriorityTranslator
-from hasys.importing.keepalived.setting_tracker import SettingTracker, find_same_instance
+from hasys.importing.keepalived.setting_tracker import SettingTracker, find_instance_on_peer
 from hasys.importing.keepalived.stop_script_detection import ScriptReader
 from hasys.importing.keepalived.track_rules import TrackTranslator, clamped_duration
-from hasys.importing.result import ImportResult, to_label
+from hasys.importing.result import ImportResult, to_dns_label
 from hasys.model.text import msg
 
 _DEFAULT_INTERFACE = "eth0"
@@ -36,14 +36,14 @@ def find_failover_units(settings: SettingTracker) -> list[FailoverUnit]:
     instances = settings.blocks_by_name("vrrp_instance")
     unassigned, units = {name: settings.mark_used(entry) for name, entry in instances.items()}, []
     for name, sync_group in settings.blocks_by_name("vrrp_sync_group").items():
-        member_list = settings.use_first(settings.mark_used(sync_group), "group")
+        member_list = settings.consume_first(settings.mark_used(sync_group), "group")
         for extra in (entry for entry in sync_group.children if entry.name == "group" and entry is not member_list):
             settings.skip_block(extra, msg("keepalived.extra_group_list", "keepalived uses only the first list"))
         members = [
             unassigned.pop(word)
             for entry in (member_list.children if member_list is not None else ())
             for word in entry.words
-            if _is_unassigned(settings, entry, word, unassigned, instances)
+            if _check_sync_group_member(settings, entry, word, unassigned, instances)
         ]
         if members:
             units.append(FailoverUnit(name, members, sync_group))
@@ -61,7 +61,7 @@ def find_failover_units(settings: SettingTracker) -> list[FailoverUnit]:
     return units + [FailoverUnit(name, [entry]) for name, entry in unassigned.items()]
 
 
-def _is_unassigned(
+def _check_sync_group_member(
     settings: SettingTracker, entry: ConfigEntry, name: str, unassigned: Mapping[str, ConfigEntry],
     instances: Mapping[str, ConfigEntry]
 ) -> bool:  # fmt: skip
@@ -108,10 +108,10 @@ class GroupTranslator:
         self._addresses = AddressTranslator(result, settings)
         self._priorities = PriorityTranslator(result, settings, other_settings, nodes)
         defaults = next(iter(settings.blocks("global_defs")), ConfigEntry(0, (), ""))
-        self.script_user = settings.use_value(defaults, "script_user")
+        self.script_user = settings.consume_value(defaults, "script_user")
         self._notify_scripts = NotifyTranslator(result, settings, self.script_user)
-        self.default_interface = settings.use_value(defaults, "default_interface") or _DEFAULT_INTERFACE
-        self._garp_refresh = clamped_duration(settings.use_value(defaults, "vrrp_garp_master_refresh"), 1)
+        self.default_interface = settings.consume_value(defaults, "default_interface") or _DEFAULT_INTERFACE
+        self._garp_refresh = clamped_duration(settings.consume_value(defaults, "vrrp_garp_master_refresh"), 1)
 
     def add(self, unit: FailoverUnit, first_instances: Sequence[ConfigEntry]) -> None:
         """Add the group and its resources. ``first_instances`` holds the first instance of each unit in the file."""
@@ -122,17 +122,17 @@ class GroupTranslator:
             "nodes": nodes,
             **({"failover": {"failback": {"quiet": quiet_time}}} if quiet_time else {}),
         }
-        untracked = [self._settings.use_last(instance, "dont_track_primary") for instance in unit.instances]
+        untracked = [self._settings.consume_last(instance, "dont_track_primary") for instance in unit.instances]
         if any(untracked):
             spec["network"] = {"lost": "Never"}
-        group = self._result.add("Group", to_label(unit.name, "vrrp"), spec)
+        group = self._result.add("Group", to_dns_label(unit.name, "vrrp"), spec)
         address_names = [name for instance in unit.instances for name in self._add_addresses(instance, group)]
         after = address_names[-_MAX_AFTER_ENTRIES:]
         for instance in unit.instances:
             for kind in ("route", "rule"):
                 for block in (entry for entry in instance.children if entry.name == f"virtual_{kind}s"):
                     for entry in block.children:
-                        addresses.add_ip_command(self._result, self._settings, entry, kind, group, after)
+                        addresses.add_route_or_rule_command(self._result, self._settings, entry, kind, group, after)
         priority = nodes[0]["priority"]
         notify_names: list[str] = []
         track_rules = TrackTranslator(self._result, self._settings, group, self.script_user, self._read_script)
@@ -145,8 +145,10 @@ class GroupTranslator:
             track_rules.add(unit.sync_group, own_interfaces)
 
     def _add_addresses(self, instance: ConfigEntry, group: str) -> list[str]:
-        refresh = clamped_duration(self._settings.use_value(instance, "garp_master_refresh"), 1) or self._garp_refresh
-        self._settings.use_last(instance, "interface")
+        refresh = (
+            clamped_duration(self._settings.consume_value(instance, "garp_master_refresh"), 1) or self._garp_refresh
+        )
+        self._settings.consume_last(instance, "interface")
         names = [
             self._addresses.add(entry, group, lambda entry: self._interface_for(instance, entry), refresh)
             for block in instance.children
@@ -158,31 +160,31 @@ class GroupTranslator:
     def _interface_for(self, instance: ConfigEntry, entry: ConfigEntry) -> object:
         """Return the interface of an address: one name, or a name for each node if they differ."""
         local = (
-            addresses.explicit_device(entry)
-            or self._settings.use_value(instance, "interface")
+            addresses.explicit_interface(entry)
+            or self._settings.consume_value(instance, "interface")
             or self.default_interface
         )
         names = {self._nodes[0].partition("=")[0]: local}
         for node, settings in self._other_settings.items():
-            counterpart = find_same_instance(settings, instance)
+            counterpart = find_instance_on_peer(settings, instance)
             lines = (
                 [e for b in counterpart.children if b.name in addresses.ADDRESS_BLOCKS for e in b.children]
                 if counterpart
                 else []
             )
             line = next((e for e in lines if e.name == entry.name), None)
-            device = addresses.explicit_device(settings.mark_used(line)) if line is not None else ""
+            device = addresses.explicit_interface(settings.mark_used(line)) if line is not None else ""
             names[node] = (
                 device
-                or (settings.use_value(counterpart, "interface") if counterpart else "")
+                or (settings.consume_value(counterpart, "interface") if counterpart else "")
                 or self.default_interface
             )
         return local if set(names.values()) == {local} else names
 
     def _address_interfaces(self, instance: ConfigEntry) -> list[str]:
         """Return the interfaces that carry the instance's addresses on the first node."""
-        default = self._settings.use_value(instance, "interface") or self.default_interface
+        default = self._settings.consume_value(instance, "interface") or self.default_interface
         lines = [
             entry for block in instance.children if block.name in addresses.ADDRESS_BLOCKS for entry in block.children
         ]
-        return [addresses.explicit_device(entry) or default for entry in lines]
+        return [addresses.explicit_interface(entry) or default for entry in lines]

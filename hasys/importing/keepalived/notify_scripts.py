@@ -43,7 +43,7 @@ class NotifyTranslator:
         return self._result.add("Command", "notify", {**spec, **({"after": list(after)} if after else {})}, group)
 
     def _read_script(self, owner: ConfigEntry, name: str) -> Script | None:
-        setting = self._settings.use_first(owner, name)
+        setting = self._settings.consume_first(owner, name)
         if setting is None:
             return None
         script = scripts.parse_script(setting, self._user)

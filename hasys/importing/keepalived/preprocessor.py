@@ -97,9 +97,11 @@ class _Preprocessor:
             self._open_definition = name
             self._continue_definition(value)
         elif text.startswith(("~SEQ", "~LST")):
-            self._skip(number, text, msg("keepalived.sequence_unsupported", "write out the lines that it expands to"))
+            self._record_skipped_line(
+                number, text, msg("keepalived.sequence_unsupported", "write out the lines that it expands to")
+            )
         elif _INCLUDE.fullmatch(text):
-            self._skip(
+            self._record_skipped_line(
                 number,
                 text,
                 msg(
@@ -134,7 +136,7 @@ class _Preprocessor:
         expanded = text[: reference.start()] + first + ("" if rest else text[reference.end() :])
         self._substitutions += 1
         if depth >= MAX_SUBSTITUTION_DEPTH or len(expanded) > MAX_LINE_CHARS or self._substitutions > MAX_SUBSTITUTIONS:
-            self._skip(
+            self._record_skipped_line(
                 number,
                 text[:MAX_LINE_CHARS],
                 msg("keepalived.endless_expansion", "the expansion of ${name} does not end", name=name),
@@ -143,5 +145,5 @@ class _Preprocessor:
         for line in (expanded, *rest):
             self.feed(number, line.strip(), depth + 1)
 
-    def _skip(self, number: int, text: str, reason: str) -> None:
+    def _record_skipped_line(self, number: int, text: str, reason: str) -> None:
         self.result.skipped.append((SourceLine(number, text), reason))

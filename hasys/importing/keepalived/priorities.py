@@ -7,7 +7,7 @@ from typing import Any
 
 from hasys.importing.keepalived import unsupported_settings
 from hasys.importing.keepalived.parser import ConfigEntry
-from hasys.importing.keepalived.setting_tracker import SettingTracker, find_same_instance
+from hasys.importing.keepalived.setting_tracker import SettingTracker, find_instance_on_peer
 from hasys.importing.keepalived.track_rules import clamped_duration
 from hasys.importing.result import ImportResult, parse_nodes
 from hasys.model.text import msg
@@ -41,7 +41,7 @@ class PriorityTranslator:
         """
         nodes = parse_nodes(self._nodes)
         own_priority = _read_priority(self._settings, instance)
-        is_backup = self._settings.use_value(instance, "state").upper() == "BACKUP"
+        is_backup = self._settings.consume_value(instance, "state").upper() == "BACKUP"
         if own_priority is None or "=" in self._nodes[0]:
             return nodes
         explicit = {
@@ -50,7 +50,7 @@ class PriorityTranslator:
         }
         if any(entry.name in ("nopreempt", "preempt_delay") for entry in instance.children):
             is_backup = False  # both options require state BACKUP on every node
-        highest = self._highest_of_active_active(first_instances)
+        highest = self._active_active_max_priority(first_instances)
         if highest is not None:
             is_backup = own_priority < highest
         for index, node in enumerate(nodes):
@@ -81,9 +81,9 @@ class PriorityTranslator:
             )
         return nodes
 
-    def _highest_of_active_active(self, first_instances: Sequence[ConfigEntry]) -> int | None:
+    def _active_active_max_priority(self, first_instances: Sequence[ConfigEntry]) -> int | None:
         """Return the highest priority if all groups start as BACKUP and differ only in their priorities."""
-        if any(self._settings.use_value(instance, "state").upper() == "MASTER" for instance in first_instances):
+        if any(self._settings.consume_value(instance, "state").upper() == "MASTER" for instance in first_instances):
             return None
         priorities = {
             priority
@@ -97,9 +97,9 @@ class PriorityTranslator:
         first, *rest = instances
         priority = _read_priority(self._settings, first)
         for instance in rest:
-            self._settings.use_value(instance, "state")
+            self._settings.consume_value(instance, "state")
             if _read_priority(self._settings, instance) not in (None, priority):
-                setting = self._settings.use_last(instance, "priority")
+                setting = self._settings.consume_last(instance, "priority")
                 assert setting is not None, "the priority was just read from this setting"
                 self._settings.skip(
                     setting,
@@ -114,10 +114,10 @@ class PriorityTranslator:
         """Return the quiet time after which the group returns to the preferred node, or "" if it does not return."""
         quiet, no_preempt = "", False
         for instance in instances:
-            delay = clamped_duration(self._settings.use_value(instance, "preempt_delay"), 1)
-            immediate = "1s" if self._settings.use_last(instance, "preempt") is not None else ""
+            delay = clamped_duration(self._settings.consume_value(instance, "preempt_delay"), 1)
+            immediate = "1s" if self._settings.consume_last(instance, "preempt") is not None else ""
             quiet = quiet or delay or immediate
-            no_preempt = self._settings.use_last(instance, "nopreempt") is not None or no_preempt
+            no_preempt = self._settings.consume_last(instance, "nopreempt") is not None or no_preempt
         if not quiet and not no_preempt:
             self._result.note(
                 msg(
@@ -133,23 +133,23 @@ class PriorityTranslator:
 
 def _host_specific_priority(settings: SettingTracker, instance: ConfigEntry, own_priority: int) -> int | None:
     """Return the priority that another node reads, or None if it does not differ from ``own_priority``."""
-    counterpart = find_same_instance(settings, instance)
+    counterpart = find_instance_on_peer(settings, instance)
     if counterpart is None:
         return None
-    settings.use_value(counterpart, "state")
+    settings.consume_value(counterpart, "state")
     priority = _read_priority(settings, counterpart)
     return None if priority == own_priority else priority
 
 
 def _read_priority(settings: SettingTracker, instance: ConfigEntry) -> int | None:
-    text = settings.use_value(instance, "priority")
+    text = settings.consume_value(instance, "priority")
     if text.isascii() and text.isdecimal() and len(text) < 4 and 1 <= int(text) <= 255:
         return int(text)
-    setting = settings.use_last(instance, "priority")
+    setting = settings.consume_last(instance, "priority")
     if setting is not None:
         settings.skip(
             setting,
-            unsupported_settings.placeholder_reason(setting)
+            unsupported_settings.placeholder_skip_reason(setting)
             or msg("keepalived.invalid_priority", "expected a number from 1 to 255"),
         )
     return None

@@ -50,7 +50,7 @@ def parse_script(setting: ConfigEntry, default_user: str = "", *, accepts_user: 
     quoting_hint = msg("keepalived.quote_script", "put the script and its arguments in quotes")
     if not accepts_user:
         ignored_hint = (
-            unsupported_settings.same_line_reason(setting)
+            unsupported_settings.same_line_skip_reason(setting)
             or msg(
                 "keepalived.script_arguments_ignored",
                 "keepalived runs only the first word; {advice}",

@@ -71,19 +71,19 @@ class SettingTracker:
         for descendant in _walk([entry]):
             self.skip(descendant, reason)
 
-    def use_first(self, block: ConfigEntry, name: str) -> ConfigEntry | None:
+    def consume_first(self, block: ConfigEntry, name: str) -> ConfigEntry | None:
         """Mark as used and return the first setting called ``name``. For scripts, keepalived uses the first."""
         setting = next((entry for entry in block.children if entry.name == name), None)
         return None if setting is None else self.mark_used(setting)
 
-    def use_last(self, block: ConfigEntry, *names: str) -> ConfigEntry | None:
+    def consume_last(self, block: ConfigEntry, *names: str) -> ConfigEntry | None:
         """Mark as used and return the last setting with one of ``names``, which is the one that keepalived uses."""
         setting = next((entry for entry in reversed(block.children) if entry.name in names), None)
         return None if setting is None else self.mark_used(setting)
 
-    def use_value(self, block: ConfigEntry, *names: str) -> str:
-        """Mark a setting as used like :meth:`use_last`, and return the word after its name, or "" if there is none."""
-        setting = self.use_last(block, *names)
+    def consume_value(self, block: ConfigEntry, *names: str) -> str:
+        """Mark a setting as used like :meth:`consume_last`, and return the word after its name, or ""."""
+        setting = self.consume_last(block, *names)
         if setting is None:
             return ""
         if len(setting.words) < 2:
@@ -93,7 +93,7 @@ class SettingTracker:
             rest = " ".join(setting.words[2:])[:60]
             self.skip(
                 setting,
-                unsupported_settings.same_line_reason(setting)
+                unsupported_settings.same_line_skip_reason(setting)
                 or msg("keepalived.options_dropped", "imported without {options}", options=repr(rest)),
             )
         return setting.words[1]
@@ -131,7 +131,7 @@ class SettingTracker:
             )
         inherited = ""
         while parent is not None and not inherited:
-            inherited = "" if parent in self._used else unsupported_settings.block_reason(parent)
+            inherited = "" if parent in self._used else unsupported_settings.block_skip_reason(parent)
             inherited = (
                 msg("keepalived.see_line", "see line {line}", line=parent.line)
                 if parent in self._skip_reasons
@@ -150,7 +150,7 @@ def _walk(entries: Sequence[ConfigEntry]) -> Iterator[ConfigEntry]:
         stack += reversed(entry.children)
 
 
-def find_same_instance(settings: SettingTracker, instance: ConfigEntry) -> ConfigEntry | None:
+def find_instance_on_peer(settings: SettingTracker, instance: ConfigEntry) -> ConfigEntry | None:
     """Return the instance with the same name in the file as another node reads it, or None."""
     matches = (entry for entry in settings.blocks("vrrp_instance") if entry.words[1:2] == instance.words[1:2])
     return next(matches, None)

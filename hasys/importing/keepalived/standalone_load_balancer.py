@@ -7,11 +7,11 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
 from hasys.api.schema import string_formats
-from hasys.importing.keepalived.addresses import explicit_device as device_of
-from hasys.importing.keepalived.addresses import interface_fault
+from hasys.importing.keepalived.addresses import explicit_interface as device_of
+from hasys.importing.keepalived.addresses import interface_name_error
 from hasys.importing.keepalived.parser import ConfigEntry
 from hasys.importing.keepalived.setting_tracker import SettingTracker
-from hasys.importing.result import ImportResult, parse_nodes, to_label
+from hasys.importing.result import ImportResult, parse_nodes, to_dns_label
 from hasys.model.text import msg
 
 _GROUP_NAME = "load-balancer"
@@ -41,8 +41,8 @@ def add_group(result: ImportResult, settings: SettingTracker, nodes: Sequence[st
             settings.mark_used(static_entry)
             cidr = cidr if string_formats.check_ip_prefix(static_entry.name) else static_entry.name
             device = device_of(static_entry) or interface
-        device = "eth0" if interface_fault(device) else device
-        result.add("VirtualIP", to_label(f"ip-{address}", "ip"), {"address": cidr, "interface": device}, group)
+        device = "eth0" if interface_name_error(device) else device
+        result.add("VirtualIP", to_dns_label(f"ip-{address}", "ip"), {"address": cidr, "interface": device}, group)
         result.note(
             msg(
                 "keepalived.address_without_instance",

@@ -15,24 +15,24 @@ _MAX_FILES = 8
 
 
 @dataclass(frozen=True, slots=True)
-class Inspection:
+class ScriptInspectionResult:
     """The result of reading a command and the script files that it names."""
 
     stops_keepalived: bool
     unreadable: tuple[str, ...]
 
 
-def read_nothing(path: str) -> str | None:
+def null_script_reader(path: str) -> str | None:
     """Implement :data:`ScriptReader` for a caller without access to the machine's files."""
     return None
 
 
-def inspect_command(command: Sequence[str], read: ScriptReader) -> Inspection:
+def inspect_command(command: Sequence[str], read: ScriptReader) -> ScriptInspectionResult:
     """Look for a statement that stops keepalived, in the command itself and in its script files."""
     paths = [word for position, word in enumerate(command) if _is_script(word, position)][:_MAX_FILES]
     texts = {path: read(path) for path in paths}
     stops = any(_stops_keepalived(text) for text in (" ".join(command), *filter(None, texts.values())))
-    return Inspection(stops, tuple(path for path, text in texts.items() if text is None))
+    return ScriptInspectionResult(stops, tuple(path for path, text in texts.items() if text is None))
 
 
 def _is_script(word: str, position: int) -> bool:

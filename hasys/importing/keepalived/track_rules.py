@@ -8,10 +8,10 @@ from typing import TypeAlias
 
 from hasys.api.schema import string_formats
 from hasys.importing.keepalived import scripts, stop_script_detection
-from hasys.importing.keepalived.addresses import interface_fault
+from hasys.importing.keepalived.addresses import interface_name_error
 from hasys.importing.keepalived.parser import ConfigEntry
 from hasys.importing.keepalived.setting_tracker import SettingTracker
-from hasys.importing.result import ImportResult, to_label
+from hasys.importing.result import ImportResult, to_dns_label
 from hasys.model.text import msg
 
 _SECONDS_PATTERN = re.compile(r"\d{1,6}(\.\d{1,6})?", re.ASCII)
@@ -51,15 +51,15 @@ class TrackTranslator:
             for tracked in block.children:
                 match block.name:
                     case "track_script":
-                        self._add_tracked(tracked, self._scripts, self._script_spec)
+                        self._add_script_or_process_monitor(tracked, self._scripts, self._script_spec)
                     case "track_process":
-                        self._add_tracked(tracked, self._processes, self._process_spec)
+                        self._add_script_or_process_monitor(tracked, self._processes, self._process_spec)
                     case "track_interface" if tracked.name in own_interfaces:
                         self._settings.mark_used(tracked)
                     case "track_interface":
-                        self._add_interface(tracked)
+                        self._add_interface_monitor(tracked)
 
-    def _add_tracked(
+    def _add_script_or_process_monitor(
         self, tracked: ConfigEntry, definitions: Mapping[str, ConfigEntry], build_spec: _SpecBuilder
     ) -> None:
         """Add a monitor for a tracked script or process that is defined in ``definitions``."""
@@ -69,7 +69,7 @@ class TrackTranslator:
                 tracked,
                 msg("keepalived.tracked_not_defined", "this name is not defined in the file, so keepalived ignores it"),
             )
-        elif self._is_reversed(tracked) or self._is_reversed(self._settings.use_last(definition, "weight")):
+        elif self._is_reversed(tracked) or self._is_reversed(self._settings.consume_last(definition, "weight")):
             self._settings.skip(
                 tracked,
                 msg("keepalived.reverse_script", "'reverse' is not supported; invert the exit status in a script"),
@@ -82,12 +82,12 @@ class TrackTranslator:
                 self._settings.mark_used(tracked)
                 self._settings.mark_used(definition)
                 self._monitored.add((definition.name, tracked.name))
-                self._add_monitor(tracked, spec, self._settings.use_value(definition, "weight"))
+                self._add_monitor(tracked, spec, self._settings.consume_value(definition, "weight"))
             else:
                 self._settings.skip(tracked, msg("keepalived.see_line", "see line {line}", line=definition.line))
 
     def _script_spec(self, definition: ConfigEntry) -> dict[str, object]:
-        setting = self._settings.use_last(definition, "script")
+        setting = self._settings.consume_last(definition, "script")
         if setting is None:
             self._settings.skip(definition, msg("keepalived.script_missing", "no script is specified"))
             return {}
@@ -97,21 +97,21 @@ class TrackTranslator:
         if script.error:
             return {}
         run = script.to_spec()
-        user = self._settings.use_value(definition, "user")
+        user = self._settings.consume_value(definition, "user")
         if user and not string_formats.check_system_user(user):
             run["user"] = user
         for note in script.notes:
             self._result.note(note, setting.line)
-        self._warn_about_shutdown(script, setting.line)
-        timeout = clamped_duration(self._settings.use_value(definition, "timeout"), 0.1)
+        self._warn_if_stops_keepalived(script, setting.line)
+        timeout = clamped_duration(self._settings.consume_value(definition, "timeout"), 0.1)
         return {
             "script": run,
-            "interval": clamped_duration(self._settings.use_value(definition, "interval"), 0.2) or "1s",
+            "interval": clamped_duration(self._settings.consume_value(definition, "interval"), 0.2) or "1s",
             **({"timeout": timeout} if timeout else {}),
             "failures": self._read_number(definition, "fall", 1),
         }
 
-    def _warn_about_shutdown(self, script: scripts.Script, line: int) -> None:
+    def _warn_if_stops_keepalived(self, script: scripts.Script, line: int) -> None:
         inspection = stop_script_detection.inspect_command(script.command, self._read_script)
         if inspection.stops_keepalived:
             self._result.note(
@@ -135,12 +135,12 @@ class TrackTranslator:
             )
 
     def _process_spec(self, definition: ConfigEntry) -> dict[str, object]:
-        setting = self._settings.use_last(definition, "process")
+        setting = self._settings.consume_last(definition, "process")
         words = setting.words[1:] if setting is not None else ()
         if not words:
             self._settings.skip(setting or definition, msg("keepalived.process_missing", "no process is specified"))
             return {}
-        is_full_command = len(words) > 1 or self._settings.use_last(definition, "full_command") is not None
+        is_full_command = len(words) > 1 or self._settings.consume_last(definition, "full_command") is not None
         selector = {"pattern": " ".join(words) + "*"} if is_full_command else {"name": words[0].rpartition("/")[2]}
         minimum, maximum = self._read_number(definition, "quorum", 1), self._read_number(definition, "quorum_max", -1)
         bounds = {"minimum": minimum, **({"maximum": maximum} if maximum >= 0 else {})}
@@ -148,12 +148,12 @@ class TrackTranslator:
             bounds["minimum"] = 0
         return {"processCount": {**selector, **bounds}, "interval": "1s", "failures": 1}
 
-    def _add_interface(self, tracked: ConfigEntry) -> None:
+    def _add_interface_monitor(self, tracked: ConfigEntry) -> None:
         if self._is_reversed(tracked):
             self._settings.skip(
                 tracked, msg("keepalived.reverse_interface", "'reverse' is not supported; use a 'script' Monitor")
             )
-        elif fault := interface_fault(tracked.name):
+        elif fault := interface_name_error(tracked.name):
             self._settings.skip(tracked, fault)
         elif ("interface", tracked.name) not in self._monitored:
             self._monitored.add(("interface", tracked.name))
@@ -171,7 +171,7 @@ class TrackTranslator:
             if re.fullmatch(r"\+?0*[1-9]\d*", effective_weight, re.ASCII)
             else _FAILOVER_ACTION
         )
-        self._result.add("Monitor", to_label(tracked.name, "watch"), {**spec, **action}, self._group)
+        self._result.add("Monitor", to_dns_label(tracked.name, "watch"), {**spec, **action}, self._group)
         if effective_weight not in ("", "0"):
             self._result.note(
                 msg(
@@ -182,7 +182,7 @@ class TrackTranslator:
             )
 
     def _read_number(self, definition: ConfigEntry, name: str, default: int) -> int:
-        text = self._settings.use_value(definition, name)
+        text = self._settings.consume_value(definition, name)
         return min(1000, int(text)) if text.isascii() and text.isdecimal() and len(text) < 9 else default
 
     @staticmethod

@@ -112,12 +112,12 @@ _TRANSLATED_NAMES = """
 _KNOWN_NAMES = frozenset(_TRANSLATED_NAMES.split()) | _REASON_BY_NAME.keys()
 
 
-def block_reason(block: ConfigEntry) -> str:
+def block_skip_reason(block: ConfigEntry) -> str:
     """Return the reason that applies to everything in a block, or "" if there is none."""
     return _REASON_BY_NAME.get(block.name, "")
 
 
-def placeholder_reason(entry: ConfigEntry) -> str:
+def placeholder_skip_reason(entry: ConfigEntry) -> str:
     """Return a hint if the setting contains a template placeholder or a definition from another file, otherwise ""."""
     return (
         msg("keepalived.placeholder", "contains a placeholder; fill it in first")
@@ -126,7 +126,7 @@ def placeholder_reason(entry: ConfigEntry) -> str:
     )
 
 
-def same_line_reason(entry: ConfigEntry) -> str:
+def same_line_skip_reason(entry: ConfigEntry) -> str:
     """Return a hint if the line contains a second setting, which keepalived ignores, otherwise ""."""
     second = next((word for word in entry.words[2:] if word in _KNOWN_NAMES), "")
     return (
@@ -142,7 +142,9 @@ def same_line_reason(entry: ConfigEntry) -> str:
 
 def skip_reason(entry: ConfigEntry, inherited: str) -> str:
     """Return the reason why a setting is not translated. ``inherited`` is the reason of its enclosing block, or ""."""
-    reason = placeholder_reason(entry) or same_line_reason(entry) or _REASON_BY_NAME.get(entry.name) or inherited
+    reason = (
+        placeholder_skip_reason(entry) or same_line_skip_reason(entry) or _REASON_BY_NAME.get(entry.name) or inherited
+    )
     if reason:
         return reason
     similar = get_close_matches(entry.name[:64], sorted(_KNOWN_NAMES), n=1, cutoff=0.75)

@@ -12,8 +12,8 @@ from hasys.importing.keepalived import scripts, stop_script_detection
 from hasys.importing.keepalived.parser import ConfigEntry
 from hasys.importing.keepalived.setting_tracker import SettingTracker
 from hasys.importing.keepalived.track_rules import clamped_duration
-from hasys.importing.result import ImportResult, to_label
-from hasys.model.addresses import strip_prefix
+from hasys.importing.result import ImportResult, to_dns_label
+from hasys.model.addresses import strip_prefix_length
 from hasys.model.text import msg
 from hasys.v1 import objects_pb2 as pb
 
@@ -44,7 +44,7 @@ class VirtualServerTranslator:
             item.words[1]: item for item in settings.blocks("virtual_server_group") if len(item.words) > 1
         }
         self._virtual_ips = {
-            strip_prefix(item["spec"]["address"]): item for item in result.objects if item["kind"] == "VirtualIP"
+            strip_prefix_length(item["spec"]["address"]): item for item in result.objects if item["kind"] == "VirtualIP"
         }
 
     def translate(self) -> None:
@@ -70,7 +70,7 @@ class VirtualServerTranslator:
                     limit=MAX_BALANCERS_PER_ADDRESS,
                 )
         if reason:
-            self._leave_to_keepalived(reason)
+            self._keep_keepalived_as_balancer(reason)
             return
         for entry in self._server_groups.values():
             self._settings.mark_block_used(entry)
@@ -105,7 +105,7 @@ class VirtualServerTranslator:
 
     def _unsupported_reason(self, server: ConfigEntry) -> str:
         """Return the reason why a virtual server cannot become a ``LoadBalancer``, or "" if it can."""
-        value = self._peek_values(server)
+        value = self._non_consuming_reader(server)
         expected_count = (
             len(self._server_groups[server.words[2]].children)
             if server.words[1:2] == ("group",) and self._has_server_group(server)
@@ -142,7 +142,7 @@ class VirtualServerTranslator:
         )
 
     @staticmethod
-    def _peek_values(block: ConfigEntry) -> Any:
+    def _non_consuming_reader(block: ConfigEntry) -> Any:
         """Return a function that reads a setting of ``block`` without marking it as used."""
 
         def value(names: Sequence[str], default: str) -> str:
@@ -155,7 +155,11 @@ class VirtualServerTranslator:
         """Recognize a virtual server that is only a health check: each node's file names that node as the only real
         server, and ``notify_down`` stops keepalived. A LoadBalancer would send all clients to the first node."""
         reals, frontends = _real_servers(server), self._frontends(server)
-        if len(reals) != 1 or len(frontends) != 1 or self._peek_values(server)(("protocol",), "TCP").upper() != "TCP":
+        if (
+            len(reals) != 1
+            or len(frontends) != 1
+            or self._non_consuming_reader(server)(("protocol",), "TCP").upper() != "TCP"
+        ):
             return False
         setting = next((entry for entry in reals[0].children if entry.name == "notify_down"), None)
         if setting is None or _parse_endpoint(reals[0].words[1:], frontends[0][1])[1] != frontends[0][1]:
@@ -167,10 +171,10 @@ class VirtualServerTranslator:
     def _add_monitor(self, server: ConfigEntry) -> None:
         """Add a ``Monitor`` for a virtual server that only checks the local node."""
         ((address, port),), (real,) = self._frontends(server), _real_servers(server)
-        interval = clamped_duration(self._settings.use_value(server, "delay_loop"), 0.2)
+        interval = clamped_duration(self._settings.consume_value(server, "delay_loop"), 0.2)
         for name in (*_SCHEDULER_KEYS, *_FORWARDING_KEYS, "protocol", "persistence_timeout"):
-            self._settings.use_last(server, name)
-        self._settings.use_last(real, "notify_down")
+            self._settings.consume_last(server, name)
+        self._settings.consume_last(real, "notify_down")
         check = self._backend_spec(server, real, interval).get("check", {})
         spec = {key: check[key] for key in ("interval", "timeout", "failures") if key in check}
         check_port = check.get("port", port)
@@ -203,14 +207,14 @@ class VirtualServerTranslator:
     def _add_balancer(self, address: str, port: int, spec: Mapping[str, object]) -> None:
         ip = self._virtual_ips[address]
         protocol = f"{spec['protocol']}-".lower() if "protocol" in spec else ""
-        name = to_label(f"balancer-{protocol}{port}", "balancer")
+        name = to_dns_label(f"balancer-{protocol}{port}", "balancer")
         resource_name = self._result.add(
             "LoadBalancer", name, {"address": address, "port": port, **spec}, ip["metadata"]["group"]
         )
         ip["spec"]["after"] = [*ip["spec"].get("after", ()), resource_name]
 
     def _balancer_spec(self, server: ConfigEntry) -> dict[str, object]:
-        value, spec = self._settings.use_value, dict[str, object]()
+        value, spec = self._settings.consume_value, dict[str, object]()
         if value(server, "protocol").upper() == "UDP":
             spec["protocol"] = "UDP"
         scheduler = value(server, *_SCHEDULER_KEYS) or "wlc"
@@ -221,7 +225,7 @@ class VirtualServerTranslator:
                 server.line,
             )
         spec["forwarding"] = FORWARDING[(value(server, *_FORWARDING_KEYS) or "NAT").upper()]
-        if persistence := self._settings.use_last(server, "persistence_timeout"):
+        if persistence := self._settings.consume_last(server, "persistence_timeout"):
             text = persistence.words[1] if len(persistence.words) > 1 else "360"
             if text != "0" and (time := clamped_duration(text, 1, 604_800)):
                 spec["persistence"] = f"{round(float(time[:-1]))}s"
@@ -242,7 +246,7 @@ class VirtualServerTranslator:
         settings.mark_used(real)
         address, port = _parse_endpoint(real.words[1:], -1)
         spec: dict[str, Any] = {"address": address, **({"port": port} if port > 0 else {})}
-        weight = settings.use_value(real, "weight")
+        weight = settings.consume_value(real, "weight")
         if weight == "0":
             spec["drain"] = True
         elif weight.isdecimal() and int(weight) <= 65535:
@@ -261,7 +265,7 @@ class VirtualServerTranslator:
             (
                 text
                 for block in (*checks[:1], real, virtual_server)
-                if (text := settings.use_value(block, *_RETRY_KEYS))
+                if (text := settings.consume_value(block, *_RETRY_KEYS))
             ),
             "",
         )
@@ -269,14 +273,14 @@ class VirtualServerTranslator:
         if retries.isdecimal() and int(retries) < 1000:
             check["failures"] = int(retries) + 1
         if checks:
-            check |= self._check_spec(settings.mark_used(checks[0]))
+            check |= self._health_check_spec(settings.mark_used(checks[0]))
         return {**spec, "check": check} if check else spec
 
-    def _check_spec(self, checker: ConfigEntry) -> dict[str, object]:
+    def _health_check_spec(self, checker: ConfigEntry) -> dict[str, object]:
         settings, spec = self._settings, dict[str, object]()
-        if timeout := clamped_duration(settings.use_value(checker, "connect_timeout", "misc_timeout"), 0.1):
+        if timeout := clamped_duration(settings.consume_value(checker, "connect_timeout", "misc_timeout"), 0.1):
             spec["timeout"] = timeout
-        port = settings.use_value(checker, "connect_port")
+        port = settings.consume_value(checker, "connect_port")
         if port.isdecimal() and 0 < int(port) < 65536:
             spec["port"] = int(port)
         match checker.name:
@@ -304,7 +308,7 @@ class VirtualServerTranslator:
             )
         for url in urls[:1]:
             settings.mark_used(url)
-            path = settings.use_value(url, "path")
+            path = settings.consume_value(url, "path")
             if path.startswith("/") and len(path) < 2048:
                 spec["path"] = path
             spec["statuses"] = self._accepted_statuses(url)
@@ -338,8 +342,8 @@ class VirtualServerTranslator:
 
     def _script_check_spec(self, checker: ConfigEntry) -> dict[str, object]:
         path, user = (
-            self._settings.use_last(checker, "misc_path"),
-            self._settings.use_value(checker, "user") or self._user,
+            self._settings.consume_last(checker, "misc_path"),
+            self._settings.consume_value(checker, "user") or self._user,
         )
         script = (
             scripts.parse_script(path, user, accepts_user=False)
@@ -354,7 +358,7 @@ class VirtualServerTranslator:
         return {"script": script.to_spec()}
 
     # ------------------------------------------------------------ fallback
-    def _leave_to_keepalived(self, reason: str) -> None:
+    def _keep_keepalived_as_balancer(self, reason: str) -> None:
         """Keep keepalived as the load balancer, running as an application of the group that has the addresses."""
         server_groups = self._settings.blocks("virtual_server_group")
         word_lists = [*(server.words[1:2] for server in self._servers)]

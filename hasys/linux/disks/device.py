@@ -34,21 +34,21 @@ class Disk:
     """The kernel's sequence number of the disk (``diskseq``), which tells it from a later disk with the same number."""
 
     @property
-    def current_number(self) -> str:
+    def current_device_number(self) -> str:
         """The device number, or "" if the device does not exist."""
         return self.number or number_of(self.path)
 
     @property
     def is_replaced(self) -> bool:
         """Whether another disk now has this device number."""
-        current_seq = seq_of(self.number) if self.number and self.seq else 0
+        current_seq = disk_sequence_number(self.number) if self.number and self.seq else 0
         return bool(current_seq) and current_seq != self.seq
 
 
 def disk_at(path: str) -> Disk:
     """Return the device that the path currently refers to."""
     number = number_of(path)
-    return Disk(path, number, seq_of(number) if number else 0)
+    return Disk(path, number, disk_sequence_number(number) if number else 0)
 
 
 def number_of(path: str) -> str:
@@ -60,13 +60,13 @@ def number_of(path: str) -> str:
     return f"{os.major(status.st_rdev)}:{os.minor(status.st_rdev)}" if stat.S_ISBLK(status.st_mode) else ""
 
 
-def seq_of(number: str) -> int:
+def disk_sequence_number(number: str) -> int:
     """Return the sequence number of the disk, or of a partition's disk. It is 0 if unknown (before Linux 5.15)."""
     text = _disk_attribute(number, "diskseq")
     return int(text) if text.isdecimal() else 0
 
 
-def name_of(number: str) -> str:
+def kernel_device_name(number: str) -> str:
     """Return the kernel's name of the device, such as ``sdb1``, or "" if it is gone."""
     with suppress(OSError):
         return os.path.basename(os.readlink(SYS / "dev/block" / number)).replace("!", "/")
@@ -75,17 +75,17 @@ def name_of(number: str) -> str:
 
 def size_of(number: str) -> int:
     """Return the size in bytes that the kernel has for the device, or 0 if there is no such device."""
-    return int(_read(SYS / "dev/block" / number / "size") or 0) * 512
+    return int(_read_sysfs_value(SYS / "dev/block" / number / "size") or 0) * 512
 
 
 def is_removed(number: str) -> bool:
     """Return whether the disk under a mount was removed. The kernel keeps the mount, and its table shows nothing."""
-    return not number.startswith("0:") and not name_of(number) and (SYS / "dev/block").is_dir()
+    return not number.startswith("0:") and not kernel_device_name(number) and (SYS / "dev/block").is_dir()
 
 
 def node_path(number: str) -> str:
     """Return the usual path of the device node."""
-    return f"{DEV}/{name_of(number)}"
+    return f"{DEV}/{kernel_device_name(number)}"
 
 
 def holders(number: str) -> tuple[str, ...]:
@@ -97,9 +97,9 @@ def aliases(number: str) -> tuple[str, ...]:
     """Return the numbers of other devices with the same data: other paths to the LUN, and loop devices on it."""
     numbers = set(_paths_to_same_lun(number))
     for loop in (SYS / "block").glob("loop*"):
-        backing_file = _read(loop / "loop/backing_file")
+        backing_file = _read_sysfs_value(loop / "loop/backing_file")
         if backing_file.startswith(f"{DEV}/") and number_of(backing_file) == number:
-            numbers.add(_read(loop / "dev"))
+            numbers.add(_read_sysfs_value(loop / "dev"))
     return tuple(sorted(numbers - {number, ""}))
 
 
@@ -108,7 +108,7 @@ def is_in_use(number: str) -> bool:
 
     Raise ``OSError`` if the device cannot be queried, with ``ENXIO`` if it is gone. This can block on a hung disk.
     """
-    return any(_is_stack_in_use(alias, frozenset()) for alias in (number, *aliases(number)))
+    return any(_is_device_or_volume_in_use(alias, frozenset()) for alias in (number, *aliases(number)))
 
 
 def is_claimed(number: str, path: str = "") -> bool:
@@ -127,12 +127,12 @@ def is_claimed(number: str, path: str = "") -> bool:
     return False
 
 
-def _is_stack_in_use(number: str, seen: frozenset[str]) -> bool:
+def _is_device_or_volume_in_use(number: str, seen: frozenset[str]) -> bool:
     """Return whether the device is in use. If a volume manager has claimed it, check its volumes instead."""
     if not is_claimed(number):
         return False
     stacked = [holder for holder in holders(number) if holder not in seen]
-    return any(_is_stack_in_use(holder, seen | {number}) for holder in stacked) if stacked else True
+    return any(_is_device_or_volume_in_use(holder, seen | {number}) for holder in stacked) if stacked else True
 
 
 def _paths_to_same_lun(number: str) -> Iterator[str]:
@@ -140,11 +140,11 @@ def _paths_to_same_lun(number: str) -> Iterator[str]:
     wwid = wwid_of(number)
     if not wwid:
         return
-    partition = _read(SYS / "dev/block" / number / "partition")
+    partition = _read_sysfs_value(SYS / "dev/block" / number / "partition")
     for disk in (SYS / "block").iterdir():
         if _wwid(disk) == wwid:
             parts = disk.iterdir() if partition else [disk]
-            yield from (_read(p / "dev") for p in parts if _read(p / "partition") == partition)
+            yield from (_read_sysfs_value(p / "dev") for p in parts if _read_sysfs_value(p / "partition") == partition)
 
 
 def wwid_of(number: str) -> str:
@@ -153,7 +153,7 @@ def wwid_of(number: str) -> str:
 
 
 def _wwid(disk: Path) -> str:
-    wwid = _read(disk / "device/wwid") or _read(disk / "wwid")
+    wwid = _read_sysfs_value(disk / "device/wwid") or _read_sysfs_value(disk / "wwid")
     return wwid if wwid.startswith(UNIQUE_WWID_PREFIXES) else ""
 
 
@@ -164,16 +164,16 @@ def disk_directory(number: str) -> Path:
 
 
 def _disk_attribute(number: str, attribute: str) -> str:
-    return _read(disk_directory(number) / attribute)
+    return _read_sysfs_value(disk_directory(number) / attribute)
 
 
 def _device_numbers(directory: Path) -> tuple[str, ...]:
     with suppress(OSError):
-        return tuple(sorted(filter(None, (_read(entry / "dev") for entry in directory.iterdir()))))
+        return tuple(sorted(filter(None, (_read_sysfs_value(entry / "dev") for entry in directory.iterdir()))))
     return ()
 
 
-def _read(path: Path) -> str:
+def _read_sysfs_value(path: Path) -> str:
     try:
         return path.read_text(errors="replace").strip()
     except OSError:
@@ -183,7 +183,7 @@ def _read(path: Path) -> str:
 @contextmanager
 def _device_node(number: str, path: str = "") -> Iterator[str]:
     """Yield the path of a node for this device number, creating a temporary one if needed. May raise ``OSError``."""
-    name = name_of(number)
+    name = kernel_device_name(number)
     if not name:
         raise OSError(errno.ENXIO, os.strerror(errno.ENXIO))
     for candidate in filter(None, (path, f"{DEV}/{name}", f"{DEV}/block/{number}")):

@@ -45,7 +45,7 @@ class LinuxDiskOperations:
 
     def __init__(self, disk: Disk, point: str) -> None:
         self._disk, self._point = disk, point
-        self._number = disk.current_number or _number_at(point, disk.path)
+        self._number = disk.current_device_number or _device_number_from_mounts(point, disk.path)
         self._numbers = frozenset({self._number} - {""})
         """The device numbers of the disk and of all its aliases."""
         self._points = {point}
@@ -58,7 +58,9 @@ class LinuxDiskOperations:
         self._unexplained_rounds = 0
         self._root_fd = os.open("/", os.O_PATH | os.O_CLOEXEC)
         self._own_namespace = os.readlink("/proc/self/ns/mnt")
-        self._is_replaced = disk.is_replaced and not any(self._is_at_point(read()) for _, read in self._namespaces())
+        self._is_replaced = disk.is_replaced and not any(
+            self._is_mounted_at_mount_point(read()) for _, read in self._enter_each_namespace()
+        )
 
     # ------------------------------------------------------------------------------------------------ Checking
 
@@ -68,7 +70,7 @@ class LinuxDiskOperations:
             return bool(self._number) and not self._is_replaced and device.is_in_use(self._number)
         except OSError as e:
             removed = e.errno in (errno.ENXIO, errno.ENODEV)
-            return not removed or any(self._related_mounts(name, read()) for name, read in self._namespaces())
+            return not removed or any(self._related_mounts(name, read()) for name, read in self._enter_each_namespace())
 
     # ------------------------------------------------------------------------------------------------ Unmounting
 
@@ -81,7 +83,7 @@ class LinuxDiskOperations:
             return
         self._numbers = frozenset((self._number, *device.aliases(self._number)))
         ids, overlays, locked = set[int](), set[str](), set[str]()
-        for name, read in self._namespaces():
+        for name, read in self._enter_each_namespace():
             related = self._related_mounts(name, read())
             self._points |= {m.point for m in related if m.device in self._numbers}
             codes = {m.id: _unmount(m) for m in related}
@@ -92,7 +94,7 @@ class LinuxDiskOperations:
                 locked.add(name)  # rootless container: the mount ends with its last process
         self._criteria = HolderCriteria(frozenset(ids), self._numbers | overlays, frozenset(locked))
 
-    def _namespaces(self) -> Iterator[tuple[str, mount_namespaces.TableReader]]:
+    def _enter_each_namespace(self) -> Iterator[tuple[str, mount_namespaces.TableReader]]:
         """Yield this process's namespace, and then enter and yield each of the others in turn."""
         yield self._own_namespace, mount_namespaces.mount_table
         for name, file in mount_namespaces.list_namespaces().items():
@@ -103,13 +105,13 @@ class LinuxDiskOperations:
 
     def _related_mounts(self, name: str, table: tuple[Mount, ...]) -> tuple[Mount, ...]:
         """Return the mounts that keep the disk in use in a namespace, but never the machine's whole mount tree."""
-        related = find_related_mounts(table, self._numbers, self._number_of, self._point)
+        related = find_related_mounts(table, self._numbers, self._resolve_device_number, self._point)
         return () if name == self._own_namespace and any(m.point == "/" for m in related) else related
 
-    def _is_at_point(self, table: tuple[Mount, ...]) -> bool:
+    def _is_mounted_at_mount_point(self, table: tuple[Mount, ...]) -> bool:
         return any(m.device == self._disk.number and m.point == self._point for m in table)
 
-    def _number_of(self, source: str) -> str:
+    def _resolve_device_number(self, source: str) -> str:
         """Return the number of a device, resolved from the original root because containers lack its node."""
         try:
             status = os.stat(source.lstrip("/"), dir_fd=self._root_fd)
@@ -125,11 +127,11 @@ class LinuxDiskOperations:
         non_processes = list(self._kernel_holders())
         self._unexplained_rounds = 0 if self._holders or non_processes else self._unexplained_rounds + 1
         if self._unexplained_rounds > bool(self._killed):  # allow one round for killed processes to exit
-            self._holders, self._matched_by = self._mapping_holders(), None
+            self._holders, self._matched_by = self._find_mmap_holders(), None
         if self._unexplained_rounds > UNEXPLAINED_ROUNDS and not self._holders:
             self._matched_by = HolderCriteria(raw_devices=self._numbers)
             self._holders = process_holders.find_holders(self._matched_by)
-        descriptions = [self._describe(process) for process in self._holders[:MAX_NAMED_HOLDERS]]
+        descriptions = [self._describe_holder_process(process) for process in self._holders[:MAX_NAMED_HOLDERS]]
         return join_texts(", ", [*descriptions, *non_processes]) or msg(
             "disk_holder.kernel_only", "something in the kernel, not a process"
         )
@@ -147,25 +149,25 @@ class LinuxDiskOperations:
                 process_holders.kill(process, self._matched_by)
                 self._killed.add(process)
 
-    def _describe(self, process: HolderProcess) -> str:
+    def _describe_holder_process(self, process: HolderProcess) -> str:
         return (
             msg("disk_holder.process_hung", "{process} is hung in the kernel", process=process)
-            if process in self._killed and process_holders.is_hung(process.pid)
+            if process in self._killed and process_holders.is_hung_after_kill(process.pid)
             else str(process)
         )
 
     def _kernel_holders(self) -> Iterator[str]:
         for number in sorted(self._numbers):
-            yield from non_process_holders.loop_devices(number, self._points)
-            yield from non_process_holders.swap_files(number, self._points)
-            yield from non_process_holders.stacked_devices(number)
-        yield from non_process_holders.nfs_exports(self._points)
+            yield from non_process_holders.describe_loop_devices(number, self._points)
+            yield from non_process_holders.describe_swap_files(number, self._points)
+            yield from non_process_holders.describe_stacked_devices(number)
+        yield from non_process_holders.describe_nfs_exports(self._points)
 
-    def _mapping_holders(self) -> list[HolderProcess]:
+    def _find_mmap_holders(self) -> list[HolderProcess]:
         """Find the processes that map a file on the disk. This forks, because a hung process can block the search."""
         pids = run_with_timeout(
             MAPS_TIMEOUT_SECONDS,
-            lambda: " ".join(str(u.pid) for u in process_holders.find_mapping_holders(self._criteria)),
+            lambda: " ".join(str(u.pid) for u in process_holders.find_mmap_holders(self._criteria)),
         )
         return process_holders.identify(map(int, (pids or "").split()))
 
@@ -176,27 +178,27 @@ class LinuxDiskOperations:
 
         XFS still writes when it is unmounted, and btrfs has no such call. Writes to a swap file bypass the file system.
         """
-        if any(True for number in self._numbers for _ in non_process_holders.swap_files(number, self._points)):
+        if any(True for number in self._numbers for _ in non_process_holders.describe_swap_files(number, self._points)):
             return False
         claimed = {number for number in self._numbers if device.is_claimed(number)}
         return all(
-            (EXT4_SYSFS / device.name_of(number)).exists() and self._shut_down_device(number)
+            (EXT4_SYSFS / device.kernel_device_name(number)).exists() and self._shut_down_file_system(number)
             for number in claimed | {self._number}
         )
 
-    def _shut_down_device(self, number: str) -> bool:
+    def _shut_down_file_system(self, number: str) -> bool:
         """Shut the file system down through a mount point, or else through a file that a process still has open."""
-        for _, read in self._namespaces():
-            if any(_shut_down(m.point, number) for m in read() if m.device == number):
+        for _, read in self._enter_each_namespace():
+            if any(_shut_down_file_system_at(m.point, number) for m in read() if m.device == number):
                 return True
         return any(
-            _shut_down(link, number)
+            _shut_down_file_system_at(link, number)
             for process in self._holders
             for link in process_holders.open_file_links(process.pid, number)
         )
 
 
-def _number_at(point: str, source: str) -> str:
+def _device_number_from_mounts(point: str, source: str) -> str:
     """Return the number of a device whose node is gone, taken from its entry in the mount table."""
     return next((m.device for m in mount_namespaces.mount_table() if (m.point, m.source) == (point, source)), "")
 
@@ -207,7 +209,7 @@ def _unmount(mount: Mount) -> int:
     return 0 if visible is not None and visible.mount_id != mount.id else mount_namespaces.unmount(mount.point)
 
 
-def _shut_down(path: str, number: str) -> bool:
+def _shut_down_file_system_at(path: str, number: str) -> bool:
     with suppress(OSError):
         fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK)
         try:

@@ -55,7 +55,7 @@ def enter(file: str) -> Iterator[TableReader]:
         fds.append(os.open(file, os.O_RDONLY))
         _setns(fds[-1])
         try:
-            yield lambda: _read_table(proc)
+            yield lambda: _read_mount_table(proc)
         finally:
             _setns(own_namespace)
             os.fchdir(root)
@@ -76,7 +76,7 @@ def unmount(point: str) -> int:
     return 0 if _libc.umount2(os.fsencode(point), _UMOUNT_NOFOLLOW) == 0 else ctypes.get_errno()
 
 
-def _read_table(proc: int) -> tuple[Mount, ...]:
+def _read_mount_table(proc: int) -> tuple[Mount, ...]:
     with open(os.open("self/mountinfo", os.O_RDONLY, dir_fd=proc), errors="surrogateescape") as lines:
         return model_mount_table.parse_mountinfo(lines.read())
 

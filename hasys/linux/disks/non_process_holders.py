@@ -14,7 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from hasys.linux.disks import device
-from hasys.linux.disks.device import holders, name_of, number_of
+from hasys.linux.disks.device import holders, kernel_device_name, number_of
 from hasys.linux.disks.process_holders import stat_link
 from hasys.linux.disks.related_mounts import is_below
 from hasys.model.mount_table import Mount
@@ -27,7 +27,7 @@ EXPORTS = Path("/proc/fs/nfsd/exports")
 _LOOP_GET_STATUS64 = 0x4C05  # linux/loop.h
 
 
-def loop_devices(number: str, points: Collection[str]) -> Iterator[str]:
+def describe_loop_devices(number: str, points: Collection[str]) -> Iterator[str]:
     """Describe each image on the disk that is attached as a loop device."""
     for name in sorted(os.listdir(BLOCK)):
         if name.startswith("loop"):
@@ -41,7 +41,7 @@ def loop_devices(number: str, points: Collection[str]) -> Iterator[str]:
                 )
 
 
-def swap_files(number: str, points: Collection[str]) -> Iterator[str]:
+def describe_swap_files(number: str, points: Collection[str]) -> Iterator[str]:
     """Describe the swap space on the disk. Writes to a swap file bypass its file system."""
     for path in _first_column(SWAPS):
         if number and _device_number(path) == number:
@@ -51,21 +51,21 @@ def swap_files(number: str, points: Collection[str]) -> Iterator[str]:
             yield msg("disk_holder.swap_file", "{path} is in use as swap: swapoff {path}", path=path)
 
 
-def nfs_exports(points: Collection[str]) -> Iterator[str]:
+def describe_nfs_exports(points: Collection[str]) -> Iterator[str]:
     """Describe each directory on the disk that the kernel's NFS server exports."""
     for path in _first_column(EXPORTS):
         if not path.startswith("#") and _is_below_any(path, points):
             yield msg("disk_holder.nfs_export", "{path} is exported by NFS: exportfs -u, then exportfs -f", path=path)
 
 
-def stacked_devices(number: str) -> Iterator[str]:
+def describe_stacked_devices(number: str) -> Iterator[str]:
     """Describe each device that is stacked on this one."""
     for holder in holders(number):
         suffix = f" ({name})" if (name := _mapper_name(holder)) else ""
         yield msg(
             "disk_holder.stacked_device",
             "/dev/{holder}{suffix} is stacked on the disk",
-            holder=name_of(holder),
+            holder=kernel_device_name(holder),
             suffix=suffix,
         )
 
@@ -74,13 +74,13 @@ def claiming_device(number: str) -> str:
     """Return the path of the device that has claimed this one, such as an LVM or multipath volume, or "" if none."""
     for holder in holders(number):
         name = _mapper_name(holder)
-        return f"/dev/mapper/{name}" if name else f"/dev/{name_of(holder)}"
+        return f"/dev/mapper/{name}" if name else f"/dev/{kernel_device_name(holder)}"
     return ""
 
 
-def automatic_mounts(number: str, point: str, table: Iterable[Mount]) -> Iterator[str]:
+def describe_automatic_mounts(number: str, point: str, table: Iterable[Mount]) -> Iterator[str]:
     """Describe everything on this machine that mounts the disk automatically, at boot or on first access."""
-    for line in _lines(FSTAB):
+    for line in _read_nonblank_lines(FSTAB):
         source, directory, _, options = (*line.split(), "", "", "", "")[:4]
         option_list = options.split(",")
         if source.startswith("#") or ("noauto" in option_list and "x-systemd.automount" not in option_list):
@@ -139,7 +139,7 @@ def _is_backed_by(loop: str, number: str) -> bool:
 
 def _first_column(file: Path) -> Iterator[str]:
     """Yield the first field of each line after the header."""
-    for line in _lines(file)[1:]:
+    for line in _read_nonblank_lines(file)[1:]:
         yield _unescape(line.split()[0])
 
 
@@ -148,7 +148,7 @@ def _unescape(field: str) -> str:
     return field.replace("\\040", " ")
 
 
-def _lines(file: Path) -> list[str]:
+def _read_nonblank_lines(file: Path) -> list[str]:
     try:
         return [line for line in file.read_text(errors="surrogateescape").splitlines() if line.strip()]
     except OSError:

@@ -74,7 +74,7 @@ def find_holders(criteria: HolderCriteria) -> list[HolderProcess]:
     return sorted((process for process in candidates if process is not None), key=lambda process: process.pid)
 
 
-def find_mapping_holders(criteria: HolderCriteria) -> list[HolderProcess]:
+def find_mmap_holders(criteria: HolderCriteria) -> list[HolderProcess]:
     """Return the processes that have a matching file mapped into memory.
 
     This can block on a hung process, so use it only when no process has a file open.
@@ -83,7 +83,7 @@ def find_mapping_holders(criteria: HolderCriteria) -> list[HolderProcess]:
     for entry in PROC.iterdir():
         try:
             if entry.name.isdecimal() and any(
-                _matches(file, criteria) for file in _mapped_files(entry, criteria.devices)
+                _file_matches_criteria(file, criteria) for file in _mapped_files(entry, criteria.devices)
             ):
                 holders.append(_read_process(int(entry.name)))
         except (OSError, ValueError):
@@ -139,7 +139,7 @@ def kill(process: HolderProcess, criteria: HolderCriteria | None) -> None:
         os.close(pidfd)
 
 
-def is_hung(pid: int) -> bool:
+def is_hung_after_kill(pid: int) -> bool:
     """Return whether the process was killed but waits in the kernel, so that it never runs its own code again."""
     threads = PROC / str(pid) / "task"
     try:
@@ -157,7 +157,7 @@ def _is_dead_or_hung(status: str) -> bool:
 def _match_process(pid: int, criteria: HolderCriteria) -> HolderProcess | None:
     """Return the process if it matches the criteria, and otherwise None."""
     try:
-        if _is_in_namespace(pid, criteria) or any(_matches(file, criteria) for file in open_files(pid)):
+        if _is_in_namespace(pid, criteria) or any(_file_matches_criteria(file, criteria) for file in open_files(pid)):
             return _read_process(pid)
     except (OSError, ValueError):
         return None  # the process has exited
@@ -168,7 +168,7 @@ def _is_in_namespace(pid: int, criteria: HolderCriteria) -> bool:
     return bool(criteria.namespaces) and os.readlink(PROC / str(pid) / "ns/mnt") in criteria.namespaces
 
 
-def _matches(file: OpenFile, criteria: HolderCriteria) -> bool:
+def _file_matches_criteria(file: OpenFile, criteria: HolderCriteria) -> bool:
     return (
         file.mount_id in criteria.mount_ids
         or file.device in criteria.devices

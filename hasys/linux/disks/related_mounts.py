@@ -31,12 +31,14 @@ def find_related_mounts(
     """
     related = {m.id for m in table if is_mount_of(m, numbers, number_of)}
     while True:
-        overlays = {m.device for m in table if m.type == "overlay" and _has_layer(m, table, related, point)}
+        overlays = {
+            m.device for m in table if m.type == "overlay" and _has_overlay_layer_on_mounts(m, table, related, point)
+        }
         added = {m.id for m in table if m.parent in related or m.device in overlays} - related
         if not added:
             break
         related |= added
-    depth = _depths(table)
+    depth = _mount_tree_depths(table)
     return tuple(sorted((m for m in reversed(table) if m.id in related), key=lambda m: -depth[m.id]))
 
 
@@ -45,7 +47,9 @@ def is_below(path: str, directory: str) -> bool:
     return f"{path}/".startswith(f"{directory.rstrip('/')}/")
 
 
-def _has_layer(overlay: Mount, table: Sequence[Mount], mount_ids: Collection[int], point: str) -> bool:
+def _has_overlay_layer_on_mounts(
+    overlay: Mount, table: Sequence[Mount], mount_ids: Collection[int], point: str
+) -> bool:
     return any(_is_on_mounts(path, table, mount_ids, point) for path in layers(overlay))
 
 
@@ -63,7 +67,7 @@ def _is_on_mounts(path: str, table: Sequence[Mount], mount_ids: Collection[int],
     return bool(point) and is_below(path, point) and (containing is None or not is_below(containing.point, point))
 
 
-def _depths(table: Sequence[Mount]) -> dict[int, int]:
+def _mount_tree_depths(table: Sequence[Mount]) -> dict[int, int]:
     """Return the number of ancestors of each mount."""
     parents = {m.id: m.parent for m in table}
     depths: dict[int, int] = {}

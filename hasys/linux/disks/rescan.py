@@ -42,7 +42,7 @@ def rescan(number: str) -> None:
             with suppress(OSError):
                 (disk_directory / trigger).write_text("1")
     if (disk_directory / "loop").exists():
-        _rescan_loop(Path(device.node_path(read_value(disk_directory / "dev"))))
+        _rescan_loop_device(Path(device.node_path(read_value(disk_directory / "dev"))))
     partition, kind, name = (read_value(directory / file) for file in ("partition", "dm/uuid", "dm/name"))
     if partition:
         _run("partx", "--update", "--nr", partition, device.node_path(read_value(disk_directory / "dev")))
@@ -52,7 +52,7 @@ def rescan(number: str) -> None:
         _run("lvchange", "--refresh", f"/dev/mapper/{name}")
 
 
-def _rescan_loop(node: Path) -> None:
+def _rescan_loop_device(node: Path) -> None:
     with suppress(OSError):
         fd = os.open(node, os.O_RDONLY | os.O_CLOEXEC)
         try:

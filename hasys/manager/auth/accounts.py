@@ -87,14 +87,14 @@ class AccountStore:
         """Return the token of a link that creates the first administrator, or "" if an account already exists."""
         if await self.list_users():
             return ""
-        return await self._create_link("")
+        return await self._create_one_time_link("")
 
     async def invite(self, name: str) -> str:
         """Return the token of a link with which this user sets a new password. Raises ``NotFound``."""
         await self.find(name)
-        return await self._create_link(name)
+        return await self._create_one_time_link(name)
 
-    async def _create_link(self, name: str) -> str:
+    async def _create_one_time_link(self, name: str) -> str:
         """Store and return a new token for ``name``. Earlier links for that name and all expired links are deleted."""
         token, expires = secrets.token_urlsafe(24), self._clock() + LINK_VALIDITY_HOURS * 3600
 
@@ -170,7 +170,7 @@ class AccountStore:
             self._throttle.record_failure(keys)
             raise Denied(_BAD_CREDENTIALS)
         self._throttle.record_success(keys[0])
-        return await self.admit_external(identity)
+        return await self.admit_external_user(identity)
 
     def _check_throttle(self, keys: Iterable[str]) -> None:
         if (delay := self._throttle.remaining_delay(keys)) > 0:
@@ -178,7 +178,7 @@ class AccountStore:
                 msg("login.throttled", "too many failed login attempts; try again in {seconds:.0f} s", seconds=delay)
             )
 
-    async def admit_external(self, identity: ExternalIdentity) -> User:
+    async def admit_external_user(self, identity: ExternalIdentity) -> User:
         """Admit a user whom an external provider has authenticated. Raises ``Denied``.
 
         The account is created at the first login.
@@ -259,7 +259,7 @@ class AccountStore:
             where = USERS.c.name == user.name
             if connection.execute(sa.update(USERS).where(where).values(**flags)).rowcount == 0:
                 connection.execute(sa.insert(USERS).values(name=user.name, **flags))
-            _require_administrator(connection)
+            _require_local_admin_exists(connection)
 
         await self._database.transact(write)
 
@@ -276,7 +276,7 @@ class AccountStore:
             if connection.execute(sa.delete(USERS).where(USERS.c.name == name)).rowcount == 0:
                 raise NotFound(msg("account.not_found", "user {user!r} does not exist", user=name[:_MAX_NAME_LENGTH]))
             connection.execute(sa.delete(LOGIN_LINKS).where(LOGIN_LINKS.c.name == name))
-            _require_administrator(connection)
+            _require_local_admin_exists(connection)
 
         await self._database.transact(write)
 
@@ -344,7 +344,7 @@ def check_password(password: str, name: str) -> None:
         raise Refused(msg("account.password_too_weak", "password: too easy to guess; use several unrelated words"))
 
 
-def _require_administrator(connection: sa.Connection) -> None:
+def _require_local_admin_exists(connection: sa.Connection) -> None:
     """Raise ``Conflict`` unless an unlocked administrator with a local password exists."""
     is_usable = USERS.c.administrator & ~USERS.c.locked & (USERS.c.password != "")
     if not connection.execute(sa.select(sa.func.count()).select_from(USERS).where(is_usable)).scalar():

@@ -12,10 +12,10 @@ from hasys.api.schema.failover_timeline import LEAD_SECONDS, Timeline
 from hasys.api.schema.prose_fields import get_prose
 from hasys.manager.history.event_store import TimeSpan
 from hasys.manager.history.failover_timelines import group_timelines, is_caused_by_failure, is_move_start, outage_range
-from hasys.manager.history.interruption_events import INTERRUPTED, RESTORED, UP_REASONS, drop_ineffective_events
-from hasys.manager.history.outage_correction import event_time, reconcile
-from hasys.manager.history.split_brain_event_merge import drop_masked_outages
-from hasys.manager.outages.tracker import GroupState, Period
+from hasys.manager.history.interruption_events import INTERRUPTED, RESTORED, UP_REASONS, drop_non_transition_events
+from hasys.manager.history.outage_correction import correct_periods_from_events, event_time
+from hasys.manager.history.split_brain_event_merge import drop_stops_if_running_elsewhere
+from hasys.manager.outages.tracker import GroupState, GroupStatePeriod
 from hasys.model.text import msg
 from hasys.v1 import objects_pb2 as pb
 
@@ -38,7 +38,7 @@ TRANSITION_REASONS = (
 
 
 @dataclass(frozen=True, slots=True)
-class Interval:
+class ServingInterval:
     """A time in which a group either served or did not. ``serving`` is None if the state is unknown."""
 
     begin: int
@@ -58,7 +58,7 @@ class AvailabilityRecord:
     """The availability of one group in one span. ``known_time`` is the time in which its state is known."""
 
     known_time: int
-    interruptions: tuple[Interval, ...]
+    interruptions: tuple[ServingInterval, ...]
     unobserved_time: int = 0
     """The time in which the group's state is unknown because events or observations are missing."""
 
@@ -76,7 +76,7 @@ def compute_availability(
     span: TimeSpan,
     gaps: Iterable[tuple[int, int]] = (),
     serving_now: bool | None = None,
-    observed: Sequence[Period] = (),
+    observed: Sequence[GroupStatePeriod] = (),
     current_epoch: int = 0,
 ) -> AvailabilityRecord:
     """Compute the availability of one group within ``span``.
@@ -87,9 +87,11 @@ def compute_availability(
     - ``observed`` covers the times in which the cluster could not record events.
     - ``current_epoch`` is the group's current epoch, or 0 if that is unknown.
     """
-    events = drop_masked_outages(drop_ineffective_events(events, _is_transition), _is_transition, current_epoch)
+    events = drop_stops_if_running_elsewhere(
+        drop_non_transition_events(events, _is_transition), _is_transition, current_epoch
+    )
     begin = min([span.begin, *(event_time(event) for event in events[:1])])
-    intervals: list[Interval] = []
+    intervals: list[ServingInterval] = []
     timelines = {timeline.epoch: timeline for timeline in group_timelines(events)}
     segments = list(_split_at_gaps(TimeSpan(begin, span.end), gaps))
     for segment in segments:
@@ -99,8 +101,8 @@ def compute_availability(
             initial = serving_now
         intervals += _intervals_from_events(segment_events, segment, initial, timelines)
     intervals = _fill_gaps(intervals, TimeSpan(begin, span.end))
-    for period in reconcile(observed, events):
-        intervals = _overlay(intervals, period)
+    for period in correct_periods_from_events(observed, events):
+        intervals = _overlay_observed_period(intervals, period)
     clipped = [
         replace(item, begin=max(item.begin, span.begin), end=min(item.end, span.end))
         for item in intervals
@@ -113,30 +115,32 @@ def compute_availability(
     )
 
 
-def _fill_gaps(intervals: Sequence[Interval], span: TimeSpan) -> list[Interval]:
+def _fill_gaps(intervals: Sequence[ServingInterval], span: TimeSpan) -> list[ServingInterval]:
     """Fill the times for which events are missing, so that the result covers the whole span."""
     result, position = [], span.begin
-    for interval in (*intervals, Interval(span.end, span.end, None)):
+    for interval in (*intervals, ServingInterval(span.end, span.end, None)):
         if interval.begin > position:
             result.append(
-                Interval(position, interval.begin, None, msg("availability.events_missing", "events are missing"))
+                ServingInterval(
+                    position, interval.begin, None, msg("availability.events_missing", "events are missing")
+                )
             )
         result.append(interval)
         position = interval.end
     return result
 
 
-def _overlay(intervals: Sequence[Interval], period: Period) -> list[Interval]:
+def _overlay_observed_period(intervals: Sequence[ServingInterval], period: GroupStatePeriod) -> list[ServingInterval]:
     """Apply an observed period to the intervals from the events. Downtime that the events explain keeps its cause."""
     serving = {GroupState.UP: True, GroupState.DOWN: False, GroupState.UNKNOWN: None}[period.state]
-    result: list[Interval] = []
+    result: list[ServingInterval] = []
     for interval in intervals:
         begin, end = max(interval.begin, period.begin), min(interval.end, period.end)
         parts = [interval]
         if begin < end and (serving or interval.serving is not False):
             parts = [
                 replace(interval, end=begin),
-                Interval(begin, end, serving, period.cause),
+                ServingInterval(begin, end, serving, period.cause),
                 replace(interval, begin=end),
             ]
         for part in parts:
@@ -150,17 +154,17 @@ def _overlay(intervals: Sequence[Interval], period: Period) -> list[Interval]:
     return result
 
 
-def _is_unplanned_downtime(interval: Interval) -> bool:
+def _is_unplanned_downtime(interval: ServingInterval) -> bool:
     return interval.serving is False and not interval.planned
 
 
-def compute_absences(events: Iterable[pb.Event], span: TimeSpan) -> list[Interval]:
+def compute_node_downtime(events: Iterable[pb.Event], span: TimeSpan) -> list[ServingInterval]:
     """Return the intervals in which a node was down. ``events`` are its departures and returns in time order."""
-    result: list[Interval] = []
-    absence: Interval | None = None
+    result: list[ServingInterval] = []
+    absence: ServingInterval | None = None
     for event in events:
         if event.reason in NODE_DOWN_REASONS:
-            absence = absence or Interval(
+            absence = absence or ServingInterval(
                 event_time(event), span.end, False, get_prose(event, "cause"), event.reason != NODE_DOWN_REASONS[0]
             )
         elif absence is not None:
@@ -175,17 +179,19 @@ def compute_absences(events: Iterable[pb.Event], span: TimeSpan) -> list[Interva
 
 def _intervals_from_events(
     events: Sequence[pb.Event], segment: TimeSpan, initial: bool | None, timelines: dict[int, Timeline]
-) -> list[Interval]:
+) -> list[ServingInterval]:
     """Split a gapless segment at the group's transitions. ``initial`` is the state if there are none."""
     transitions = [event for event in events if _is_transition(event)]
-    current = Interval(segment.begin, segment.end, _state_before(transitions[0]) if transitions else initial)
-    result: list[Interval] = []
+    current = ServingInterval(
+        segment.begin, segment.end, _was_serving_before(transitions[0]) if transitions else initial
+    )
+    result: list[ServingInterval] = []
 
     def switch(time: int, serving: bool | None, cause: str = "", *, planned: bool = False) -> None:
         nonlocal current
         time = max(time, current.begin)
         result.append(replace(current, end=time))
-        current = Interval(time, segment.end, serving, cause, planned)
+        current = ServingInterval(time, segment.end, serving, cause, planned)
 
     for event in transitions:
         time = event_time(event)
@@ -214,7 +220,7 @@ def _is_transition(event: pb.Event) -> bool:
     return event.reason in TRANSITION_REASONS and event.regarding.kind == "Group"
 
 
-def _state_before(event: pb.Event) -> bool | None:
+def _was_serving_before(event: pb.Event) -> bool | None:
     """Infer from a group's first known transition whether it served until then. None means unknown."""
     if event.reason in ("GroupAssigned", "GroupRunning", RESTORED):
         return None

@@ -15,8 +15,8 @@ import sqlalchemy as sa
 
 from hasys.manager.database import Database
 from hasys.manager.database.tables import EVENT_TERMS, EVENT_WATERMARKS, EVENTS
-from hasys.manager.history.failover_timelines import lifecycle_group
-from hasys.manager.history.search_terms import SearchQuery, SearchTerm, field_term, index_terms
+from hasys.manager.history.failover_timelines import group_of_lifecycle_event
+from hasys.manager.history.search_terms import SearchQuery, SearchTerm, event_index_terms, field_term
 from hasys.model.errors import Unavailable
 from hasys.model.event_catalog import Severity
 from hasys.model.text import msg
@@ -162,12 +162,14 @@ class EventStore:
 
         def read(connection: sa.Connection) -> dict[Severity, dict[int, int]]:
             if search == MATCH_ALL:
-                return {severity: _count_by_range(connection, span, width, severity) for severity in SEVERITIES}
+                return {
+                    severity: _count_severity_per_bucket(connection, span, width, severity) for severity in SEVERITIES
+                }
             expanded = _expand_prefixes(connection, search)
             # most events have the lowest severity, so that count is derived from the total
             lowest, *others = SEVERITIES
             counts = {
-                severity: _count_matches(
+                severity: _count_matches_per_bucket(
                     connection,
                     replace(expanded, required=(*expanded.required, (SearchTerm(field_term("grade", severity)),))),
                     span,
@@ -175,7 +177,7 @@ class EventStore:
                 )
                 for severity in others
             }
-            totals = _count_matches(connection, expanded, span, width)
+            totals = _count_matches_per_bucket(connection, expanded, span, width)
             remainder = {
                 index: count - sum(buckets.get(index, 0) for buckets in counts.values())
                 for index, count in totals.items()
@@ -255,17 +257,23 @@ def _insert_events(
     for event, event_id in zip(new, ids, strict=True):
         number = _sequence_number(event)
         follows = number - 1 in numbers or (number - 1 in recorded and recorded.get(number, -1) < recorded[number - 1])
-        rows.append({
-            "id": event_id, "cluster": cluster, "number": number, "recorded": _recorded_micros(event),
-            "grade": SEVERITIES.index(Severity(event.type)) if event.type in SEVERITIES else 0,
-            "gap": None if follows else _gap_start(connection, cluster, event_id), "event": event.SerializeToString(),
-            "story": lifecycle_group(event),
-        })  # fmt: skip
+        rows.append(
+            {
+                "id": event_id,
+                "cluster": cluster,
+                "number": number,
+                "recorded": _recorded_micros(event),
+                "grade": SEVERITIES.index(Severity(event.type)) if event.type in SEVERITIES else 0,
+                "gap": None if follows else _history_complete_until(connection, cluster, event_id),
+                "event": event.SerializeToString(),
+                "story": group_of_lifecycle_event(event),
+            }
+        )
     successors = {number + 1 for number in numbers} - numbers
     gap_closed = (EVENTS.c.cluster == cluster) & EVENTS.c.number.in_(successors) & EVENTS.c.gap.is_not(None)
     connection.execute(sa.update(EVENTS).where(gap_closed).values(gap=None))  # the missing events have arrived
     connection.execute(sa.insert(EVENTS), rows)
-    terms = [index_terms(cluster, event) for event in new]
+    terms = [event_index_terms(cluster, event) for event in new]
     if connection.dialect.name == "sqlite":
         text_rows = [
             {"rowid": event_id, "words": " ".join(event_terms)}
@@ -280,7 +288,7 @@ def _insert_events(
         connection.execute(insert, array_rows)
 
 
-def _gap_start(connection: sa.Connection, cluster: str, event_id: int) -> int | None:
+def _history_complete_until(connection: sa.Connection, cluster: str, event_id: int) -> int | None:
     """Return the time up to which the events before ``event_id`` are complete, or None if there is no earlier event."""
     previous = sa.select(sa.func.max(EVENTS.c.id)).where(EVENTS.c.cluster == cluster, EVENTS.c.id < event_id)
     last = connection.execute(previous).scalar()
@@ -373,7 +381,9 @@ def _match_clause(connection: sa.Connection, search: SearchQuery) -> sa.ColumnEl
     return sa.text("words @@ CAST(:words AS tsquery)").bindparams(words=_to_tsquery(search))  # type: ignore[return-value]
 
 
-def _count_by_range(connection: sa.Connection, span: TimeSpan, width: int, severity: Severity) -> dict[int, int]:
+def _count_severity_per_bucket(
+    connection: sa.Connection, span: TimeSpan, width: int, severity: Severity
+) -> dict[int, int]:
     """Count all events of one severity per bucket. One index range scan per bucket is faster than ``GROUP BY``."""
     has_severity = EVENTS.c.grade == SEVERITIES.index(severity)
     counts = {
@@ -387,7 +397,9 @@ def _count_by_range(connection: sa.Connection, span: TimeSpan, width: int, sever
     return {index: count for index, count in counts.items() if count}
 
 
-def _count_matches(connection: sa.Connection, search: SearchQuery, span: TimeSpan, width: int) -> dict[int, int]:
+def _count_matches_per_bucket(
+    connection: sa.Connection, search: SearchQuery, span: TimeSpan, width: int
+) -> dict[int, int]:
     """Count the events that match a search, per bucket."""
     bucket = ((EVENT_TERMS.c.rowid - span.begin) // width).label("bar")
     in_span = (EVENT_TERMS.c.rowid >= span.begin) & (EVENT_TERMS.c.rowid < span.end)

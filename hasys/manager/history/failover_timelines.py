@@ -25,7 +25,7 @@ _LIFECYCLE_REASONS = frozenset(
 )
 
 
-def lifecycle_group(event: pb.Event) -> str | None:
+def group_of_lifecycle_event(event: pb.Event) -> str | None:
     """Return the event's group if this is a lifecycle event, or else None.
 
     Lifecycle events show where a group runs, since when, and what led to that.

@@ -19,9 +19,9 @@ from hasys.manager.history.availability_calculation import (
     NODE_UP_REASON,
     TRANSITION_REASONS,
     AvailabilityRecord,
-    Interval,
-    compute_absences,
+    ServingInterval,
     compute_availability,
+    compute_node_downtime,
 )
 from hasys.manager.history.event_store import EventStore, StoredEvent, TimeSpan
 from hasys.manager.history.failover_timelines import is_move_start
@@ -29,7 +29,7 @@ from hasys.manager.history.interruption_events import CONTEXTUAL_REASONS
 from hasys.manager.history.outage_correction import MAX_REPORT_LAG_MICROS
 from hasys.manager.history.search_terms import SearchQuery, SearchTerm, event_group, field_term
 from hasys.manager.outages.outage_store import OutageLog
-from hasys.manager.outages.tracker import Period
+from hasys.manager.outages.tracker import GroupStatePeriod
 from hasys.model.farm_names import is_instance
 from hasys.model.placement_records import RECOVERY_JUMP
 from hasys.v1 import objects_pb2 as pb
@@ -56,7 +56,7 @@ class GroupHistory:
         self._events = events
         self._outages = outages
 
-    async def _observed_periods(self, cluster: str, span: TimeSpan) -> dict[str, list[Period]]:
+    async def _observed_periods(self, cluster: str, span: TimeSpan) -> dict[str, list[GroupStatePeriod]]:
         return {} if self._outages is None else await self._outages.periods(cluster, span)
 
     async def moves(self, search: SearchQuery, span: TimeSpan, limit: int) -> list[MoveRecord]:
@@ -69,10 +69,10 @@ class GroupHistory:
         cluster, group = start.cluster, event_group(start.event)
         since = start.id - round(LEAD_SECONDS * 1e6)
         nearby = await self._events.lifecycle_events(cluster, TimeSpan(since), group, _MAX_EVENTS)
-        events = [*await self._last_transitions(cluster, group, since), *(stored.event for stored in nearby)]
+        events = [*await self._last_transitions_before(cluster, group, since), *(stored.event for stored in nearby)]
         return MoveRecord(start.id, cluster, build_timeline(start.event, _trim_later_moves(start.event, events)))
 
-    async def _last_transitions(self, cluster: str, group: str, before: int) -> list[pb.Event]:
+    async def _last_transitions_before(self, cluster: str, group: str, before: int) -> list[pb.Event]:
         """Return the last events before the given time that show whether the group served. The list may be empty.
 
         If two sites have recently run the group, the result has the last events of each.
@@ -107,12 +107,12 @@ class GroupHistory:
         """
         observed = await self._observed_periods(cluster, span)
         by_group: dict[str, list[pb.Event]] = {group: [] for group in serving}
-        for stored in await self._events.lifecycle_events(cluster, _extend_span(span, observed)):
+        for stored in await self._events.lifecycle_events(cluster, _extend_span_to_outage_events(span, observed)):
             by_group.setdefault(event_group(stored.event), []).append(stored.event)
         gaps = await self._events.gaps(cluster, TimeSpan(0, span.end))
         records = {}
         for group in sorted(group for group in by_group if group and include(group) and not is_instance(group)):
-            events = [*await self._last_transitions(cluster, group, span.begin), *by_group[group]]
+            events = [*await self._last_transitions_before(cluster, group, span.begin), *by_group[group]]
             records[group] = await asyncio.to_thread(
                 compute_availability,
                 events,
@@ -126,18 +126,21 @@ class GroupHistory:
 
     async def interruptions(
         self, cluster: str, group: str, span: TimeSpan, serving: bool | None, epoch: int
-    ) -> Sequence[Interval]:
+    ) -> Sequence[ServingInterval]:
         """Return the intervals in which a group did not serve. ``serving`` is its current state, or None if unknown."""
         observed = await self._observed_periods(cluster, span)
-        lifecycle = await self._events.lifecycle_events(cluster, _extend_span(span, observed), group)
-        events = [*await self._last_transitions(cluster, group, span.begin), *(stored.event for stored in lifecycle)]
+        lifecycle = await self._events.lifecycle_events(cluster, _extend_span_to_outage_events(span, observed), group)
+        events = [
+            *await self._last_transitions_before(cluster, group, span.begin),
+            *(stored.event for stored in lifecycle),
+        ]
         gaps = await self._events.gaps(cluster, TimeSpan(0, span.end))
         result = await asyncio.to_thread(
             compute_availability, events, span, gaps, serving, observed.get(group, ()), epoch
         )
         return result.interruptions
 
-    async def node_absences(self, cluster: str, node: str, span: TimeSpan) -> list[Interval]:
+    async def node_downtime(self, cluster: str, node: str, span: TimeSpan) -> list[ServingInterval]:
         """Return the intervals in which a node was lost or stopped."""
         search = SearchQuery(
             (
@@ -148,10 +151,10 @@ class GroupHistory:
         )
         before = await self._events.find(search, TimeSpan(0, span.begin), 1)
         within = await self._events.find(search, span, _MAX_EVENTS, oldest_first=True)
-        return compute_absences([stored.event for stored in (*before, *within)], span)
+        return compute_node_downtime([stored.event for stored in (*before, *within)], span)
 
 
-def _extend_span(span: TimeSpan, observed: Mapping[str, Sequence[Period]]) -> TimeSpan:
+def _extend_span_to_outage_events(span: TimeSpan, observed: Mapping[str, Sequence[GroupStatePeriod]]) -> TimeSpan:
     """Extend a span to the events that explain its outages. An outage can last into the next month."""
     ends = [period.end + MAX_REPORT_LAG_MICROS for periods in observed.values() for period in periods]
     return TimeSpan(span.begin, max([span.end, *ends]))
@@ -179,7 +182,7 @@ def group_terms(cluster: str, group: str) -> tuple[SearchTerm, ...]:
     return (SearchTerm(field_term("seen", f"{cluster}/{group}")),)
 
 
-def assign_moves(results: Sequence[StoredEvent]) -> dict[int, str]:
+def map_events_to_moves(results: Sequence[StoredEvent]) -> dict[int, str]:
     """Map the ID of each event to the name of its move, if the move's starting event is among ``results`` too."""
     groups: dict[tuple[str, str], list[StoredEvent]] = {}
     for stored in reversed(results):

@@ -19,7 +19,7 @@ CONTEXTUAL_REASONS = (INTERRUPTED, RESTORED, DEGRADED)
 """The reasons whose meaning depends on the events before them."""
 
 
-def drop_ineffective_events(events: Sequence[pb.Event], changes_state: Callable[[pb.Event], bool]) -> list[pb.Event]:
+def drop_non_transition_events(events: Sequence[pb.Event], changes_state: Callable[[pb.Event], bool]) -> list[pb.Event]:
     """Drop the interruption events that do not change whether the group serves. ``events`` are sorted by time.
 
     An agent's event counts only for the epoch that serves, because a node that was partitioned reports late.

@@ -37,7 +37,7 @@ UNKNOWN = math.nan
 
 
 @dataclass(slots=True)
-class _OpenRow:
+class _SampleAccumulator:
     """The samples of one node for the database row that is still being filled."""
 
     begin: int
@@ -72,7 +72,7 @@ class NodeMetricsStore:
         self._database = database
         self._clusters = clusters
         self._clock = clock
-        self._open_rows: dict[tuple[str, str], _OpenRow] = {}
+        self._open_rows: dict[tuple[str, str], _SampleAccumulator] = {}
         """The row that is being filled, by cluster and node."""
         self._pending_rows: list[dict[str, object]] = []
         """The completed rows that have not been written yet."""
@@ -99,7 +99,7 @@ class NodeMetricsStore:
                 row = self._open_rows.get(key)
                 if row is None or not row.begin <= now < row.begin + ROW_SECONDS:
                     self._complete_row(key)
-                    row = self._open_rows[key] = _OpenRow(now - now % ROW_SECONDS)
+                    row = self._open_rows[key] = _SampleAccumulator(now - now % ROW_SECONDS)
                 row.add(now, _sample_values(node.figures))
         if self._pending_rows:
             await self._write_pending()

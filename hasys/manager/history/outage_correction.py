@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from hasys.api.schema.failover_timeline import SERVING_REASONS
-from hasys.manager.outages.tracker import NOT_OBSERVED, GroupState, Period
+from hasys.manager.outages.tracker import NOT_OBSERVED, GroupState, GroupStatePeriod
 from hasys.v1 import objects_pb2 as pb
 
 MAX_REPORT_LAG_MICROS = 10_000_000
@@ -23,18 +23,20 @@ _GRACEFUL_STOPS = (["MoveStarted", "ResourceStopped"], ["GroupUnassigned", "Reso
 """The first two changes of a planned move, and of a stop."""
 
 
-def reconcile(periods: Sequence[Period], events: Sequence[pb.Event]) -> list[Period]:
+def correct_periods_from_events(
+    periods: Sequence[GroupStatePeriod], events: Sequence[pb.Event]
+) -> list[GroupStatePeriod]:
     """Return the periods of one group that count, with their exact ends. Both arguments are sorted by time."""
-    result: list[Period] = []
-    for episode in _split_episodes(periods):
+    result: list[GroupStatePeriod] = []
+    for episode in _group_contiguous_periods(periods):
         if remaining := _trim_to_graceful_stop(episode, events):
             result += _end_at_restart(remaining, events)
     return result
 
 
-def _split_episodes(periods: Sequence[Period]) -> list[list[Period]]:
+def _group_contiguous_periods(periods: Sequence[GroupStatePeriod]) -> list[list[GroupStatePeriod]]:
     """Group the periods that follow each other without a gap."""
-    episodes: list[list[Period]] = []
+    episodes: list[list[GroupStatePeriod]] = []
     for period in periods:
         if episodes and episodes[-1][-1].end == period.begin:
             episodes[-1].append(period)
@@ -43,7 +45,7 @@ def _split_episodes(periods: Sequence[Period]) -> list[list[Period]]:
     return episodes
 
 
-def _trim_to_graceful_stop(episode: list[Period], events: Sequence[pb.Event]) -> list[Period]:
+def _trim_to_graceful_stop(episode: list[GroupStatePeriod], events: Sequence[pb.Event]) -> list[GroupStatePeriod]:
     """Drop the provisional time before a graceful stop that found the group running.
 
     The stop proves that the group was running only after a gap that is too short for a reboot.
@@ -61,7 +63,7 @@ def _trim_to_graceful_stop(episode: list[Period], events: Sequence[pb.Event]) ->
     return [period for period in remaining if period.begin <= period.end]
 
 
-def _end_at_restart(episode: list[Period], events: Sequence[pb.Event]) -> list[Period]:
+def _end_at_restart(episode: list[GroupStatePeriod], events: Sequence[pb.Event]) -> list[GroupStatePeriod]:
     """End an episode at the event with which the group began to serve again."""
     first, last = episode[0], episode[-1]
     if not last.epoch:
@@ -86,7 +88,11 @@ def _end_at_restart(episode: list[Period], events: Sequence[pb.Event]) -> list[P
             replace(item, state=GroupState.UNKNOWN, cause=NOT_OBSERVED) if item.provisional else item
             for item in adjusted
         ]
-    return [period for period in (*adjusted, Period(started, reported, GroupState.UP)) if period.begin < period.end]
+    return [
+        period
+        for period in (*adjusted, GroupStatePeriod(started, reported, GroupState.UP))
+        if period.begin < period.end
+    ]
 
 
 def event_time(event: pb.Event) -> int:

@@ -5,14 +5,14 @@ from __future__ import annotations
 from google.protobuf.duration_pb2 import Duration
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from hasys.manager.history.availability_calculation import AvailabilityRecord, Interval
+from hasys.manager.history.availability_calculation import AvailabilityRecord, ServingInterval
 from hasys.manager.history.failover_timelines import end_reason, outage_range
 from hasys.manager.history.group_history import MoveRecord
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.text import encode_codes
 
 
-def move_message(record: MoveRecord) -> pb.Move:
+def move_to_proto(record: MoveRecord) -> pb.Move:
     timeline = record.timeline
     message = pb.Move(
         cluster=record.cluster, group=timeline.group, epoch=timeline.epoch,
@@ -33,16 +33,16 @@ def move_message(record: MoveRecord) -> pb.Move:
     return message
 
 
-def availability_message(cluster: str, group: str, record: AvailabilityRecord) -> pb.GroupAvailability:
+def availability_to_proto(cluster: str, group: str, record: AvailabilityRecord) -> pb.GroupAvailability:
     return pb.GroupAvailability(
         cluster=cluster, group=group, known=duration_from_micros(record.known_time),
         down=duration_from_micros(record.downtime),
         planned=duration_from_micros(record.planned_downtime), unobserved=duration_from_micros(record.unobserved_time),
-        interruptions=map(interruption_message, record.interruptions),
+        interruptions=map(interruption_to_proto, record.interruptions),
     )  # fmt: skip
 
 
-def interruption_message(interval: Interval) -> pb.Interruption:
+def interruption_to_proto(interval: ServingInterval) -> pb.Interruption:
     return pb.Interruption(
         begin=timestamp_from_micros(interval.begin),
         lasted=duration_from_micros(interval.duration),

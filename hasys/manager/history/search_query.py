@@ -34,7 +34,7 @@ def parse_query(query: str, resolve_cluster: Callable[[str], list[str]]) -> Sear
         if field in FILTER_FIELDS:
             if not value:
                 continue  # the user is still typing
-            terms = _filter_terms(field, value, resolve_cluster)
+            terms = _terms_for_field_filter(field, value, resolve_cluster)
             excluded.extend(terms) if negated else fields.setdefault(field, []).extend(terms)
             continue
         for text in (token[0].lstrip("-") if field else value).replace('"', " ").split():
@@ -45,7 +45,7 @@ def parse_query(query: str, resolve_cluster: Callable[[str], list[str]]) -> Sear
     return SearchQuery((*map(tuple, fields.values()), *required), tuple(excluded))
 
 
-def _filter_terms(field: str, value: str, resolve_cluster: Callable[[str], list[str]]) -> list[SearchTerm]:
+def _terms_for_field_filter(field: str, value: str, resolve_cluster: Callable[[str], list[str]]) -> list[SearchTerm]:
     """Return the alternative search terms for one ``field:value`` filter."""
     if field == "grade" and value.capitalize() not in tuple(Severity):
         raise Invalid(

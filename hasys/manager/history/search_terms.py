@@ -56,7 +56,7 @@ class SearchQuery:
     excluded: tuple[SearchTerm, ...] = ()
 
 
-def index_terms(cluster: str, event: pb.Event) -> list[str]:
+def event_index_terms(cluster: str, event: pb.Event) -> list[str]:
     """Return the distinct terms under which an event is indexed."""
     regarding = event.regarding
     field_terms = [

@@ -13,7 +13,7 @@ from hasys.model.placement_records import RECOVERY_JUMP
 from hasys.v1 import objects_pb2 as pb
 
 
-def drop_masked_outages(
+def drop_stops_if_running_elsewhere(
     events: Sequence[pb.Event], changes_state: Callable[[pb.Event], bool], current_epoch: int
 ) -> list[pb.Event]:
     """Drop the events that stop a group in one cluster generation while it runs in another.

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from hasys.api.schema.prose_fields import get_prose
 from hasys.manager.cluster_registry import WatchedCluster
 from hasys.manager.notifications import manager_event_reasons
-from hasys.manager.outages.no_quorum_polling import describe_held
+from hasys.manager.outages.no_quorum_polling import describe_serving_without_quorum
 from hasys.manager.outages.tracker import NO_MAJORITY, UNREACHABLE, GroupState, Reachability, TrackedGroup, is_serving
 from hasys.model.event_catalog import Severity
 from hasys.model.placement_records import NodeState, Phase
@@ -68,18 +68,21 @@ class ConditionMonitor:
         changes, has_new_alert = {}, False
         for subject in sorted({CLUSTER_SUBJECT, *cluster.outages.groups, *alerted}):
             current = _open_alert_reason(problems_of(subject))
-            condition = _subject_condition(cluster, subject, current, problems_of(subject))
+            condition = _next_condition_for_subject(cluster, subject, current, problems_of(subject))
             if condition is not None and condition.reason != current:
                 changes[subject] = condition
                 has_new_alert = has_new_alert or not current
-        if not self._is_due({subject: change.reason for subject, change in changes.items()}, now) and not has_new_alert:
+        if (
+            not self._debounce_changes({subject: change.reason for subject, change in changes.items()}, now)
+            and not has_new_alert
+        ):
             return []
         if has_new_alert:
             self._raised.append(now)
         self._pending = {}
         return [_condition_event(cluster, subject, condition) for subject, condition in changes.items()]
 
-    def _is_due(self, changes: dict[str, str], now: float) -> bool:
+    def _debounce_changes(self, changes: dict[str, str], now: float) -> bool:
         """Track the pending changes, and return whether they have been stable for long enough to report."""
         if changes != self._pending:
             self._first_seen = self._first_seen if self._pending else now
@@ -92,7 +95,7 @@ class ConditionMonitor:
         return now - self._last_changed >= STABLE_SECONDS or now - self._first_seen >= MAX_DELAY_SECONDS
 
 
-def describe_cluster(cluster: WatchedCluster) -> str:
+def describe_cluster_contact(cluster: WatchedCluster) -> str:
     """Describe the manager's current contact with the cluster."""
     if not cluster.outages.is_lost:
         return msg("alert.cluster_has_majority", "cluster {cluster} has a majority", cluster=cluster.name)
@@ -106,7 +109,7 @@ def describe_group(cluster: WatchedCluster, name: str) -> str:
     group, update = cluster.outages.groups.get(name), cluster.state.group(name)
     if cluster.outages.is_lost:
         if group is not None and group.state is GroupState.UP:
-            return describe_held(name, group.holder, forced=group.forced)
+            return describe_serving_without_quorum(name, group.holder, forced=group.forced)
         return (
             msg("alert.group_down", "{group} is down", group=name)
             if _is_confirmed_down(cluster, group)
@@ -142,7 +145,7 @@ def _open_alert_reason(problems: Mapping[str, str]) -> str:
     )
 
 
-def _subject_condition(
+def _next_condition_for_subject(
     cluster: WatchedCluster, subject: str, current: str, problems: Mapping[str, str]
 ) -> Condition | None:
     """Return the condition to report for a subject whose open alert is ``current``. None means no change."""
@@ -150,7 +153,7 @@ def _subject_condition(
         return _cluster_condition(cluster, current)
     group = cluster.outages.groups.get(subject)
     if not cluster.outages.is_lost:
-        return _condition_with_majority(cluster, subject, current, problems)
+        return _group_condition_with_quorum(cluster, subject, current, problems)
     if group is None or group.state is None or (group.stopped and group.state is not GroupState.UP):
         return None
     text = describe_group(cluster, subject)
@@ -162,7 +165,7 @@ def _subject_condition(
     return Condition(reason, text, NO_MAJORITY)
 
 
-def _condition_with_majority(
+def _group_condition_with_quorum(
     cluster: WatchedCluster, name: str, current: str, problems: Mapping[str, str]
 ) -> Condition | None:
     group, update = cluster.outages.groups.get(name), cluster.state.group(name)
@@ -174,7 +177,9 @@ def _condition_with_majority(
         recovered = current and group.state is None  # until then the phase may be the one stored before the outage
         return Condition(manager_event_reasons.GROUP_RECOVERED, text, node=view.active) if recovered else None
     expected = group.has_served or view.phase in (Phase.FAILED, Phase.BLOCKED)
-    unreported = Severity.CRITICAL not in problems.values() and cluster.outages.down_for(name) >= DOWN_ALERT_SECONDS
+    unreported = (
+        Severity.CRITICAL not in problems.values() and cluster.outages.downtime_seconds(name) >= DOWN_ALERT_SECONDS
+    )
     if current or (expected and unreported):
         return Condition(manager_event_reasons.GROUP_DOWN, text, get_prose(view, "reason") or view.phase)
     return None
@@ -204,7 +209,7 @@ def _cluster_condition(cluster: WatchedCluster, current: str) -> Condition | Non
     if outages.reachability is not Reachability.NO_MAJORITY:
         return Condition(
             manager_event_reasons.CLUSTER_UNREACHABLE,
-            describe_cluster(cluster),
+            describe_cluster_contact(cluster),
             cluster.error or msg("alert.no_server_responds", "no server responds"),
         )
     running = [name for name, group in outages.groups.items() if group.state is GroupState.UP]
@@ -215,7 +220,7 @@ def _cluster_condition(cluster: WatchedCluster, current: str) -> Condition | Non
         (lost, msg("alert.members_lost", "members lost: {names}", names=_format_names(lost))),
     )
     cause = join_texts("; ", (text for names, text in parts if names))
-    return Condition(manager_event_reasons.MAJORITY_LOST, describe_cluster(cluster), cause)
+    return Condition(manager_event_reasons.MAJORITY_LOST, describe_cluster_contact(cluster), cause)
 
 
 def _format_names(names: list[str]) -> str:

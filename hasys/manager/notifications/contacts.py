@@ -13,11 +13,11 @@ from google.protobuf.message import Message
 
 from hasys.manager.notifications.channels import apprise_channel, http_request
 from hasys.manager.notifications.channels.common import SendError, create_tls_context
-from hasys.manager.notifications.rules import check_time_zone, parse_minutes
+from hasys.manager.notifications.rules import check_time_zone, parse_time_of_day
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Refused
 from hasys.model.text import msg
-from hasys.util.files import write_new
+from hasys.util.files import create_and_sync_file
 
 _MAX_NAME_LENGTH, _MAX_RECIPIENTS, _MAX_ADDRESS_LENGTH = 64, 50, 2000
 """The limits for a contact's name, for the recipients of a mail, and for each mail address."""
@@ -42,7 +42,7 @@ def without_secrets(contact: pb.Contact) -> pb.Contact:
     return masked
 
 
-def restore_secrets(new: pb.Contact, old: pb.Contact | None) -> None:
+def keep_unchanged_secrets(new: pb.Contact, old: pb.Contact | None) -> None:
     """Copy the stored secrets that the browser left unchanged from ``old`` into ``new``.
 
     Raises ``Refused`` if such a secret is not stored, or if it would be sent to another server.
@@ -52,7 +52,7 @@ def restore_secrets(new: pb.Contact, old: pb.Contact | None) -> None:
     is_redirected = (
         old is None
         or any(name == "url" and secret.value for name, secret in secret_fields(new))
-        or _destination(new) != _destination(old)
+        or _secret_destination_settings(new) != _secret_destination_settings(old)
     )
     for name, secret in secret_fields(new):
         if secret.known and not secret.value:
@@ -72,19 +72,19 @@ def restore_secrets(new: pb.Contact, old: pb.Contact | None) -> None:
         secret.known = False
 
 
-def _destination(contact: pb.Contact) -> tuple[object, ...]:
+def _secret_destination_settings(contact: pb.Contact) -> tuple[object, ...]:
     """Return the settings that determine which server receives the secrets and how the connection is protected."""
     channel = getattr(contact, contact.WhichOneof("way") or "")
     return (*(getattr(channel, name, None) for name in ("server", "port", "security")), contact.authority)
 
 
-class Vault:
+class SecretCipher:
     """Encrypts the secrets of contacts, so that a copy of the database alone does not reveal them."""
 
     def __init__(self, path: Path) -> None:
         """Load the key from ``path``. The key is created on the first start."""
         if not path.exists():
-            write_new(path, Fernet.generate_key())
+            create_and_sync_file(path, Fernet.generate_key())
         self._key = Fernet(path.read_bytes())
 
     def encrypt_secrets(self, contact: pb.Contact) -> str:
@@ -116,7 +116,7 @@ def check_contact(contact: pb.Contact) -> None:
         raise Refused(msg("contact.language_invalid", "language: must be ko or en"))
     check_time_zone(contact.time_zone)
     if contact.daily:
-        parse_minutes(contact.daily)
+        parse_time_of_day(contact.daily)
     if contact.page:
         http_request.check_url(contact.page)
     if contact.authority:

@@ -27,9 +27,9 @@ from hasys.manager.notifications.outbox import (
     SendDecision,
     reset_backoff,
 )
-from hasys.manager.notifications.rules import get_time_zone, is_expired, parse_minutes, select_contacts
+from hasys.manager.notifications.rules import get_time_zone, is_silence_expired, parse_time_of_day, select_contacts
 from hasys.manager.notifications.send_threads import run_in_thread
-from hasys.manager.notifications.stale_incidents import current_state
+from hasys.manager.notifications.stale_incidents import current_state_if_outdated
 from hasys.manager.notifications.state import NotificationState, new_id
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Unavailable
@@ -118,16 +118,16 @@ class Dispatcher:
     async def run_once(self) -> None:
         """Run one pass: queue what is due, persist the state, and start the deliveries."""
         now = self.clock()
-        self._observe_clusters(now)
+        self._update_cluster_alerts(now)
         self._enqueue_due_incidents(now)
         self._enqueue_daily_reports(now)
         self._delete_expired_silences(now)
         store = self.store
         scan = store.outbox.scan(store.contacts, [*store.rules.values()], [*store.silences.values()], now)
         for entry in scan.held:
-            store.save_entry(entry)
+            store.save_outbox_entry(entry)
         for entry in scan.dropped:
-            store.save_entry(entry, DROPPED, now)
+            store.save_outbox_entry(entry, DROPPED, now)
         sendable = {contact: self._select_sendable(entries, now) for contact, entries in scan.ready.items()}
         ready = [(store.contacts[contact], entries) for contact, entries in sendable.items() if entries]
         for _, entries in ready:
@@ -198,7 +198,7 @@ class Dispatcher:
             if aggregator.is_idle(now):
                 self.store.delete_aggregator(key)
 
-    def _observe_clusters(self, now: float) -> None:
+    def _update_cluster_alerts(self, now: float) -> None:
         """Raise and clear the alerts that follow from the observed state."""
         store, clusters = self.store, {cluster.id: cluster for cluster in self._clusters}
         for removed in store.cursors.keys() - clusters.keys():
@@ -232,7 +232,7 @@ class Dispatcher:
                 sendable.append(entry)
             elif decision is SendDecision.DISCARD:
                 entry.detail = msg("delivery.sent_by_other", "already sent by another notifier")
-                self.store.save_entry(entry, DROPPED, now)
+                self.store.save_outbox_entry(entry, DROPPED, now)
         return sendable
 
     def _with_current_state(self, incident: pb.Incident) -> pb.Incident:
@@ -242,7 +242,7 @@ class Dispatcher:
         for cluster in self._clusters:
             if cluster.id == updated.cluster:
                 problems = self.store.open_problems(updated.cluster, updated.group, updated.node)
-                set_prose(updated, current=current_state(updated, cluster, problems))
+                set_prose(updated, current=current_state_if_outdated(updated, cluster, problems))
         return updated
 
     def _enqueue_daily_reports(self, now: float) -> None:
@@ -255,11 +255,11 @@ class Dispatcher:
                 continue
             if day and not contact.off and self.store.last_daily.get(contact.id) != day:
                 self._last_daily_at[contact.id] = monotonic
-                self.store.enqueue_daily(contact.id, day, now)
+                self.store.enqueue_daily_report(contact.id, day, now)
 
     def _delete_expired_silences(self, now: float) -> None:
         for silence in list(self.store.silences.values()):
-            if is_expired(silence, now):
+            if is_silence_expired(silence, now):
                 self.store.delete_silence(silence.id)
 
     # ------------------------------------------------------------ sending
@@ -285,7 +285,7 @@ class Dispatcher:
                 state, ended = (WAITING, None) if entry.record_failure(failure, now) else (FAILED, now)
             else:
                 entry.attempts, entry.detail, state, ended = entry.attempts + 1, response, DELIVERED, now
-            self.store.save_entry(entry, state, ended)
+            self.store.save_outbox_entry(entry, state, ended)
         if not failure:
             self.on_delivered(entries)
         self._set_contact_error(contact, failure)
@@ -359,7 +359,7 @@ def daily_report_date(contact: pb.Contact, now: float) -> str:
     if not contact.daily:
         return ""
     local_time = datetime.fromtimestamp(now, get_time_zone(contact.time_zone))
-    minutes_late = local_time.hour * 60 + local_time.minute - parse_minutes(contact.daily)
+    minutes_late = local_time.hour * 60 + local_time.minute - parse_time_of_day(contact.daily)
     return (
         (local_time - timedelta(days=minutes_late < 0)).date().isoformat()
         if minutes_late % (24 * 60) < _DAILY_GRACE_MINUTES

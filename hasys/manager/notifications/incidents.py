@@ -82,7 +82,7 @@ class IncidentAggregator:
         incident.events.append(event)
         incident.events[-1].ClearField("before")  # a manifest is too large for any message
         if len(incident.events) > MAX_EVENTS:
-            _drop_one_event(incident)
+            _drop_least_important_event(incident)
         incident.late = incident.late or age > LATE_SECONDS
         if (
             event.reason in manager_event_reasons.RESOLVES
@@ -170,11 +170,11 @@ def merge_incidents(older: pb.Incident, newer: pb.Incident) -> pb.Incident:
     merged.late = older.late or newer.late
     merged.grade = max_severity(older.grade, newer.grade)
     while len(merged.events) > MAX_EVENTS:
-        _drop_one_event(merged)
+        _drop_least_important_event(merged)
     return merged
 
 
-def _drop_one_event(incident: pb.Incident) -> None:
+def _drop_least_important_event(incident: pb.Incident) -> None:
     """Drop the first normal event, or else one from the middle, so that the beginning and the end remain."""
     normal = (
         index for index, event in enumerate(incident.events) if event.type == Severity.NORMAL and index < MAX_EVENTS - 1
@@ -190,7 +190,7 @@ def problem_key(event: objects.Event, reason: str = "") -> str:
     return f"{reason or event.reason} {event.regarding.kind}/{event.regarding.name}"
 
 
-def leading_event(incident: pb.Incident) -> objects.Event:
+def headline_event(incident: pb.Incident) -> objects.Event:
     """Return the event that the headline of the incident is about."""
     events = incident.events
     for event in reversed(events):
@@ -202,14 +202,14 @@ def leading_event(incident: pb.Incident) -> objects.Event:
             return event
         if event.type == Severity.CRITICAL:
             break
-    if (running := completed_failover(incident)) is not None:
+    if (running := failover_success_event(incident)) is not None:
         return running
     if incident.over and incident.grade != Severity.NORMAL and all(other.type == Severity.NORMAL for other in events):
         return next((other for other in reversed(events) if other.reason in RESOLVES), events[-1])
     return max(reversed(events), key=lambda other: severity_rank(other.type))
 
 
-def completed_failover(incident: pb.Incident) -> objects.Event | None:
+def failover_success_event(incident: pb.Incident) -> objects.Event | None:
     """Return the event with which the incident's failover succeeded, unless something critical happened as well."""
     events = incident.events
     start = next((index for index, event in enumerate(events) if event.reason == "FailoverStarted"), len(events))

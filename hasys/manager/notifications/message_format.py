@@ -12,13 +12,13 @@ from urllib.parse import quote
 
 from hasys.api.schema.prose_fields import get_prose
 from hasys.manager.notifications import manager_event_reasons
-from hasys.manager.notifications.incidents import completed_failover, leading_event, severity_rank
+from hasys.manager.notifications.incidents import failover_success_event, headline_event, severity_rank
 from hasys.manager.notifications.recommended_actions import advice_for, fill_placeholders
 from hasys.manager.notifications.rules import get_time_zone
 from hasys.manager.translation import translate_text
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.event_catalog import Severity
-from hasys.model.log_format import one_line
+from hasys.model.log_format import escape_to_one_line
 from hasys.model.text import msg
 from hasys.v1 import objects_pb2 as objects
 
@@ -58,7 +58,7 @@ class MessageFormatter:
     def incident_message(self, incidents: Sequence[pb.Incident], message_id: str, now: float) -> Message:
         """Format a message about one or more incidents. The subject describes the most important one."""
         ordered = sorted(incidents, key=_chronological_key)
-        worst = max(ordered, key=_importance)
+        worst = max(ordered, key=_importance_sort_key)
         subject = self.headline(worst)
         if len(ordered) > 1:
             first, count = truncate(subject, MAX_SUBJECT_LENGTH - 30), len(ordered) - 1
@@ -74,10 +74,10 @@ class MessageFormatter:
         ]
         text += [line for section in sections for line in (*section, "")]
         if len(ordered) > MAX_INCIDENTS:
-            text += [self._omitted_line(len(ordered) - MAX_INCIDENTS), ""]
+            text += [self._omitted_count_line(len(ordered) - MAX_INCIDENTS), ""]
         link = self._page_link(worst if len(ordered) == 1 else None)
-        body = "\n".join((*text, *self._signature(), link)).strip() + "\n"
-        title = self._translate(_title(worst, truncate(subject, MAX_SUBJECT_LENGTH)))
+        body = "\n".join((*text, *self._sender_footer(), link)).strip() + "\n"
+        title = self._translate(_subject_with_severity(worst, truncate(subject, MAX_SUBJECT_LENGTH)))
         brief = truncate(
             f"{title} - {worst.cluster_name}\n{self._cause(worst)}".strip(), MAX_BRIEF_LENGTH - len(link) - 1
         )
@@ -93,7 +93,7 @@ class MessageFormatter:
             contact=self._contact.name,
         )
         return self._plain_message(
-            message_id, now, self._translate(subject), [self._translate(text), *self._signature()]
+            message_id, now, self._translate(subject), [self._translate(text), *self._sender_footer()]
         )
 
     def daily_report(
@@ -154,9 +154,9 @@ class MessageFormatter:
         events = incident.events
         if not events:
             return self._translate(msg("notification.daily_headline", "Daily report"))
-        event = leading_event(incident)
+        event = headline_event(incident)
         text = self._event_text(event)
-        if event.reason == "GroupRunning" and completed_failover(incident) is not None:
+        if event.reason == "GroupRunning" and failover_success_event(incident) is not None:
             text = self._translate(
                 msg(
                     "notification.failed_over",
@@ -203,20 +203,20 @@ class MessageFormatter:
         omitted = incident.left_out + len(incident.events) - len(shown)
         lines += [f"{self._format_time(event, now)}  {self._event_text(event)}" for event in shown]
         if omitted:
-            lines.append(self._omitted_line(omitted))
+            lines.append(self._omitted_count_line(omitted))
         lines += ["", self._translate(msg("notification.cluster", "Cluster: {cluster}", cluster=incident.cluster_name))]
         return [truncate(line, MAX_LINE_LENGTH) for line in lines]
 
-    def _signature(self) -> list[str]:
+    def _sender_footer(self) -> list[str]:
         text = msg("notification.sent_by_notifier", "Sent by the fallback notifier on {node}.", node=self._sender)
         return [self._translate(text)] if self._sender else []
 
-    def _omitted_line(self, count: int) -> str:
+    def _omitted_count_line(self, count: int) -> str:
         return self._translate(msg("notification.omitted", "and {count} more; see the web manager", count=count))
 
     def _cause(self, incident: pb.Incident) -> str:
         """Return the cause of the incident, or "" if there is none."""
-        if (leading := leading_event(incident)).reason in manager_event_reasons.SEVERITIES:
+        if (leading := headline_event(incident)).reason in manager_event_reasons.SEVERITIES:
             return self._translate(get_prose(leading, "cause"))
         problem = _first_problem(incident)
         return "" if problem is None else self._translate(get_prose(problem, "cause")) or self._event_text(problem)
@@ -226,7 +226,7 @@ class MessageFormatter:
 
     def _translate(self, text: str) -> str:
         """Translate a message for the contact, and reduce it to one line whatever users or programs put into it."""
-        return one_line(translate_text(text, self._contact.language))
+        return escape_to_one_line(translate_text(text, self._contact.language))
 
     def _format_time(self, event: objects.Event, now: float) -> str:
         time = datetime.fromtimestamp(event.time.ToNanoseconds() / 1e9, self._zone)
@@ -245,7 +245,7 @@ def truncate(text: str, limit: int) -> str:
     return text if len(text) <= limit else text[: max(0, limit - 1)].rstrip() + "…"
 
 
-def _title(incident: pb.Incident, subject: str) -> str:
+def _subject_with_severity(incident: pb.Incident, subject: str) -> str:
     """Prefix the subject with the incident's severity. An unknown severity counts as critical."""
     if _is_recovery(incident):
         return msg("notification.title_recovery", "[OK] {subject}", subject=subject)
@@ -265,14 +265,14 @@ def _is_recovery(incident: pb.Incident) -> bool:
     """Return whether the incident only reports the end of a problem that was notified earlier."""
     if incident.current:
         return False
-    if incident.events and leading_event(incident).reason in manager_event_reasons.RECOVERIES:
+    if incident.events and headline_event(incident).reason in manager_event_reasons.RECOVERIES:
         return True
     return incident.over and incident.grade != Severity.NORMAL and _first_problem(incident) is None
 
 
-def _importance(incident: pb.Incident) -> tuple[int | bool, ...]:
+def _importance_sort_key(incident: pb.Incident) -> tuple[int | bool, ...]:
     """Order incidents for the subject: by severity, then open before ended, then a cluster outage before its groups."""
-    is_outage = leading_event(incident).reason in manager_event_reasons.SEVERITIES and not incident.group
+    is_outage = headline_event(incident).reason in manager_event_reasons.SEVERITIES and not incident.group
     is_open = not _is_recovery(incident) and not incident.current
     return severity_rank(incident.grade), is_open, is_outage, not incident.over, bool(incident.group)
 
@@ -282,4 +282,4 @@ def _first_problem(incident: pb.Incident) -> objects.Event | None:
 
 
 def _events_by_importance(incident: pb.Incident) -> list[objects.Event]:
-    return [leading_event(incident), *sorted(incident.events, key=lambda event: -severity_rank(event.type))]
+    return [headline_event(incident), *sorted(incident.events, key=lambda event: -severity_rank(event.type))]

@@ -115,7 +115,7 @@ class Outbox:
             elif reason := _drop_reason(entry, contacts, rules):
                 entry.detail = reason
                 result.dropped.append(entry)
-            elif reason := _hold_reason(entry, contacts[entry.contact], rules, silences, now):
+            elif reason := _deferral_reason(entry, contacts[entry.contact], rules, silences, now):
                 entry.was_silenced = entry.was_silenced or reason == SILENCED
                 if entry.detail != reason:
                     entry.detail = reason
@@ -142,7 +142,7 @@ def _drop_reason(entry: OutboxEntry, contacts: Mapping[str, pb.Contact], rules: 
     return ""
 
 
-def _hold_reason(
+def _deferral_reason(
     entry: OutboxEntry, contact: pb.Contact, rules: Iterable[pb.Rule], silences: Iterable[pb.SilenceEntry], now: float
 ) -> str:
     """Return why the entry must wait, or "" if it need not.
@@ -155,7 +155,7 @@ def _hold_reason(
         return SILENCED
     return (
         ""
-        if _is_within_hours(entry, rules, now)
+        if _is_within_rule_hours(entry, rules, now)
         else msg("delivery.outside_rule_hours", "waiting for the time window of its rule")
     )
 
@@ -164,7 +164,7 @@ def _rule_applies(rule: pb.Rule, entry: OutboxEntry) -> bool:
     return entry.contact in rule.contacts and rule_matches(rule, entry.incident)
 
 
-def _is_within_hours(entry: OutboxEntry, rules: Iterable[pb.Rule], now: float) -> bool:
+def _is_within_rule_hours(entry: OutboxEntry, rules: Iterable[pb.Rule], now: float) -> bool:
     return any(_rule_applies(rule, entry) and is_rule_active(rule, now) for rule in rules)
 
 

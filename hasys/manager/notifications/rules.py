@@ -44,7 +44,7 @@ def is_rule_active(rule: pb.Rule, now: float) -> bool:
         return True
     hours = rule.hours
     local_time = datetime.fromtimestamp(now, get_time_zone(hours.time_zone))
-    begin, end = parse_minutes(hours.begin or "00:00"), parse_minutes(hours.end or "24:00")
+    begin, end = parse_time_of_day(hours.begin or "00:00"), parse_time_of_day(hours.end or "24:00")
     minute = local_time.hour * 60 + local_time.minute
     if begin < end:
         return begin <= minute < end and _is_active_day(hours.days, local_time)
@@ -60,14 +60,14 @@ def _is_active_day(days: Sequence[int], local_time: datetime) -> bool:
 def is_silenced(silences: Iterable[pb.SilenceEntry], incident: pb.Incident, now: float) -> bool:
     """Return whether an active silence covers the incident."""
     return any(
-        not is_expired(silence, now)
+        not is_silence_expired(silence, now)
         and silence.cluster in ("", incident.cluster)
         and silence.group in ("", incident.group)
         for silence in silences
     )
 
 
-def is_expired(silence: pb.SilenceEntry, now: float) -> bool:
+def is_silence_expired(silence: pb.SilenceEntry, now: float) -> bool:
     return silence.until.ToNanoseconds() / 1e9 <= now
 
 
@@ -92,7 +92,7 @@ def check_time_zone(name: str) -> None:
         )
 
 
-def parse_minutes(text: str) -> int:
+def parse_time_of_day(text: str) -> int:
     """Convert a time such as ``08:00`` to minutes since midnight. Raises ``Refused``."""
     hour, colon, minute = text.partition(":")
     if colon and hour.isdecimal() and minute.isdecimal() and text.isascii() and len(minute) == 2 and len(hour) <= 2:
@@ -118,7 +118,7 @@ def check_rule(rule: pb.Rule) -> None:
         )
     if rule.HasField("hours"):
         check_time_zone(rule.hours.time_zone)
-        begin, end = parse_minutes(rule.hours.begin or "00:00"), parse_minutes(rule.hours.end or "24:00")
+        begin, end = parse_time_of_day(rule.hours.begin or "00:00"), parse_time_of_day(rule.hours.end or "24:00")
         if begin == end:
             raise Refused(
                 msg("notification_rule.hours_empty", "hours: begin and end are equal; omit both for the whole day")

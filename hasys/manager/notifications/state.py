@@ -12,7 +12,7 @@ import sqlalchemy as sa
 from hasys.api.schema.prose_fields import get_prose, set_prose
 from hasys.manager.database import Database
 from hasys.manager.database.tables import CONTACTS, DELIVERIES, EVENT_CURSORS, OPEN_INCIDENTS, RULES, SILENCES
-from hasys.manager.notifications.contacts import Vault, without_secrets
+from hasys.manager.notifications.contacts import SecretCipher, without_secrets
 from hasys.manager.notifications.incidents import IncidentAggregator, event_subject
 from hasys.manager.notifications.message_format import MessageFormatter
 from hasys.manager.notifications.outbox import WAITING, Outbox, OutboxEntry
@@ -55,7 +55,7 @@ class EventCursor:
 class NotificationState:
     """Holds the notification state. A change takes effect in memory at once, and ``flush`` persists it."""
 
-    def __init__(self, database: Database, vault: Vault) -> None:
+    def __init__(self, database: Database, vault: SecretCipher) -> None:
         self._database = database
         self._vault = vault
         self._writer = StateWriter(database)
@@ -200,16 +200,16 @@ class NotificationState:
 
     # ------------------------------------------------------------ outbox
     def enqueue_incident(self, contact: str, incident: pb.Incident, now: float) -> None:
-        self.save_entry(self.outbox.add(OutboxEntry(new_id(now), contact, now, incident)))
+        self.save_outbox_entry(self.outbox.add(OutboxEntry(new_id(now), contact, now, incident)))
 
-    def enqueue_daily(self, contact: str, day: str, now: float) -> None:
+    def enqueue_daily_report(self, contact: str, day: str, now: float) -> None:
         """Queue the daily report of ``day`` for a contact."""
         self.last_daily[contact] = day
         self.put_contact(self.contacts[contact])
         entry = OutboxEntry(new_id(now), contact, now, pb.Incident(grade=str(Severity.NORMAL)))
-        self.save_entry(self.outbox.add(entry))
+        self.save_outbox_entry(self.outbox.add(entry))
 
-    def save_entry(self, entry: OutboxEntry, state: str = WAITING, ended: float | None = None) -> None:
+    def save_outbox_entry(self, entry: OutboxEntry, state: str = WAITING, ended: float | None = None) -> None:
         """Record the delivery state of an outbox entry. A final state also removes the entry from the outbox."""
         if state != WAITING:
             del self.outbox.entries[entry.id]

@@ -11,7 +11,7 @@ from hasys.manager.cluster_registry import WatchedCluster
 from hasys.manager.notifications.state import NotificationState
 from hasys.manager.notifier.protocol import seal, unseal
 from hasys.manager.notifier.registry import NotifierEntry, NotifierRegistry, derive_peer_key
-from hasys.manager.notifier.sender_selection import Coordinator
+from hasys.manager.notifier.sender_selection import SenderCoordinator
 from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.text import msg
@@ -26,7 +26,7 @@ class Notifiers:
     def __init__(
         self,
         registry: NotifierRegistry,
-        coordinator: Coordinator,
+        coordinator: SenderCoordinator,
         store: NotificationState,
         clusters: Iterable[WatchedCluster],
     ) -> None:
@@ -56,13 +56,13 @@ class Notifiers:
             peers = [item for item in entries if item.cluster == entry.cluster and not item.revoked]
             self._coordinator.update_sender(sync_request.state, time.monotonic())
             response.state.CopyFrom(self._coordinator.state(cluster))
-            response.settings.CopyFrom(self._settings_for(entry.cluster, peers))
+            response.settings.CopyFrom(self._settings_for_cluster(entry.cluster, peers))
         if time.monotonic() >= self._next_record_at.get(entry, 0.0):
             self._next_record_at[entry] = time.monotonic() + _CONTACT_RECORD_SECONDS
-            await asyncio.to_thread(self._registry.record_contact, entry)
+            await asyncio.to_thread(self._registry.record_last_seen, entry)
         return pb.Sealed(content=seal(entry.key, response))
 
-    def _settings_for(self, cluster: str, peers: list[NotifierEntry]) -> pb.NotifierSettings:
+    def _settings_for_cluster(self, cluster: str, peers: list[NotifierEntry]) -> pb.NotifierSettings:
         """Return the settings that apply to one cluster.
 
         A notifier never gets the secrets of another cluster's contacts.

@@ -16,7 +16,7 @@ from hasys.api.schema.prose_fields import get_prose
 from hasys.manager.notifier.protocol import MAX_RESPONSE_BYTES, Invitation, seal, unseal
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Unavailable
-from hasys.model.log_format import one_line
+from hasys.model.log_format import escape_to_one_line
 from hasys.model.text import concat, msg
 
 TIMEOUT_SECONDS = 3.0
@@ -41,7 +41,7 @@ def sync_with_manager(invitation: Invitation, state: pb.SenderState) -> pb.SyncR
         if response.status != 200:
             reason = f"HTTP {response.status}"
             if response.getheader("Content-Type") == "application/protobuf":
-                reason = one_line(get_prose(pb.Refusal.FromString(body), "message"))[:200]
+                reason = escape_to_one_line(get_prose(pb.Refusal.FromString(body), "message"))[:200]
             raise Unavailable(concat(invitation.url, ": ", reason))
         reply = unseal(invitation.key, pb.Sealed.FromString(body).content, pb.SyncResponse)
     except (OSError, ValueError, http.client.HTTPException, DecodeError) as error:

@@ -20,17 +20,17 @@ from hasys.manager.cluster_registry import ClusterRegistry, WatchedCluster
 from hasys.manager.data_directory import DataDirectory
 from hasys.manager.database import Database
 from hasys.manager.notifications import manager_event_reasons
-from hasys.manager.notifications.contacts import Vault
+from hasys.manager.notifications.contacts import SecretCipher
 from hasys.manager.notifications.dispatcher import Dispatcher
 from hasys.manager.notifications.send_threads import run_in_thread
 from hasys.manager.notifications.state import NotificationState
 from hasys.manager.notifier import peers
 from hasys.manager.notifier.protocol import Invitation, ca_digest, parse_token
-from hasys.manager.notifier.sender_selection import Coordinator
+from hasys.manager.notifier.sender_selection import SenderCoordinator
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Refused, Unavailable
 from hasys.model.text import encode_codes, msg
-from hasys.util.files import replace_file, write_new
+from hasys.util.files import create_and_sync_file, replace_file
 from hasys.v1 import objects_pb2 as objects
 
 log = logging.getLogger("hasys.notifier")
@@ -67,7 +67,7 @@ async def join(directory: Path, notifier_token: str, cluster_token: str) -> Invi
                 cluster=invitation.cluster,
             )
         )
-    write_new(directory / _TOKEN_FILE, invitation.token())
+    create_and_sync_file(directory / _TOKEN_FILE, invitation.token())
     return invitation
 
 
@@ -88,7 +88,7 @@ async def open_state(directory: Path) -> AsyncIterator[NotificationState]:
     """Open the notifier's contacts, rules and queue."""
     database = await asyncio.to_thread(Database, DataDirectory(directory).database_url)
     try:
-        store = NotificationState(database, Vault(directory / "notifications.key"))
+        store = NotificationState(database, SecretCipher(directory / "notifications.key"))
         await store.load()
         yield store
     finally:
@@ -126,7 +126,7 @@ class FallbackNotifier:
         self._monotonic = monotonic
         self._manager_seen = monotonic()
         self._saved: dict[str, bytes] = {}
-        self.coordinator = Coordinator(invitation.name, dispatcher, [cluster], monotonic)
+        self.coordinator = SenderCoordinator(invitation.name, dispatcher, [cluster], monotonic)
         self.peers = pb.NotifierSettings()
         """The part of the settings that names the other notifiers."""
         with suppress(FileNotFoundError):
@@ -137,7 +137,7 @@ class FallbackNotifier:
     def state(self) -> pb.SenderState:
         return self.coordinator.state(self._cluster)
 
-    async def follow_manager(self) -> None:
+    async def run_manager_sync(self) -> None:
         """Exchange state with the manager until cancelled."""
         while True:
             requested_at = self._monotonic()
@@ -150,7 +150,7 @@ class FallbackNotifier:
             await self.save()
             await asyncio.sleep(SYNC_INTERVAL_SECONDS)
 
-    async def follow_peers(self) -> None:
+    async def poll_peers(self) -> None:
         """Query every other notifier at each address of its member, until cancelled."""
 
         async def query(name: str, address: str, port: int) -> None:
@@ -182,8 +182,8 @@ class FallbackNotifier:
             return
         self._manager_seen = self._monotonic()
         self.coordinator.update_sender(response.state, requested_at)
-        if self._is_manager_reported():
-            self._report_manager(
+        if self._has_open_manager_alert():
+            self._report_manager_reachability(
                 manager_event_reasons.MANAGER_REACHABLE,
                 msg(
                     "alert.manager_reachable",
@@ -193,8 +193,8 @@ class FallbackNotifier:
             )
 
     def on_failure(self, reason: str) -> None:
-        if self._monotonic() - self._manager_seen >= MANAGER_TIMEOUT_SECONDS and not self._is_manager_reported():
-            self._report_manager(
+        if self._monotonic() - self._manager_seen >= MANAGER_TIMEOUT_SECONDS and not self._has_open_manager_alert():
+            self._report_manager_reachability(
                 manager_event_reasons.MANAGER_UNREACHABLE,
                 msg(
                     "alert.manager_unreachable",
@@ -204,10 +204,10 @@ class FallbackNotifier:
                 reason,
             )
 
-    def _is_manager_reported(self) -> bool:
+    def _has_open_manager_alert(self) -> bool:
         return bool(self._dispatcher.store.open_problems(self._cluster.id, "", manager_event_reasons.MANAGER_SUBJECT))
 
-    def _report_manager(self, reason: str, message: str, cause: str = "") -> None:
+    def _report_manager_reachability(self, reason: str, message: str, cause: str = "") -> None:
         """Log a change in the manager's reachability and add it to the incidents."""
         log.warning("%s%s", message, f": {cause}" if cause else "")
         event = objects.Event(
@@ -224,10 +224,12 @@ class FallbackNotifier:
         store = self._dispatcher.store
         if settings.revoked and store.contacts:
             log.warning("the manager has revoked this notifier; deleting all contacts")
-        for contact in _mirror(store.contacts, settings.contacts, store.put_contact, store.delete_contact):
+        for contact in _sync_stored_settings(
+            store.contacts, settings.contacts, store.put_contact, store.delete_contact
+        ):
             self._dispatcher.on_contact_changed(contact)
-        _mirror(store.rules, settings.rules, store.put_rule, store.delete_rule)
-        _mirror(store.silences, settings.silences, store.put_silence, store.delete_silence)
+        _sync_stored_settings(store.rules, settings.rules, store.put_rule, store.delete_rule)
+        _sync_stored_settings(store.silences, settings.silences, store.put_silence, store.delete_silence)
         self.peers = pb.NotifierSettings(peers=settings.peers, peer_key=settings.peer_key)
 
     async def save(self) -> None:
@@ -243,7 +245,7 @@ class FallbackNotifier:
                     self._saved[name] = content
 
 
-def _mirror(
+def _sync_stored_settings(
     current: Mapping[str, _Setting],
     desired: Iterable[_Setting],
     put: Callable[[_Setting], None],
@@ -279,7 +281,7 @@ async def serve(directory: Path) -> None:
         try:
             async with asyncio.TaskGroup() as group:  # if one task fails, the process exits and is restarted
                 tasks = [
-                    group.create_task(run()) for run in (dispatcher.run, notifier.follow_manager, notifier.follow_peers)
+                    group.create_task(run()) for run in (dispatcher.run, notifier.run_manager_sync, notifier.poll_peers)
                 ]
                 log.info("notifier %s follows cluster %s for %s", invitation.name, invitation.cluster, invitation.url)
                 Notifier.from_environment().send(READY)

@@ -86,7 +86,7 @@ class NotifierRegistry:
             )
         self._write(replace(matches[0], revoked=True))
 
-    def record_contact(self, entry: NotifierEntry) -> None:
+    def record_last_seen(self, entry: NotifierEntry) -> None:
         with suppress(OSError):  # the time is only displayed
             self._path(entry, "seen").touch()
 

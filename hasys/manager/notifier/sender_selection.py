@@ -30,7 +30,7 @@ MANAGER_SENDER = ""
 """The name of the manager as a sender. It sorts before every notifier."""
 
 
-class Coordinator:
+class SenderCoordinator:
     """Coordinates the dispatcher of one process with the other senders."""
 
     def __init__(
@@ -92,11 +92,11 @@ class Coordinator:
     def decide(self, entry: OutboxEntry) -> SendDecision:
         """Decide whether to send, hold or discard an outbox entry that is ready."""
         incident, now = entry.incident, self._monotonic()
-        if self._was_delivered(entry):
+        if self._was_delivered_by_other_sender(entry):
             return SendDecision.DISCARD
         if self.name == MANAGER_SENDER or self._clears_own_alert(entry):
             return SendDecision.SEND
-        queued_at = self._queued_at(entry, now)
+        queued_at = self._last_event_queued_at(entry, now)
         has_majority = any(item.id == incident.cluster and not item.outages.is_lost for item in self._clusters)
         capable = [
             (requested_at, state)
@@ -142,7 +142,7 @@ class Coordinator:
         recovers = any(event.reason in manager_event_reasons.RECOVERIES for event in entry.incident.events)
         return recovers and _subject_digest(entry.contact, entry.incident) in self._open_alerts
 
-    def _was_delivered(self, entry: OutboxEntry) -> bool:
+    def _was_delivered_by_other_sender(self, entry: OutboxEntry) -> bool:
         """Return whether another sender has delivered every significant event of the entry."""
         events = entry.incident.events
         undelivered = [
@@ -154,7 +154,7 @@ class Coordinator:
             event.type == Severity.NORMAL and event.reason not in RESOLVES for event in undelivered
         )
 
-    def _queued_at(self, entry: OutboxEntry, now: float) -> float:
+    def _last_event_queued_at(self, entry: OutboxEntry, now: float) -> float:
         """Return when the entry last gained an event, on the monotonic clock."""
         size = len(entry.incident.events) + entry.incident.left_out
         if self._queued.get(entry.id, (-1, now))[0] != size:

@@ -63,11 +63,11 @@ def merge_responses(responses: Mapping[str, api.StatusResponse]) -> api.StatusRe
         if (view := held.get(group.name)) is not None:
             group.held_by, group.forced = view.held_by, view.forced
             group.active, group.phase = view.held_by, Phase.DEGRADED.value
-            set_prose(group, reason=describe_held(group.name, view.held_by, forced=view.forced))
+            set_prose(group, reason=describe_serving_without_quorum(group.name, view.held_by, forced=view.forced))
     return merged
 
 
-def describe_held(group: str, node: str, *, forced: bool) -> str:
+def describe_serving_without_quorum(group: str, node: str, *, forced: bool) -> str:
     """Describe a group that serves although there is no majority."""
     if forced:
         return msg(

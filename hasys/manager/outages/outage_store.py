@@ -14,7 +14,7 @@ from hasys.manager.database import Database
 from hasys.manager.database.tables import OUTAGE_CHECKPOINTS, OUTAGE_PERIODS
 from hasys.manager.history.event_store import TimeSpan
 from hasys.manager.notifications.state_writer import StateWriter
-from hasys.manager.outages.tracker import GroupState, Period
+from hasys.manager.outages.tracker import GroupState, GroupStatePeriod
 from hasys.model.errors import Unavailable
 
 SAVE_INTERVAL_SECONDS = 5.0
@@ -50,7 +50,7 @@ class OutageLog:
     async def save(self) -> None:
         """Write all changes. Raises ``Unavailable``."""
         for cluster in self._clusters:
-            for (group, begin), period in cluster.outages.take_changes().items():
+            for (group, begin), period in cluster.outages.take_unsaved_periods().items():
                 if period is None:
                     self._pending.delete(OUTAGE_PERIODS, cluster.id, group, begin)
                 else:
@@ -60,7 +60,7 @@ class OutageLog:
                 self._pending.put(OUTAGE_CHECKPOINTS, cluster=cluster.id, state=self._checkpoints[cluster.id])
         await self._pending.flush()
 
-    async def periods(self, cluster: str, span: TimeSpan) -> dict[str, list[Period]]:
+    async def periods(self, cluster: str, span: TimeSpan) -> dict[str, list[GroupStatePeriod]]:
         """Return the periods that overlap the span by group, oldest first. Ongoing ones are included."""
         with suppress(Unavailable):
             await self.save()
@@ -72,10 +72,10 @@ class OutageLog:
         current = {(row["cluster"], row["group"], row["begin"]): row for row in rows} | self._pending.pending_rows(
             table
         )
-        by_group: dict[str, list[Period]] = {}
+        by_group: dict[str, list[GroupStatePeriod]] = {}
         for row in current.values():
             if row is not None and row["cluster"] == cluster:
-                period = Period(
+                period = GroupStatePeriod(
                     row["begin"], row["end"], GroupState(row["state"]), row["cause"], row["epoch"], row["provisional"]
                 )
                 by_group.setdefault(row["group"], []).append(period)

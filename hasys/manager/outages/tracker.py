@@ -61,7 +61,7 @@ class GroupState(StrEnum):
 
 
 @dataclass(slots=True)
-class Period:
+class GroupStatePeriod:
     """The state of one group during part of an episode.
 
     Times are microseconds since 1970 on the cluster's clock. The field names are column names and checkpoint keys.
@@ -95,7 +95,7 @@ class TrackedGroup:
     """The holder has reported in this episode that it does not run the group, so no proof can undo the downtime."""
     restarting: bool = False
     """The new leader has shown another phase than the stored one, so its next Running is current."""
-    periods: list[Period] = field(default_factory=list)
+    periods: list[GroupStatePeriod] = field(default_factory=list)
 
     @property
     def state(self) -> GroupState | None:
@@ -130,7 +130,7 @@ class OutageTracker:
         self._responses: dict[str, tuple[float, api.StatusResponse]] = {}
         self._settling_since: dict[str, float] = {}
         self._down_since: dict[str, float] = {}
-        self._changes: dict[tuple[str, int], Period | None] = {}
+        self._changes: dict[tuple[str, int], GroupStatePeriod | None] = {}
 
     # ------------------------------------------------------------ current state
     @property
@@ -150,11 +150,11 @@ class OutageTracker:
             self.reachability is not Reachability.MAJORITY or self.time_without_majority > STALE_STATUS_SECONDS
         )
 
-    def down_for(self, group: str) -> float:
+    def downtime_seconds(self, group: str) -> float:
         """Return for how many seconds the majority has shown the group as not serving."""
         return self._now - self._down_since.get(group, self._now)
 
-    def change_times(self) -> dict[str, int]:
+    def serving_change_times(self) -> dict[str, int]:
         """Return when each group that does not serve stopped, and when each group that was down was forced up."""
         times = {name: self._to_cluster_micros(since) for name, since in self._down_since.items()}
         for name, group in self.groups.items():
@@ -185,7 +185,7 @@ class OutageTracker:
             return
         self._advance(now)
         if status.cluster.quorum:
-            self._observe_majority(status)
+            self._update_with_majority(status)
         else:
             self._responses[status.cluster.member] = (now, status)
         self.tick(now)
@@ -238,13 +238,13 @@ class OutageTracker:
         for name, group in self.groups.items():
             group.restarting = False
             if name in held:
-                self._on_held(name, group, held[name])
+                self._on_group_serving(name, group, held[name])
             elif self._has_policy and "" in responses:  # this member may run the group without being able to report it
-                self._enter_state(group, GroupState.UNKNOWN, self._failure_time(group), NO_MAJORITY)
+                self._enter_state(group, GroupState.UNKNOWN, self._estimate_state_start(group), NO_MAJORITY)
             else:
-                self._on_down(name, group, responses)
+                self._on_group_down(name, group, responses)
 
-    def _on_held(self, name: str, group: TrackedGroup, view: api.GroupView) -> None:
+    def _on_group_serving(self, name: str, group: TrackedGroup, view: api.GroupView) -> None:
         """Record that a member reports the group as serving on its own node."""
         responded_at = self._to_cluster_micros(self._responses[view.held_by][0])
         if group.state is not GroupState.UP:
@@ -269,10 +269,10 @@ class OutageTracker:
             return max(since, group.periods[-1].begin)
         return max(since, self._to_cluster_micros(self._down_since[name]) if name in self._down_since else episode)
 
-    def _on_down(self, name: str, group: TrackedGroup, responses: dict[str, api.StatusResponse]) -> None:
+    def _on_group_down(self, name: str, group: TrackedGroup, responses: dict[str, api.StatusResponse]) -> None:
         """Record that no member reports the group as serving."""
         cause = NO_MAJORITY if responses else UNREACHABLE
-        self._enter_state(group, GroupState.DOWN, self._failure_time(group), cause)
+        self._enter_state(group, GroupState.DOWN, self._estimate_state_start(group), cause)
         if group.interrupted or not responses:
             return
         group.interrupted = bool(group.holder) and group.holder in responses
@@ -298,13 +298,13 @@ class OutageTracker:
         )
         return min(max(lost_at, self._majority_at), self._majority_at + STALE_STATUS_SECONDS)
 
-    def _failure_time(self, group: TrackedGroup) -> int:
+    def _estimate_state_start(self, group: TrackedGroup) -> int:
         """Estimate the start of a state that is first noticed now."""
         last_seen = group.periods[-1].end if group.periods else self._to_cluster_micros(self._majority_at)
         return min(last_seen + _HALF_SAMPLE_MICROS, self._to_cluster_micros(self._now))
 
     # ------------------------------------------------------------ with a majority
-    def _observe_majority(self, status: api.StatusResponse) -> None:
+    def _update_with_majority(self, status: api.StatusResponse) -> None:
         cluster = status.cluster
         leadership = (cluster.leader, cluster.term)
         if self._episode_start is not None:
@@ -394,9 +394,9 @@ class OutageTracker:
             return
         if group.periods:
             at = group.periods[-1].end = max(at, group.periods[-1].begin + 1)
-        group.periods.append(Period(at, at, state, cause))
+        group.periods.append(GroupStatePeriod(at, at, state, cause))
 
-    def _drop_last_period(self, name: str, group: TrackedGroup) -> Period:
+    def _drop_last_period(self, name: str, group: TrackedGroup) -> GroupStatePeriod:
         period = group.periods.pop()
         self._changes[name, period.begin] = None
         return period
@@ -412,7 +412,7 @@ class OutageTracker:
         return round((now + self.clock_offset) * 1e6)
 
     # ------------------------------------------------------------ persistence
-    def take_changes(self) -> dict[tuple[str, int], Period | None]:
+    def take_unsaved_periods(self) -> dict[tuple[str, int], GroupStatePeriod | None]:
         """Return the periods to store, by group and start time. None marks a period to delete."""
         changes, self._changes = self._changes, {}
         return changes | {
@@ -436,6 +436,8 @@ class OutageTracker:
         )
         self._leadership = (stored["leadership"][0], stored["leadership"][1])
         for name, group in stored["groups"].items():
-            periods = [Period(**{**fields, "state": GroupState(fields["state"])}) for fields in group["periods"]]
+            periods = [
+                GroupStatePeriod(**{**fields, "state": GroupState(fields["state"])}) for fields in group["periods"]
+            ]
             self.groups[name] = TrackedGroup(**{**group, "periods": periods})
         self._resume()

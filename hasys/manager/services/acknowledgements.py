@@ -134,5 +134,5 @@ def _can_operate(cluster: WatchedCluster, requester: Requester, group: str) -> b
     cluster.
     """
     rights = cluster.rights(requester.current_user)
-    role = rights.role_in(group) if group else rights.highest_role
+    role = rights.role_in_group(group) if group else rights.highest_role
     return role >= (Role.OPERATOR if cluster.state.supports_users else Role.VIEWER)

@@ -14,8 +14,8 @@ from hasys.manager.auth.accounts import AccountStore
 from hasys.manager.cluster_registry import ClusterRegistry, WatchedCluster
 from hasys.manager.history.event_store import ALL_TIME, EventStore, StoredEvent, TimeSpan
 from hasys.manager.history.export import MEDIA_TYPES, export_events
-from hasys.manager.history.group_history import GroupHistory, assign_moves, group_terms, reason_terms
-from hasys.manager.history.protobuf_conversion import availability_message, move_message, timestamp_from_micros
+from hasys.manager.history.group_history import GroupHistory, group_terms, map_events_to_moves, reason_terms
+from hasys.manager.history.protobuf_conversion import availability_to_proto, move_to_proto, timestamp_from_micros
 from hasys.manager.history.retention import RetentionPolicy
 from hasys.manager.history.search_query import parse_query
 from hasys.manager.history.search_terms import PUBLIC_REASONS, SearchQuery, SearchTerm, field_term
@@ -75,7 +75,7 @@ class Past:
         page = TimeSpan(span.begin, min(span.end, _parse_cursor(request.after)))
         results = self._redact(await self._events.find(search, page, limit + 1), requester)
         response = pb.EventsResponse(after=str(results[limit - 1].id) if len(results) > limit else "")
-        move_names = assign_moves(results[:limit])
+        move_names = map_events_to_moves(results[:limit])
         for stored in results[:limit]:
             advice = advice_for(stored.event)
             response.events.add(
@@ -127,7 +127,7 @@ class Past:
     # ------------------------------------------------------------ moves and availability
     async def moves(self, request: pb.MovesRequest, requester: Requester) -> pb.MovesResponse:
         """Return one page of moves, newest first."""
-        required = self._visibility_terms(requester)
+        required = self._required_visibility_terms(requester)
         if request.cluster and request.group:
             required.append(group_terms(request.cluster, request.group))
         elif request.cluster or request.group:
@@ -137,7 +137,7 @@ class Past:
             SearchQuery(tuple(required)), TimeSpan(0, _parse_cursor(request.after)), MOVES_PAGE_SIZE + 1
         )
         after = str(records[MOVES_PAGE_SIZE - 1].id) if len(records) > MOVES_PAGE_SIZE else ""
-        return pb.MovesResponse(moves=map(move_message, records[:MOVES_PAGE_SIZE]), after=after)
+        return pb.MovesResponse(moves=map(move_to_proto, records[:MOVES_PAGE_SIZE]), after=after)
 
     async def availability(self, request: pb.AvailabilityRequest, requester: Requester) -> pb.AvailabilityResponse:
         """Return the availability of each visible group in one calendar month."""
@@ -157,11 +157,11 @@ class Past:
                 continue
             spans.append(span)
             existing = {update.view.name: update for update in cluster.state.groups()}
-            serving = {name: last_known_serving(cluster, update) for name, update in existing.items()}
+            serving = {name: was_serving_at_last_quorum(cluster, update) for name, update in existing.items()}
             epochs = {name: update.view.epoch for name, update in existing.items()}
             include = partial(_can_see_group, can_see, cluster, existing)
             records = await self._history.availability(cluster.id, span, serving, epochs, include)
-            response.groups.extend(availability_message(cluster.id, name, item) for name, item in records.items())
+            response.groups.extend(availability_to_proto(cluster.id, name, item) for name, item in records.items())
         if spans:
             getattr(response, "from").CopyFrom(timestamp_from_micros(min(span.begin for span in spans)))
             response.until.CopyFrom(timestamp_from_micros(max(span.end for span in spans)))
@@ -192,17 +192,17 @@ class Past:
         )
         begin = getattr(request, "from").ToMicroseconds() if request.HasField("from") else 0
         end = request.until.ToMicroseconds() if request.HasField("until") else ALL_TIME.end
-        return SearchQuery((*query.required, *self._visibility_terms(requester)), query.excluded), TimeSpan(
+        return SearchQuery((*query.required, *self._required_visibility_terms(requester)), query.excluded), TimeSpan(
             max(0, begin), end
         )
 
-    def _visibility_terms(self, requester: Requester) -> list[tuple[SearchTerm, ...]]:
+    def _required_visibility_terms(self, requester: Requester) -> list[tuple[SearchTerm, ...]]:
         """Return the required terms that restrict a search to visible events.
 
         A user who sees every group needs none.
         """
         can_see = self._filter_for(requester)
-        by_cluster = {cluster.id: self._visible_terms(cluster, can_see) for cluster in self._clusters}
+        by_cluster = {cluster.id: self._cluster_visibility(cluster, can_see) for cluster in self._clusters}
         if all(sees_all for sees_all, _ in by_cluster.values()):
             return []
         visible = tuple(term for _, terms in by_cluster.values() for term in terms)
@@ -219,7 +219,7 @@ class Past:
             for item in results
         ]
 
-    def _visible_terms(self, cluster: WatchedCluster, can_see: GroupFilter) -> tuple[bool, list[SearchTerm]]:
+    def _cluster_visibility(self, cluster: WatchedCluster, can_see: GroupFilter) -> tuple[bool, list[SearchTerm]]:
         """Return whether the user sees the whole cluster, and the terms that match the events that the user may see."""
         groups = cluster.state.groups()
         visible = [update.view.name for update in groups if can_see(cluster, update)]
@@ -232,7 +232,7 @@ class Past:
         return next((cluster.name for cluster in self._clusters if cluster.id == cluster_id), cluster_id)
 
 
-def last_known_serving(cluster: WatchedCluster, update: pb.GroupNews) -> bool:
+def was_serving_at_last_quorum(cluster: WatchedCluster, update: pb.GroupNews) -> bool:
     """Return whether the group served when the cluster last had a majority. Observed outages are added separately."""
     tracked = cluster.outages.groups.get(update.view.name)
     return update.view.phase in SERVING_PHASES if tracked is None else tracked.serving

@@ -28,7 +28,7 @@ def csrf_token(session: Session) -> str:
     return hashlib.sha256(f"token {session.digest}".encode()).hexdigest()[:32]
 
 
-def visitor_message(user: User | None, session: Session | None, *, unused: bool = False) -> pb.Visitor:
+def current_user_to_proto(user: User | None, session: Session | None, *, unused: bool = False) -> pb.Visitor:
     """Describe the current user to the web interface. ``unused`` means that the manager has no accounts yet."""
     if user is None or user.locked or session is None:
         return pb.Visitor(version=__version__, unused=unused)
@@ -56,7 +56,7 @@ class Door:
     async def look(self, request: pb.LookRequest, requester: Requester) -> pb.Visitor:
         """Return the current user, if any, and the title of the single sign-on button."""
         unused = requester.user is None and not await self._accounts.list_users()
-        response = visitor_message(requester.user, requester.session, unused=unused)
+        response = current_user_to_proto(requester.user, requester.session, unused=unused)
         response.sign_on = self._sign_on.title
         return response
 
@@ -91,7 +91,7 @@ class Door:
                 )
             )
         identity = await self._sign_on.provider().finish_login(request.state, request.kept, request.code)
-        user = await self._accounts.admit_external(identity)
+        user = await self._accounts.admit_external_user(identity)
         self._sign_on.warnings.pop(user.name, None)
         if identity.warning:
             self._sign_on.warnings[user.name] = identity.warning
@@ -115,7 +115,7 @@ class Door:
         )
         if (previous := requester.session) is not None:
             await self._sessions.revoke(previous.user_name, lambda session: session.digest == previous.digest)
-        return visitor_message(user, await self._sessions.authenticate(requester.cookie_secret))
+        return current_user_to_proto(user, await self._sessions.authenticate(requester.cookie_secret))
 
 
 class Own:
@@ -128,7 +128,7 @@ class Own:
     async def change_password(self, request: pb.ChangePasswordRequest, requester: Requester) -> pb.Visitor:
         await self._accounts.change_password(requester.name, request.old, request.new, requester.address)
         await self._end_other_sessions(requester)
-        return visitor_message(requester.user, requester.session)
+        return current_user_to_proto(requester.user, requester.session)
 
     async def set(self, request: pb.Preferences, requester: Requester) -> pb.Visitor:
         """Store the user's preferences."""
@@ -141,7 +141,7 @@ class Own:
                 )
             )
         await self._accounts.set_preferences(requester.name, request.language, request.theme, request.time_zone)
-        return visitor_message(await self._accounts.find(requester.name), requester.session)
+        return current_user_to_proto(await self._accounts.find(requester.name), requester.session)
 
     async def list_sessions(self, request: pb.ListSessionsRequest, requester: Requester) -> pb.ListSessionsResponse:
         current = requester.session.digest if requester.session else ""

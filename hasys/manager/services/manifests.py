@@ -12,7 +12,7 @@ from hasys.api.schema.prose_fields import set_prose
 from hasys.api.schema.render import dump_yaml, to_json
 from hasys.api.schema.validation import check_object
 from hasys.importing import hasys_v5, keepalived
-from hasys.importing.result import MAX_INPUT_CHARS, ImportResult, node_fault
+from hasys.importing.result import MAX_INPUT_CHARS, ImportResult, node_argument_error
 from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Refused
@@ -50,9 +50,9 @@ class Manifests:
             )
         if not request.nodes:
             raise Refused(msg("manager_api.nodes_missing", "specify the nodes that may run the group"))
-        if error := next(filter(None, map(node_fault, request.nodes)), ""):
+        if error := next(filter(None, map(node_argument_error, request.nodes)), ""):
             raise Refused(error)
-        imported = await asyncio.to_thread(_translate, request)
+        imported = await asyncio.to_thread(_translate_imported_config, request)
         manifest = await asyncio.to_thread(_parse_manifest, dump_yaml({"kind": "List", "items": imported.objects}))
         response = pb.Translated(manifest=manifest if imported.objects else None)
         set_prose(response, left=imported.skipped, notes=imported.notes)
@@ -65,18 +65,18 @@ def _parse_manifest(text: str, *, validate: bool = False) -> pb.Manifest:
         violations = [fault for obj in parsed for fault in check_object(obj)] if validate else []
         manifest = _render_manifest(parsed)
         manifest.faults.extend(
-            pb.Misread(fault=_fault_message(fault.ref, fault.field, fault.message)) for fault in violations
+            pb.Misread(fault=_violation_to_proto(fault.ref, fault.field, fault.message)) for fault in violations
         )
         return manifest
     except InvalidManifest as error:
         faults = [
-            pb.Misread(line=fault.line, fault=_fault_message(fault.ref, fault.field, fault.message))
+            pb.Misread(line=fault.line, fault=_violation_to_proto(fault.ref, fault.field, fault.message))
             for fault in error.faults
         ]
         return pb.Manifest(faults=faults)
 
 
-def _fault_message(ref: Ref, field: str, message: str) -> api_pb2.Fault:
+def _violation_to_proto(ref: Ref, field: str, message: str) -> api_pb2.Fault:
     return api_pb2.Fault(key=ref.key(), field=field, message=message, codes=encode_codes(message))
 
 
@@ -90,7 +90,7 @@ def _render_manifest(originals: Iterable[objects.Object]) -> pb.Manifest:
     return pb.Manifest(objects=cleaned, yaml="---\n".join(map(dump_yaml, data)), json=json.dumps(data))
 
 
-def _translate(request: pb.TranslateRequest) -> ImportResult:
+def _translate_imported_config(request: pb.TranslateRequest) -> ImportResult:
     if request.product == "keepalived":
         return keepalived.translate(request.text, request.nodes)
     if request.product == "hasys-v5":

@@ -16,14 +16,14 @@ from hasys.modules.builtin import builtin_modules
 from hasys.modules.definition import Module, Parameter, is_condition_met
 
 
-def module_message(module: Module) -> pb.Module:
+def module_to_proto(module: Module) -> pb.Module:
     """Convert a module to the message from which the web interface builds its form."""
     message = pb.Module(name=module.name, title=module.title, about=module.about)
     for parameter in module.parameters:
         message.questions.add(
             name=parameter.name, type=parameter.type, title=parameter.title, help=parameter.help,
             default=parameter.default, of=parameter.choices, when=parameter.when,
-            optional=parameter.optional, found=_is_detected(parameter),
+            optional=parameter.optional, found=_needs_autodetection(parameter),
         )  # fmt: skip
     return message
 
@@ -33,7 +33,7 @@ class Modules:
 
     async def list(self, request: pb.ListModulesRequest, requester: Requester) -> pb.ListModulesResponse:
         modules = await asyncio.to_thread(builtin_modules)
-        return pb.ListModulesResponse(modules=map(module_message, modules.values()))
+        return pb.ListModulesResponse(modules=map(module_to_proto, modules.values()))
 
     async def make(self, request: pb.MakeRequest, requester: Requester) -> pb.Made:
         """Generate a manifest from the answers.
@@ -51,10 +51,10 @@ class Modules:
             raise Refused(fault)
         if not request.nodes:
             raise Refused(msg("manager_api.nodes_missing", "specify the nodes that may run the group"))
-        return render_module(module, request)
+        return validate_and_render_command(module, request)
 
 
-def render_module(module: Module, request: pb.MakeRequest) -> pb.Made:
+def validate_and_render_command(module: Module, request: pb.MakeRequest) -> pb.Made:
     """Validate the answers and return the install command.
 
     The manifest and the preparation steps are included only if nothing has to be detected or created on a node.
@@ -65,7 +65,7 @@ def render_module(module: Module, request: pb.MakeRequest) -> pb.Made:
     for parameter in module.parameters:
         if is_condition_met(parameter.when, answers):
             answer = answers[parameter.name] = request.answers.get(parameter.name, "").strip()
-            if not answer and _is_detected(parameter):
+            if not answer and _needs_autodetection(parameter):
                 is_complete = False
                 continue
             try:
@@ -82,14 +82,16 @@ def render_module(module: Module, request: pb.MakeRequest) -> pb.Made:
     return pb.Made(
         command=_install_command(module, request, answers),
         text=templates.render_manifest(module, answers, request.group, request.nodes) if is_complete else "",
-        before=[shlex.join(templates.substitute(argument, variables) for argument in argv) for argv in steps]
+        before=[
+            shlex.join(templates.substitute_placeholders(argument, variables) for argument in argv) for argv in steps
+        ]
         if is_complete
         else (),
-        notes=templates.render_notes(module, answers, request.group),
+        notes=templates.render_post_install_notes(module, answers, request.group),
     )
 
 
-def _is_detected(parameter: Parameter) -> bool:
+def _needs_autodetection(parameter: Parameter) -> bool:
     """Return whether an empty answer must be detected on the server instead of taking the default.
 
     With a guessed directory, for example, the wrong data would be replicated and the right data lost.

@@ -7,20 +7,20 @@ from collections.abc import Callable, Iterable
 from hasys.api.schema.user_roles import Role
 from hasys.manager.cluster_registry import WatchedCluster
 from hasys.manager.history import node_metrics
-from hasys.manager.history.availability_calculation import Interval
+from hasys.manager.history.availability_calculation import ServingInterval
 from hasys.manager.history.event_store import EventStore, TimeSpan
 from hasys.manager.history.group_history import GroupHistory, MoveRecord, group_terms
 from hasys.manager.history.protobuf_conversion import (
     duration_from_micros,
-    interruption_message,
-    move_message,
+    interruption_to_proto,
+    move_to_proto,
     timestamp_from_micros,
 )
 from hasys.manager.history.search_terms import SearchQuery, SearchTerm, field_term
 from hasys.manager.live_updates import GroupFilter
 from hasys.manager.outages.outage_store import OutageLog
 from hasys.manager.rpc_dispatch import Requester
-from hasys.manager.services.history import last_known_serving
+from hasys.manager.services.history import was_serving_at_last_quorum
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import NotFound
 from hasys.model.text import msg
@@ -72,8 +72,8 @@ class Figures:
             )
         series = await self._metrics.series(cluster.id, nodes, begin, end)
         return pb.CourseResponse(
-            step=duration_from_micros(series.step * _MICROS_PER_SECOND), moves=map(move_message, moves),
-            interruptions=map(interruption_message, interruptions),
+            step=duration_from_micros(series.step * _MICROS_PER_SECOND), moves=map(move_to_proto, moves),
+            interruptions=map(interruption_to_proto, interruptions),
             nodes=[
                 pb.NodeCourse(
                     node=node, cpu=values[0], memory=values[1], received=values[2], sent=values[3], read=values[4],
@@ -86,21 +86,21 @@ class Figures:
 
     async def _group_history(
         self, cluster: WatchedCluster, group: str, span: TimeSpan, can_see: GroupFilter
-    ) -> tuple[list[str], list[MoveRecord], list[Interval]]:
+    ) -> tuple[list[str], list[MoveRecord], list[ServingInterval]]:
         """Return the group's nodes, moves and interruptions. All are empty if the user may not see the group."""
         update = cluster.state.group(group)
         if not can_see(cluster, update or pb.GroupNews()):
             return [], [], []
         moves = await self._history.moves(SearchQuery((group_terms(cluster.id, group),)), span, MAX_MOVES)
         view = update.view if update is not None else None
-        serving = None if update is None else last_known_serving(cluster, update)
+        serving = None if update is None else was_serving_at_last_quorum(cluster, update)
         interruptions = await self._history.interruptions(cluster.id, group, span, serving, view.epoch if view else 0)
         nodes = {*view.nodes, *view.hindered} if view is not None else set[str]()
         return sorted(nodes | {item.timeline.node for item in moves}), moves, list(interruptions)
 
     async def _node_history(
         self, cluster: WatchedCluster, node: str, span: TimeSpan, can_see: GroupFilter
-    ) -> tuple[list[str], list[MoveRecord], list[Interval]]:
+    ) -> tuple[list[str], list[MoveRecord], list[ServingInterval]]:
         """Return the node, the visible moves to or from it, and the intervals in which it was down."""
         moves = await self._history.moves(
             SearchQuery(((SearchTerm(field_term("cluster", cluster.id)),),)), span, MAX_MOVES
@@ -111,4 +111,4 @@ class Figures:
             if node in (item.timeline.node, item.timeline.previous)
             and can_see(cluster, cluster.state.group(item.timeline.group) or pb.GroupNews())
         ]
-        return [node], visible, await self._history.node_absences(cluster.id, node, span)
+        return [node], visible, await self._history.node_downtime(cluster.id, node, span)

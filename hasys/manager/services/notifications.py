@@ -10,11 +10,11 @@ from hasys.api.schema.prose_fields import set_prose
 from hasys.manager.auth.accounts import AccountStore
 from hasys.manager.cluster_registry import ClusterRegistry
 from hasys.manager.live_updates import GroupFilter
-from hasys.manager.notifications.contacts import check_contact, restore_secrets, without_secrets
+from hasys.manager.notifications.contacts import check_contact, keep_unchanged_secrets, without_secrets
 from hasys.manager.notifications.dispatcher import Dispatcher, daily_report_date
 from hasys.manager.notifications.outbox import MACHINE_CHANNELS
 from hasys.manager.notifications.rules import check_rule as check_rule
-from hasys.manager.notifications.rules import is_expired
+from hasys.manager.notifications.rules import is_silence_expired
 from hasys.manager.notifications.send_threads import run_in_thread
 from hasys.manager.notifications.state import new_id
 from hasys.manager.rpc_dispatch import Requester
@@ -77,13 +77,13 @@ class Notifications:
                     contact=contact.name,
                 )
             )
-        _check_limit(self._store.contacts, is_new=is_new)
+        _check_entry_count_limit(self._store.contacts, is_new=is_new)
         if is_new:
             contact.id = new_id(self._dispatcher.clock())
         # the first daily report is sent at its next scheduled time
         self._store.last_daily[contact.id] = daily_report_date(contact, self._dispatcher.clock())
         self._store.put_contact(contact)
-        for rule in _default_rules(contact) if is_new else ():
+        for rule in _default_contact_rules(contact) if is_new else ():
             rule.id = new_id(self._dispatcher.clock())
             self._store.put_rule(rule)
         self._dispatcher.on_contact_changed(contact.id)
@@ -117,7 +117,7 @@ class Notifications:
         contact = pb.Contact()
         contact.CopyFrom(request)
         set_prose(contact, trouble="")
-        restore_secrets(contact, _get_entry(self._store.contacts, contact.id) if contact.id else None)
+        keep_unchanged_secrets(contact, _get_entry(self._store.contacts, contact.id) if contact.id else None)
         await run_in_thread(lambda: check_contact(contact))  # the first use of Apprise takes a second
         return contact
 
@@ -129,7 +129,7 @@ class Notifications:
         rule.CopyFrom(request)
         if rule.id:
             _get_entry(self._store.rules, rule.id)
-        _check_limit(self._store.rules, is_new=not rule.id)
+        _check_entry_count_limit(self._store.rules, is_new=not rule.id)
         rule.id = rule.id or new_id(self._dispatcher.clock())
         self._store.put_rule(rule)
         return await self._commit(
@@ -175,7 +175,7 @@ class Notifications:
             for entry in entries
             if is_administrator or not entry.group or self._is_silence_visible(entry, can_see)
         ]
-        return pb.SilencesResponse(silences=[entry for entry in visible if not is_expired(entry, now)])
+        return pb.SilencesResponse(silences=[entry for entry in visible if not is_silence_expired(entry, now)])
 
     def _is_silence_visible(self, entry: pb.SilenceEntry, can_see: GroupFilter) -> bool:
         candidates = [
@@ -202,11 +202,11 @@ class Notifications:
         entry.CopyFrom(request)
         if entry.id:
             await self._authorize_silence(_get_entry(self._store.silences, entry.id), requester)
-        _check_limit(self._store.silences, is_new=not entry.id)
+        _check_entry_count_limit(self._store.silences, is_new=not entry.id)
         entry.id, entry.person = entry.id or new_id(self._dispatcher.clock()), requester.name
         self._store.put_silence(entry)
         await self._store.flush()
-        if scope := _silence_scope(entry):
+        if scope := _silence_audit_scope(entry):
             action = msg("audit.silence_set", "silenced notifications for {scope}", scope=scope)
         else:
             action = msg("audit.silence_set_everywhere", "silenced all notifications")
@@ -218,7 +218,7 @@ class Notifications:
         await self._authorize_silence(entry, requester)
         self._store.delete_silence(entry.id)
         await self._store.flush()
-        if scope := _silence_scope(entry):
+        if scope := _silence_audit_scope(entry):
             action = msg("audit.silence_ended", "ended the silence of {scope}", scope=scope)
         else:
             action = msg("audit.silence_ended_everywhere", "ended the silence of all notifications")
@@ -251,7 +251,7 @@ class Notifications:
             )
 
 
-def _default_rules(contact: pb.Contact) -> list[pb.Rule]:
+def _default_contact_rules(contact: pb.Contact) -> list[pb.Rule]:
     """Return the rules of a new contact.
 
     Users get warnings at any hour, because the next failure after a lost node or a failover is an outage. Other systems
@@ -265,12 +265,12 @@ def _default_rules(contact: pb.Contact) -> list[pb.Rule]:
     ]
 
 
-def _silence_scope(entry: pb.SilenceEntry) -> str:
+def _silence_audit_scope(entry: pb.SilenceEntry) -> str:
     """Return the cluster and group of a silence for the audit log, or "" if the silence applies to all clusters."""
     return "/".join(part for part in (entry.cluster, entry.group) if part)
 
 
-def _check_limit(entries: Mapping[str, object], *, is_new: bool) -> None:
+def _check_entry_count_limit(entries: Mapping[str, object], *, is_new: bool) -> None:
     if is_new and len(entries) >= _MAX_ENTRIES:
         raise Refused(
             msg(

@@ -62,7 +62,7 @@ class People:
         await self._accounts.put(new)
         if new.locked:
             await self._sessions.revoke(name)
-        if action := join_texts("; ", _describe_changes(old, new)):
+        if action := join_texts("; ", _describe_account_changes(old, new)):
             await self._accounts.audit(requester.name, action, requester.address)
         return await self.list(pb.ListPeopleRequest(), requester)
 
@@ -104,7 +104,7 @@ class People:
         return pb.LogResponse(deeds=entries, before=entries[-1].id if len(rows) > _PAGE_SIZE else "")
 
 
-def _describe_changes(old: User | None, new: User) -> Iterator[str]:
+def _describe_account_changes(old: User | None, new: User) -> Iterator[str]:
     """Yield the audit log text for each difference between two versions of an account."""
     if old is None:
         yield msg("audit.user_added", "added the user {user}", user=new.name)

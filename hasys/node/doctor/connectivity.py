@@ -35,7 +35,7 @@ def check_connectivity(config: NodeConfig) -> Iterable[Finding]:
     """Yield findings about the network paths to the other members. Members that are not running are skipped."""
     tcp_paths = _probe_tcp(config)
     if config.me.runs_groups and tcp_paths:
-        yield from _evaluate_paths(config, tcp_paths, _probe_udp(config))
+        yield from _check_paths_for_udp_loss(config, tcp_paths, _probe_udp(config))
     if RoleLock(config.run_dir, "store").is_held():
         yield from (
             Finding(
@@ -95,7 +95,7 @@ def _probe_udp(config: NodeConfig) -> set[NetworkPath]:
     return answered
 
 
-def _evaluate_paths(
+def _check_paths_for_udp_loss(
     config: NodeConfig, tcp_paths: set[tuple[str, int]], answered: set[NetworkPath]
 ) -> Iterator[Finding]:
     """Yield a warning for each path that works for TCP but loses UDP probes, or one good finding if there is none."""
@@ -146,7 +146,7 @@ def _evaluate_paths(
 
 def has_path_fault(code: str, message: str) -> bool:
     """Return whether the message in a node's status reports that some traffic does not reach the node."""
-    return (code or compat.parse_node_code(message)) == Code.PATH_FAULT
+    return (code or compat.parse_node_message_code(message)) == Code.PATH_FAULT
 
 
 def _reported_path_problems(config: NodeConfig) -> list[str]:

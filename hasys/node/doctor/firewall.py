@@ -32,13 +32,13 @@ def check_firewall(member: Member, *extra_ports: str) -> Finding | None:
     rules = _command_output("ufw", "status")
     if rules.startswith("Status: active"):
         allowed = [line.split()[0] for line in rules.splitlines() if " ALLOW " in line]
-        closed = [port for port in ports if not any(_rule_allows(rule, port) for rule in allowed)]
+        closed = [port for port in ports if not any(_ufw_rule_allows_port(rule, port) for rule in allowed)]
         open_ports = "; ".join(f"ufw allow {port}" for port in [f"{JOIN_PORT}/tcp", *ports])
         return _make_finding("ufw", closed, open_ports)
     return None
 
 
-def _rule_allows(rule: str, port: str) -> bool:
+def _ufw_rule_allows_port(rule: str, port: str) -> bool:
     """Return whether a ufw rule admits ``port``.
 
     A rule has the form ``7411``, ``7411/tcp``, ``7410:7412/tcp``, or ``Anywhere``, which opens all ports to some

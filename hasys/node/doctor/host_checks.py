@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from hasys.config import NodeConfig, WatchdogConfig, endpoint
-from hasys.guard.address_filter import probe_rules
+from hasys.guard.address_filter import check_kernel_support
 from hasys.guard.arbiter_disk import ArbiterDevice, ArbiterSlot
 from hasys.guard.nft import Nft, NftError, NftUnavailable
 from hasys.linux import cgroup
@@ -185,7 +185,7 @@ def check_watchdog(settings: WatchdogConfig) -> Finding:
             ),
             fix,
         )
-    holders = _device_holders(settings.device) if (_WATCHDOG_CLASS_DIR / name).exists() else []
+    holders = _find_watchdog_holders(settings.device) if (_WATCHDOG_CLASS_DIR / name).exists() else []
     # Not the guard or its supervisor.
     if holders and not any(holder.startswith(("hasys", "python")) for holder in holders):
         fix = msg(
@@ -213,7 +213,7 @@ def check_watchdog(settings: WatchdogConfig) -> Finding:
     )
 
 
-def _device_holders(device: Path) -> list[str]:
+def _find_watchdog_holders(device: Path) -> list[str]:
     """Return the processes that have the watchdog device open, each in the form ``NAME (process 1)``."""
     device_numbers = {d.stat().st_rdev for d in (device, Path("/dev/watchdog0")) if d.is_char_device()}
     holders = set()
@@ -271,7 +271,7 @@ def check_nftables() -> Finding:
     try:
         nft = Nft()
         try:
-            probe_rules(nft, "hasys_doctor")
+            check_kernel_support(nft, "hasys_doctor")
         finally:
             nft.close()
     except NftUnavailable as e:
@@ -336,7 +336,7 @@ def find_blocking_problems() -> list[str]:
     ]
 
 
-def check_clock() -> Finding:
+def check_clock_synchronized() -> Finding:
     """Check that the wall clock is synchronized.
 
     Safety depends only on monotonic clocks. The wall clock matters for certificates, scheduled switchovers and the
@@ -467,7 +467,7 @@ def check_fuse(*, needed: bool) -> Finding:
     )
 
 
-def check_addresses(config: NodeConfig) -> Finding:
+def check_node_addresses_present(config: NodeConfig) -> Finding:
     """Check that this machine has all addresses that node.yaml lists for it."""
     local = filter_local_addresses(config.me.addresses)
     missing = [address for address in config.me.addresses if address not in local]
@@ -492,7 +492,7 @@ def check_addresses(config: NodeConfig) -> Finding:
     )
 
 
-def check_ports(config: NodeConfig) -> Finding:
+def check_ports_available(config: NodeConfig) -> Finding:
     """Check that the API and Raft ports are free or are used by this node itself."""
     from hasys.util.role_lock import RoleLock
 

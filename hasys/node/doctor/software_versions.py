@@ -58,7 +58,7 @@ def list_libraries() -> list[Library]:
 
     An optional dependency, such as one for ``hasys top`` or telemetry, is omitted if it is not installed.
     """
-    package, libraries = _distribution(), []
+    package, libraries = _package_metadata(), []
     for line in (package and package.requires) or []:
         requirement, _, marker = line.partition(";")
         name, tested_range = re.findall(r"^([\w.-]+)(?:\[.*?\])?\s*(.*?)\s*$", requirement)[0]
@@ -72,12 +72,12 @@ def list_libraries() -> list[Library]:
 
 def tested_pythons() -> list[str]:
     """Return the tested Python versions, such as ``3.11``, oldest first."""
-    package = _distribution()
+    package = _package_metadata()
     classifiers = package.metadata.get_all("Classifier") or [] if package else []
     return [line.rpartition(" ")[2] for line in classifiers if re.search(r":: Python :: 3\.\d+$", line)]
 
 
-def _distribution() -> importlib.metadata.Distribution | None:
+def _package_metadata() -> importlib.metadata.Distribution | None:
     """Return the package metadata of hasys, or None if its directory was copied instead of installed."""
     try:
         return importlib.metadata.distribution("hasys")
@@ -131,6 +131,6 @@ def _source_commit() -> str:
     if (clone / ".git").exists():
         args = ("--no-optional-locks", "-C", str(clone), "describe", "--always", "--exclude=*", "--dirty=+")
         return _program_version("git", r"^(\S+)", *args)
-    package = _distribution()
+    package = _package_metadata()
     direct_url = package.read_text("direct_url.json") if package else None
     return str(json.loads(direct_url).get("vcs_info", {}).get("commit_id", ""))[:7] if direct_url else ""

@@ -20,7 +20,7 @@ def check_file_owners(config: NodeConfig) -> Finding | None:
 
     Returns None if no other node has such files.
     """
-    remote_names = dict(_remote_owners(config))
+    remote_names = dict(_remote_owner_names(config))
     mismatches = {
         owner: local_name for owner, name in remote_names.items() if (local_name := _local_owner_name(owner)) != name
     }
@@ -57,7 +57,7 @@ def check_file_owners(config: NodeConfig) -> Finding | None:
     )
 
 
-def _remote_owners(config: NodeConfig) -> Iterator[tuple[str, str]]:
+def _remote_owner_names(config: NodeConfig) -> Iterator[tuple[str, str]]:
     """Yield each owner, such as ``user 112``, with its name on another node, according to the agent's disk cache."""
     for obj in persistent_object_cache.read_objects(config):
         for node, replica in obj.replicated_directory.status.copies.items():

@@ -10,7 +10,7 @@ from hasys.v1 import objects_pb2 as pb
 
 
 @dataclass(frozen=True, slots=True)
-class GroupPermit:
+class GroupPermitStatus:
     """The guard's status of one group."""
 
     epoch: int
@@ -18,7 +18,9 @@ class GroupPermit:
     """Whether the group may run on this node now."""
 
 
-def unhealthy_reason(name: str, node: str, groups: Mapping[str, pb.Group], permits: Mapping[str, GroupPermit]) -> str:
+def unhealthy_reason(
+    name: str, node: str, groups: Mapping[str, pb.Group], permits: Mapping[str, GroupPermitStatus]
+) -> str:
     """Return why clients should go to another node, or "" if the group serves on this one.
 
     Anyone can request the text, so it contains no other names and no status messages.

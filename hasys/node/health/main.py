@@ -14,7 +14,7 @@ from hasys.linux.sd_notify import Notifier
 from hasys.model.errors import ConfigRefused, HasysError
 from hasys.model.log_format import log_to_stderr
 from hasys.model.text import msg
-from hasys.node.health.group_health import GroupPermit, unhealthy_reason
+from hasys.node.health.group_health import GroupPermitStatus, unhealthy_reason
 from hasys.util.cancellation import run_until_cancelled
 from hasys.util.http_server import HttpResponse, HttpServer
 from hasys.v1 import api_pb2 as api
@@ -35,7 +35,7 @@ class HealthChecker:
     def __init__(self, config: NodeConfig) -> None:
         self._config = config
         self._groups: dict[str, pb.Group] = {}
-        self._permits: dict[str, GroupPermit] | None = None
+        self._permits: dict[str, GroupPermitStatus] | None = None
         """The guard's permits by group, or None if the guard does not respond."""
         self._queried_at = -GUARD_CACHE_SECONDS
         self._query_lock = asyncio.Lock()
@@ -63,7 +63,7 @@ class HealthChecker:
             return HttpResponse(503, f"{name} does not serve on {node}: {reason}\n".encode())
         return HttpResponse(200, f"{name} serves on {node}\n".encode())
 
-    async def _get_permits(self) -> dict[str, GroupPermit] | None:
+    async def _get_permits(self) -> dict[str, GroupPermitStatus] | None:
         """Return the guard's permits, querying the guard unless the cached result is recent."""
         async with self._query_lock:
             now = asyncio.get_running_loop().time()
@@ -78,11 +78,11 @@ class HealthChecker:
             return self._permits
 
 
-def _parse_permits(status: dict[str, list[dict[str, object]]]) -> dict[str, GroupPermit]:
+def _parse_permits(status: dict[str, list[dict[str, object]]]) -> dict[str, GroupPermitStatus]:
     permits = {}
     for entry in status["groups"]:
         if isinstance(planned := entry["planned"], list):
-            permits[str(entry["group"])] = GroupPermit(planned[0], bool(entry["permitted"]))
+            permits[str(entry["group"])] = GroupPermitStatus(planned[0], bool(entry["permitted"]))
     return permits
 
 
@@ -101,7 +101,7 @@ async def serve(config: NodeConfig, stop: asyncio.Event) -> None:
         running = [
             tasks.create_task(run_until_cancelled("watch", watch_groups)),
             tasks.create_task(run_until_cancelled("endpoint", endpoint.run)),
-            tasks.create_task(Notifier.from_environment().run_pings(asyncio.sleep)),
+            tasks.create_task(Notifier.from_environment().run_watchdog_pings(asyncio.sleep)),
         ]
         await stop.wait()
         for task in running:

@@ -11,10 +11,10 @@ from hasys.linux.disks import device as devices
 from hasys.linux.disks.stable_names import EMPTY_PREFIX_BYTES, stable_name
 from hasys.model.errors import Refused
 from hasys.model.text import msg
-from hasys.node.new_services.programs import run_command
+from hasys.node.new_services.setup_commands import run_command
 
 
-def check_disk(path: str) -> str:
+def check_disk_empty_and_unused(path: str) -> str:
     """Check that a disk is empty and unused, and return a name that is the same on every node.
 
     Raises :class:`Refused`.
@@ -55,7 +55,7 @@ def check_disk(path: str) -> str:
 
 
 @contextmanager
-def new_file_system(device: str) -> Iterator[Path]:
+def create_and_mount_file_system(device: str) -> Iterator[Path]:
     """Create a file system and mount it while the context is active. After a failure the disk is left empty again."""
     run_command("mkfs.ext4", "-q", device)
     directory = Path(tempfile.mkdtemp(prefix="hasys-new-", dir="/run"))

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from hasys.model.errors import Refused
 from hasys.model.text import msg
-from hasys.node.new_services.programs import run_command
+from hasys.node.new_services.setup_commands import run_command
 from hasys.node.volumes.provisioning import find_mount_point
 from hasys.util.files import replace_file
 from hasys.workflows.new_services.mariadb import MARIADBD
@@ -58,7 +58,7 @@ def mysql_uid() -> int:
     return pwd.getpwnam("mysql").pw_uid
 
 
-def choose_directory(volume: VolumeInfo) -> Path:
+def choose_data_directory(volume: VolumeInfo) -> Path:
     """Return the directory for a new database. Raise :class:`Refused` if it exists or the volume is not mounted."""
     directory = Path(volume.spec.mount_point) / "mysql"
     if find_mount_point(volume.spec.device) != volume.spec.mount_point:
@@ -109,7 +109,7 @@ def init_database(directory: Path, bind_address: str, password: str) -> None:
     staging.rename(directory)
 
 
-def save_login(group: str, host: str, password: str) -> Path:
+def write_client_option_file(group: str, host: str, password: str) -> Path:
     """Write the current user's client option file for the group and return its path. Old lines become comments."""
     login_file = Path.home() / f".my.{group}.cnf"
     old_contents = (

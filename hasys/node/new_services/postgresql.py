@@ -10,8 +10,8 @@ from pathlib import Path
 
 from hasys.model.errors import HasysError, Refused
 from hasys.model.text import msg
-from hasys.node.new_services.empty_disk import new_file_system
-from hasys.node.new_services.programs import run_command
+from hasys.node.new_services.empty_disk import create_and_mount_file_system
+from hasys.node.new_services.setup_commands import run_command
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql import adoption
 from hasys.resources.postgresql import local_instance_discovery as clusters
@@ -70,7 +70,7 @@ def find_single_cluster() -> str:
     return names[0]
 
 
-def check_source(cluster: clusters.PostgresCluster) -> None:
+def check_source_is_primary(cluster: clusters.PostgresCluster) -> None:
     """Raise :class:`Refused` if this cluster is a standby or an unfinished restore."""
     try:
         adoption.check_can_promote(cluster, is_managed=False)
@@ -92,7 +92,7 @@ def set_initial_password(cluster: clusters.PostgresCluster) -> str:
     return password
 
 
-def save_password(host: object, password: str) -> Path:
+def save_password_to_pgpass(host: object, password: str) -> Path:
     """Add the password for ``host`` to the current user's ``~/.pgpass``, and return the path of that file."""
     file = Path.home() / ".pgpass"
     prefix = str(host).replace(":", "\\:") + ":*:*:postgres:"
@@ -103,13 +103,13 @@ def save_password(host: object, password: str) -> Path:
     return file
 
 
-def create_on_disk(device: str, bin_dir: Path, address: str, mount_point: str) -> str:
+def create_database_on_empty_disk(device: str, bin_dir: Path, address: str, mount_point: str) -> str:
     """Create a file system and a database on an empty disk, and return the password of the user ``postgres``.
 
     The server will listen on ``address`` once the disk is mounted at ``mount_point``. Raises :class:`Refused`.
     """
     password = secrets.token_urlsafe(12)
-    with new_file_system(device) as directory:
+    with create_and_mount_file_system(device) as directory:
         init_database(directory, bin_dir, password, _POSTGRESQL_CONF.format(address=address, point=mount_point))
     return password
 

@@ -107,23 +107,23 @@ class TelemetryCollector:
         if tasks is not None:
             self._exporter.count_event(event)
             if ends_move:
-                tasks.create_task(self._export_move(key))
-            self._collect_step(event, tasks)
+                tasks.create_task(self._export_move_trace(key))
+            self._collect_reconcile_step(event, tasks)
         elif ends_move:
-            self._finish_move(key)
+            self._clear_move_in_progress(key)
 
-    async def _export_move(self, key: tuple[str, int]) -> None:
+    async def _export_move_trace(self, key: tuple[str, int]) -> None:
         await asyncio.sleep(self._settle)
         for timeline in build_timelines(event for event in self._events if _is_about_group(event, key[0])):
             if (timeline.group, timeline.epoch) == key:
                 self._exporter.record_move(timeline)
-        self._finish_move(key)
+        self._clear_move_in_progress(key)
 
-    def _finish_move(self, key: tuple[str, int]) -> None:
+    def _clear_move_in_progress(self, key: tuple[str, int]) -> None:
         if self._moving.get(key[0]) == key[1]:
             del self._moving[key[0]]
 
-    def _collect_step(self, event: pb.Event, tasks: asyncio.TaskGroup) -> None:
+    def _collect_reconcile_step(self, event: pb.Event, tasks: asyncio.TaskGroup) -> None:
         """Collect a step that a node performs for a group that is not moving. The first step starts a trace."""
         group = event.regarding.group or event.regarding.name
         if event.reason not in STEP_NAMES or not event.node or group in self._moving:
@@ -131,10 +131,10 @@ class TelemetryCollector:
         key = (group, event.epoch, event.node)
         if key not in self._steps:
             self._steps[key] = []
-            tasks.create_task(self._export_reconcile(key))
+            tasks.create_task(self._export_reconcile_trace(key))
         self._steps[key].append(event)
 
-    async def _export_reconcile(self, key: tuple[str, int, str]) -> None:
+    async def _export_reconcile_trace(self, key: tuple[str, int, str]) -> None:
         await asyncio.sleep(self._settle)
         self._exporter.record_reconcile(self._steps.pop(key))
 
@@ -143,7 +143,7 @@ def _is_about_group(event: pb.Event, group: str) -> bool:
     return event.regarding.group == group or (event.regarding.kind == "Group" and event.regarding.name == group)
 
 
-async def _push_loop(collector: TelemetryCollector, exporter: Exporter, interval: float) -> None:
+async def _otlp_export_loop(collector: TelemetryCollector, exporter: Exporter, interval: float) -> None:
     """Export through OTLP once per interval."""
     while True:
         await collector.refresh_status()
@@ -171,9 +171,9 @@ async def serve(config: NodeConfig, stop: asyncio.Event) -> None:
             endpoint = MetricsEndpoint(_with_fresh_status(collector, render), settings.address, settings.port)
             running.append(tasks.create_task(run_until_cancelled("endpoint", endpoint.run)))
         if settings.endpoint:
-            push = functools.partial(_push_loop, collector, exporter, settings.interval)
+            push = functools.partial(_otlp_export_loop, collector, exporter, settings.interval)
             running.append(tasks.create_task(run_until_cancelled("push", push)))
-        running.append(tasks.create_task(Notifier.from_environment().run_pings(asyncio.sleep)))
+        running.append(tasks.create_task(Notifier.from_environment().run_watchdog_pings(asyncio.sleep)))
         await stop.wait()
         for task in running:
             task.cancel()

@@ -50,17 +50,17 @@ class Metric:
         return "s" if self.name.endswith("_seconds") else ""
 
 
-def _per_cluster(value: Callable[[api.ClusterView], float]) -> SampleReader:
+def _make_cluster_reader(value: Callable[[api.ClusterView], float]) -> SampleReader:
     """Return a reader for one value of the whole cluster."""
     return lambda status: iter([((), float(value(status.cluster)))])
 
 
-def _per_node(value: Callable[[api.NodeView], float], required_field: str = "") -> SampleReader:
+def _make_node_reader(value: Callable[[api.NodeView], float], required_field: str = "") -> SampleReader:
     """Return a reader for one value of each node, skipping nodes that lack ``required_field``."""
     return lambda status: (((n.name,), float(value(n))) for n in status.nodes if _has_field(n, required_field))
 
 
-def _per_group(value: Callable[[api.GroupView], float], required_field: str = "") -> SampleReader:
+def _make_group_reader(value: Callable[[api.GroupView], float], required_field: str = "") -> SampleReader:
     """Return a reader for one value of each group, skipping groups that lack ``required_field``."""
     return lambda status: (((g.name,), float(value(g))) for g in status.groups if _has_field(g, required_field))
 
@@ -69,7 +69,7 @@ def _has_field(view: Message, required_field: str) -> bool:
     return not required_field or view.HasField(required_field)
 
 
-def _per_interface(value: Callable[[mpb.TrafficFigures], float]) -> SampleReader:
+def _make_interface_reader(value: Callable[[mpb.TrafficFigures], float]) -> SampleReader:
     return lambda status: (
         ((node.name, interface), value(traffic))
         for node in status.nodes
@@ -77,7 +77,7 @@ def _per_interface(value: Callable[[mpb.TrafficFigures], float]) -> SampleReader
     )
 
 
-def _per_replica(value: Callable[[api.CopyView], float], *, remote: bool = False) -> SampleReader:
+def _make_replica_reader(value: Callable[[api.CopyView], float], *, remote: bool = False) -> SampleReader:
     """Return a reader for one value of each directory replica, or with ``remote`` only of those at another site."""
     return lambda status: (
         ((group.name, resource.name, replica.node), float(value(replica)))
@@ -129,7 +129,7 @@ EVENTS = Metric(
 
 ALL_METRICS = (
     UP,
-    Metric("hasys_cluster_quorum", G, (), "1 if the leader has quorum.", _per_cluster(lambda c: c.quorum)),
+    Metric("hasys_cluster_quorum", G, (), "1 if the leader has quorum.", _make_cluster_reader(lambda c: c.quorum)),
     Metric(
         "hasys_cluster_leader",
         G,
@@ -142,9 +142,9 @@ ALL_METRICS = (
         G,
         (),
         "The Raft term, which increases with each election.",
-        _per_cluster(lambda c: c.term),
+        _make_cluster_reader(lambda c: c.term),
     ),
-    Metric("hasys_cluster_voters", G, (), "Number of voting members.", _per_cluster(lambda c: c.voters)),
+    Metric("hasys_cluster_voters", G, (), "Number of voting members.", _make_cluster_reader(lambda c: c.voters)),
     Metric(
         "hasys_raft_commits_total",
         K,
@@ -166,70 +166,78 @@ ALL_METRICS = (
         "1 for the current state of the node.",
         lambda s: (((n.name, n.role, n.state), 1.0) for n in s.nodes),
     ),
-    Metric("hasys_node_ready", G, ("node",), "1 if the node is Ready.", _per_node(lambda n: n.state == "Ready")),
+    Metric(
+        "hasys_node_ready", G, ("node",), "1 if the node is Ready.", _make_node_reader(lambda n: n.state == "Ready")
+    ),
     Metric(
         "hasys_node_lease_valid",
         G,
         ("node",),
         "1 if the node's lease is valid.",
-        _per_node(lambda n: n.lease.valid, "lease"),
+        _make_node_reader(lambda n: n.lease.valid, "lease"),
     ),
     Metric(
         "hasys_node_lease_remaining_seconds",
         G,
         ("node",),
         "Time until the lease expires unless renewed.",
-        _per_node(lambda n: seconds(n.lease.remaining), "lease"),
+        _make_node_reader(lambda n: seconds(n.lease.remaining), "lease"),
     ),
     Metric(
         "hasys_node_networks_lost",
         G,
         ("node",),
         "Number of the node's networks that have a fault.",
-        _per_node(lambda n: len(n.networks) + len(n.cut)),
+        _make_node_reader(lambda n: len(n.networks) + len(n.cut)),
     ),
-    Metric("hasys_guard_armed", G, ("node",), "1 if the guard can fence.", _per_node(lambda n: n.guard.armed, "guard")),
+    Metric(
+        "hasys_guard_armed",
+        G,
+        ("node",),
+        "1 if the guard can fence.",
+        _make_node_reader(lambda n: n.guard.armed, "guard"),
+    ),
     Metric(
         "hasys_guard_lag_seconds",
         G,
         ("node",),
         "Largest recent delay of the guard's loop.",
-        _per_node(lambda n: seconds(n.guard.lag), "guard"),
+        _make_node_reader(lambda n: seconds(n.guard.lag), "guard"),
     ),
     Metric(
         "hasys_node_cpu_ratio",
         G,
         ("node",),
         "CPU usage across all processors, from 0 to 1.",
-        _per_node(lambda n: n.figures.cpu / 100, "figures"),
+        _make_node_reader(lambda n: n.figures.cpu / 100, "figures"),
     ),
     Metric(
         "hasys_node_memory_ratio",
         G,
         ("node",),
         "Memory usage, from 0 to 1.",
-        _per_node(lambda n: n.figures.memory / 100, "figures"),
+        _make_node_reader(lambda n: n.figures.memory / 100, "figures"),
     ),
     Metric(
         "hasys_node_processes",
         G,
         ("node",),
         "Number of processes on the node.",
-        _per_node(lambda n: n.figures.processes, "figures"),
+        _make_node_reader(lambda n: n.figures.processes, "figures"),
     ),
     Metric(
         "hasys_network_received_bytes_per_second",
         G,
         ("node", "interface"),
         "Inbound traffic.",
-        _per_interface(lambda t: t.received),
+        _make_interface_reader(lambda t: t.received),
     ),
     Metric(
         "hasys_network_sent_bytes_per_second",
         G,
         ("node", "interface"),
         "Outbound traffic.",
-        _per_interface(lambda t: t.sent),
+        _make_interface_reader(lambda t: t.sent),
     ),
     Metric(
         "hasys_group_active",
@@ -250,50 +258,56 @@ ALL_METRICS = (
         G,
         ("group",),
         "The epoch, which increases with each assignment.",
-        _per_group(lambda g: g.epoch),
+        _make_group_reader(lambda g: g.epoch),
     ),
     Metric(
         "hasys_group_redundant",
         G,
         ("group",),
         "1 if the group would survive the loss of its node.",
-        _per_group(lambda g: g.redundant),
+        _make_group_reader(lambda g: g.redundant),
     ),
-    Metric("hasys_group_paused", G, ("group",), "1 if automatic failover is paused.", _per_group(lambda g: g.paused)),
+    Metric(
+        "hasys_group_paused",
+        G,
+        ("group",),
+        "1 if automatic failover is paused.",
+        _make_group_reader(lambda g: g.paused),
+    ),
     Metric(
         "hasys_group_failover_bound_seconds",
         G,
         ("group",),
         "Upper bound on the duration of a failover.",
-        _per_group(lambda g: seconds(g.failover_bound), "failover_bound"),
+        _make_group_reader(lambda g: seconds(g.failover_bound), "failover_bound"),
     ),
     Metric(
         "hasys_drill_proven",
         G,
         ("group",),
         "1 if the last drill started the group on another node.",
-        _per_group(lambda g: not g.drill.trouble, "drill"),
+        _make_group_reader(lambda g: not g.drill.trouble, "drill"),
     ),
     Metric(
         "hasys_drill_overdue",
         G,
         ("group",),
         "1 if two scheduled drills were missed.",
-        _per_group(lambda g: g.drill_overdue),
+        _make_group_reader(lambda g: g.drill_overdue),
     ),
     Metric(
         "hasys_drill_time_seconds",
         G,
         ("group",),
         "Start time of the last drill, as Unix time.",
-        _per_group(lambda g: g.drill.began.seconds, "drill"),
+        _make_group_reader(lambda g: g.drill.began.seconds, "drill"),
     ),
     Metric(
         "hasys_drill_duration_seconds",
         G,
         ("group",),
         "Time that the last drill took to start the group.",
-        _per_group(lambda g: seconds(g.drill.took), "drill"),
+        _make_group_reader(lambda g: seconds(g.drill.took), "drill"),
     ),
     Metric(
         "hasys_resource_state",
@@ -307,35 +321,35 @@ ALL_METRICS = (
         G,
         ("group", "directory", "node"),
         "1 if the node's replica of a replicated directory has every acknowledged change.",
-        _per_replica(lambda c: c.state in ("Writing", "InStep")),
+        _make_replica_reader(lambda c: c.state in ("Writing", "InStep")),
     ),
     Metric(
         "hasys_copy_left_bytes",
         G,
         ("group", "directory", "node"),
         "Bytes not yet sent to the replica.",
-        _per_replica(lambda c: c.bytes_left),
+        _make_replica_reader(lambda c: c.bytes_left),
     ),
     Metric(
         "hasys_copy_age_seconds",
         G,
         ("group", "directory", "node"),
         "Age of the last consistent state of a replica at another site; 0 if nothing has changed since.",
-        _per_replica(lambda c: c.age.seconds, remote=True),
+        _make_replica_reader(lambda c: c.age.seconds, remote=True),
     ),
     Metric(
         "hasys_copy_listed_places",
         G,
         ("group", "directory", "node"),
         "Directories and file ranges that may differ in the replica and are compared when it reconnects.",
-        _per_replica(lambda c: c.listed),
+        _make_replica_reader(lambda c: c.listed),
     ),
     Metric(
         "hasys_copy_sent_bytes_per_second",
         G,
         ("group", "directory", "node"),
         "Catch-up rate of the replica.",
-        _per_replica(lambda c: c.rate),
+        _make_replica_reader(lambda c: c.rate),
     ),
     Metric(
         "hasys_server_ok",

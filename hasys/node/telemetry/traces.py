@@ -49,15 +49,15 @@ _FAILURE_REASONS = ("ResourceFailed", "StopFailed")
 
 def trace_id(cluster: str, group: str, epoch: int) -> int:
     """Return a 128-bit trace ID that is the same on every member."""
-    return _digest(f"{cluster}/{group}@{epoch}", 16)
+    return _hash_to_id(f"{cluster}/{group}@{epoch}", 16)
 
 
 def span_id(trace: int, path: str) -> int:
     """Return a 64-bit span ID that depends only on the trace and the span's path."""
-    return _digest(f"{trace:032x}/{path}", 8)
+    return _hash_to_id(f"{trace:032x}/{path}", 8)
 
 
-def _digest(text: str, size: int) -> int:
+def _hash_to_id(text: str, size: int) -> int:
     return int.from_bytes(hashlib.sha256(text.encode()).digest()[:size], "big") or 1
 
 
@@ -88,7 +88,9 @@ def build_move_spans(timeline: Timeline, cluster: str) -> list[Span]:
         "hasys.actor": timeline.actor, "hasys.clocks": ",".join(timeline.clocks),
     }  # fmt: skip
     failed = timeline.ended is not None and not timeline.succeeded
-    instants = tuple((_span_event_name(m), _timestamp(timeline, m.end)) for m in timeline.marks if not m.duration)
+    instants = tuple(
+        (_span_event_name(m), _offset_to_unix_ns(timeline, m.end)) for m in timeline.marks if not m.duration
+    )
     spans = [
         Span(
             trace,
@@ -96,7 +98,7 @@ def build_move_spans(timeline: Timeline, cluster: str) -> list[Span]:
             0,
             f"{timeline.kind} {timeline.group}",
             timeline.start_ns,
-            _timestamp(timeline, end),
+            _offset_to_unix_ns(timeline, end),
             failed,
             details,
             instants,
@@ -108,14 +110,20 @@ def build_move_spans(timeline: Timeline, cluster: str) -> list[Span]:
         attributes = {**common, **{f"hasys.{key}": value for key, value in extra.items()}}
         spans.append(
             Span(
-                trace, span, parent, name, _timestamp(timeline, begin), _timestamp(timeline, end), attributes=attributes
+                trace,
+                span,
+                parent,
+                name,
+                _offset_to_unix_ns(timeline, begin),
+                _offset_to_unix_ns(timeline, end),
+                attributes=attributes,
             )
         )
         return span
 
     if timeline.decided > 0:
         add("detect", 0.0, timeline.decided, cause=timeline.cause)
-    granted = timeline.first_end("GroupGranted")
+    granted = timeline.end_of_first_mark("GroupGranted")
     if granted is not None and granted > timeline.decided:
         add("wait for the lease", timeline.decided, granted)
     for node, marks in _steps_by_node(timeline):
@@ -130,7 +138,7 @@ def build_reconcile_spans(steps: Sequence[pb.Event], cluster: str) -> list[Span]
     """Return the spans of a node's work for a group that did not move: a root, and one per step that took time."""
     first = steps[0]
     group = first.regarding.group or first.regarding.name
-    trace = _digest(f"{cluster}/{group}@{first.epoch}/{first.node}/{first.time.ToNanoseconds()}", 16)
+    trace = _hash_to_id(f"{cluster}/{group}@{first.epoch}/{first.node}/{first.time.ToNanoseconds()}", 16)
     root = span_id(trace, "")
     common: Attributes = {
         "hasys.cluster": cluster, "hasys.group": group, "hasys.epoch": first.epoch, "hasys.node": first.node,
@@ -167,5 +175,5 @@ def _steps_by_node(timeline: Timeline) -> list[tuple[str, list[TimelineMark]]]:
     return [(node, list(marks)) for node, marks in groupby(steps, key=lambda mark: mark.node)]
 
 
-def _timestamp(timeline: Timeline, offset: float) -> int:
+def _offset_to_unix_ns(timeline: Timeline, offset: float) -> int:
     return timeline.start_ns + round(offset * 1e9)

@@ -66,14 +66,14 @@ def import_directory(plan: VolumePlan, directory: str) -> bool:
     mount_point = tempfile.mkdtemp(prefix=TEMP_MOUNT_PREFIX)
     volumes_host.run("mount", "-t", plan.fs, plan.device, mount_point)
     try:
-        return copy_unless_used(Path(mount_point), directory)
+        return copy_if_volume_unused(Path(mount_point), directory)
     finally:
         volumes_host.run("umount", mount_point, timeout=provisioning.LONG_TIMEOUT_SECONDS)
         os.rmdir(mount_point)  # never recursively: it may still be mounted
         provisioning.demote(plan)
 
 
-def copy_unless_used(mount_point: Path, directory: str) -> bool:
+def copy_if_volume_unused(mount_point: Path, directory: str) -> bool:
     """Copy ``directory`` to the mounted volume and return True, or return False if the volume has been in use."""
     marker = mount_point / COPY_MARKER
     existing = [path for path in mount_point.iterdir() if path.name not in (COPY_MARKER, _LOST_AND_FOUND)]

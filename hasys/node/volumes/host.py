@@ -42,7 +42,7 @@ def run(*command: str, timeout: float = COMMAND_TIMEOUT_SECONDS) -> str:
                 "volume_step.command_failed",
                 "{command} failed: {output}",
                 command=" ".join(command[:2]),
-                output=last_message(output),
+                output=last_informative_line(output),
             )
         )
     return output
@@ -71,7 +71,7 @@ def run_unchecked(*command: str, timeout: float = COMMAND_TIMEOUT_SECONDS) -> tu
     return result.returncode, result.stdout
 
 
-def last_message(output: str) -> str:
+def last_informative_line(output: str) -> str:
     """Return the last informative line of ``output``, skipping the line in which drbdadm repeats its command."""
     lines = [line.strip() for line in output.splitlines() if line.strip()]
     return next(
@@ -115,7 +115,7 @@ def drbd_version() -> int:
     return major_version(PROC_DRBD.read_text())
 
 
-def numbers_in_use() -> tuple[list[int], list[int]]:
+def minors_and_ports_in_use() -> tuple[list[int], list[int]]:
     """Return the minor numbers and TCP ports that a new volume cannot use."""
     config = run("drbdadm", "dump")
     minors = {int(number) for number in _MINOR_PATTERN.findall(config)}
@@ -192,7 +192,7 @@ def detect_contents(path: str) -> str:
         return "data" if any(disk.read(EMPTY_PREFIX_BYTES)) else ""
 
 
-def check_free_disk(path: str) -> tuple[str, int]:
+def check_disk_empty_and_unused(path: str) -> tuple[str, int]:
     """Check that a device is unused and empty, and return its stable name and its size in bytes.
 
     Raises :class:`Refused` with a description of the contents and the commands that erase them.

@@ -41,7 +41,7 @@ def provision_replica(plan: VolumePlan, node: str) -> None:
         if replica.image:
             check_new_image(replica.image, plan.size)
         else:
-            volumes_host.check_free_disk(replica.disk)
+            volumes_host.check_disk_empty_and_unused(replica.disk)
     replace_file(file, render_resource_file(plan).encode(), PUBLIC_MODE)
     try:
         volumes_host.run("drbdadm", "dump", plan.name)
@@ -151,7 +151,7 @@ def demote(plan: VolumePlan) -> None:
             "volume_step.demote_failed",
             "cannot demote {volume} from Primary: {output}",
             volume=plan.name,
-            output=volumes_host.last_message(output),
+            output=volumes_host.last_informative_line(output),
         )
     )
 

@@ -61,7 +61,7 @@ def _disconnected_state(volume: Volume) -> str:
     return next((peer.state for peer in volume.replicas if not peer.is_connected), "")
 
 
-def isolate_victim(resource: str, device: str) -> None:
+def isolate_split_brain_victim(resource: str, device: str) -> None:
     """Disconnect and demote the replica whose changes will be discarded.
 
     Raises :class:`Refused` if the replica is in use. It then stays disconnected, so that the peer can be promoted.
@@ -97,7 +97,7 @@ def back_up_replica(resource: str, device: str, directory: str, offset: int, tim
         )
     size, partial = volume.size * 1024, Path(directory) / f"{resource}.part"
     partial.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-    with _open_locked(partial) as image_fd:
+    with _open_and_lock_partial_image(partial) as image_fd:
         if os.fstat(image_fd).st_size != offset and offset:
             raise Refused(
                 msg(
@@ -151,7 +151,7 @@ def _copy_chunk(disk_fd: int, image_fd: int, offset: int, count: int) -> int:
 
 
 @contextmanager
-def _open_locked(partial: Path) -> Iterator[int]:
+def _open_and_lock_partial_image(partial: Path) -> Iterator[int]:
     """Open and lock the partial image.
 
     Raises :class:`Refused` if another command is writing the file or has just renamed it to the final image.

@@ -47,13 +47,13 @@ def check(name: str, disk: str, size: int, fs: str) -> Reply:
         )
     version = volumes_host.drbd_version()
     existing = volumes_host.read_plan(name)
-    minors, ports = volumes_host.numbers_in_use()
+    minors, ports = volumes_host.minors_and_ports_in_use()
     reply: Reply = {"host": os.uname().nodename, "drbd": version, "minors": minors, "ports": ports}
     if existing is not None:
         disk_field = {"disk": stable_name(disk, number_of(disk))} if disk else {}  # the name that the plan uses
         return {**reply, **disk_field, "plan": existing.to_json()}
     if disk:
-        reply["disk"], reply["size"] = volumes_host.check_free_disk(disk)
+        reply["disk"], reply["size"] = volumes_host.check_disk_empty_and_unused(disk)
     else:
         provisioning.check_new_image(str(IMAGE_DIR / f"{name}.img"), size)
     return reply
@@ -113,7 +113,7 @@ def connect(resource: str, device: str, tries: int, every: float) -> Reply:
 
 def let_go(resource: str, device: str) -> Reply:
     """Disconnect and demote the victim of a split brain."""
-    volumes_repair.isolate_victim(resource, device)
+    volumes_repair.isolate_split_brain_victim(resource, device)
     return {}
 
 

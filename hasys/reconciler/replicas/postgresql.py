@@ -70,7 +70,7 @@ def make_replica_factory(secret: Path, quarantine: Quarantine) -> ReplicaFactory
     ) -> PostgresReplica:
         pg_cluster = await DiskThreadPool().run(find_cluster, cluster)
         group = paths.instance.group.removeprefix(REPLICA_GROUP_PREFIX)
-        password = await to_thread.run_sync(derive_password, secret, group, paths.instance.name)
+        password = await to_thread.run_sync(derive_replication_password, secret, group, paths.instance.name)
         return PostgresReplica(
             pg_cluster, paths, paths.instance.node, password, on_change, on_event, clients, quarantine=quarantine
         )
@@ -95,7 +95,7 @@ class PostgresContext:
     """The result of :func:`make_replica_factory`, or a fake in tests."""
 
 
-def derive_password(secret: Path, group: str, name: str) -> str:
+def derive_replication_password(secret: Path, group: str, name: str) -> str:
     """Derive the password with which the replicas of a database authenticate to each other.
 
     Every voting node derives the same password, so it is never stored.
@@ -149,7 +149,7 @@ class ManagedReplica(ReplicaRecordClient):
         """Return the other nodes of the group."""
         return [peer for name in self.other_nodes() if (peer := self._peer(name)) is not None]
 
-    def _primary(self) -> Peer | None:
+    def _primary_to_follow(self) -> Peer | None:
         """Return the peer to follow, or None if there has been no primary yet or this node was the last one."""
         return self._peer(self.record.primary)
 
@@ -167,14 +167,14 @@ class ManagedReplica(ReplicaRecordClient):
         """Start following the primary, unless the replica already does."""
         if self._idle.is_set():
             self._idle, self._scope = anyio.Event(), anyio.CancelScope()
-            self._context.tasks.start_soon(self._follow, self._scope, self._idle)
+            self._context.tasks.start_soon(self._follow_primary, self._scope, self._idle)
 
-    async def _follow(self, scope: anyio.CancelScope, done: anyio.Event) -> None:
+    async def _follow_primary(self, scope: anyio.CancelScope, done: anyio.Event) -> None:
         try:
             with scope:
                 while True:
                     try:
-                        await (await self.get_replica()).run_standby(self.record_store(0), self._primary)
+                        await (await self.get_replica()).run_standby(self.record_store(0), self._primary_to_follow)
                     except HasysError as e:
                         self._report_status(ReplicaStatus(ReplicaState.BROKEN, str(e)))
                     except Exception as e:  # Do not affect the other groups on this node.
@@ -243,7 +243,7 @@ class ManagedReplica(ReplicaRecordClient):
         while not self._released.is_set():
             try:
                 await self.stop(force=False)
-                is_final_primary = self.record.primary == self._context.node and not self._is_still_desired()
+                is_final_primary = self.record.primary == self._context.node and not self._is_desired_on_other_nodes()
                 await (await self.get_replica()).unmanage(was_primary=is_final_primary)
             except PermanentError as e:
                 log.warning("%s of %s: %s", self.ref, self.ref.group, e)
@@ -253,7 +253,7 @@ class ManagedReplica(ReplicaRecordClient):
                 continue
             self._released.set()
 
-    def _is_still_desired(self) -> bool:
+    def _is_desired_on_other_nodes(self) -> bool:
         """Return whether the database continues to exist on other nodes."""
         resource = self._context.cache.resources(self.ref.group).get(self.ref.name)
         return resource is not None and not resource.metadata.HasField("deleting")
@@ -332,14 +332,14 @@ class PostgresReplicaManager:
         ]
         for resource in desired:
             self.replica_for(resource).follow()
-        self._release_others(group, set(map(ref_of, desired)))
+        self._release_undesired_replicas(group, set(map(ref_of, desired)))
 
     def reconcile_active(self, group: str) -> None:
         """Release the replicas of an active group whose resource is gone."""
         resources = self._context.cache.resources(group).values()
-        self._release_others(group, set(map(ref_of, resources)))
+        self._release_undesired_replicas(group, set(map(ref_of, resources)))
 
-    def _release_others(self, group: str, desired: set[Ref]) -> None:
+    def _release_undesired_replicas(self, group: str, desired: set[Ref]) -> None:
         """Start releasing every replica of the group that is not in ``desired``."""
         for ref in self._replicas.keys() - desired:
             if ref.group == group:

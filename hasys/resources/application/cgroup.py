@@ -162,20 +162,20 @@ class CompositeCgroup(Cgroup):
         super().__init__(path)
         self.external_paths = external_paths
 
-    def _members(self) -> list[Cgroup]:
+    def _member_cgroups(self) -> list[Cgroup]:
         return [Cgroup(self.path), *(Cgroup(Path(path)) for pattern in self.external_paths for path in glob(pattern))]
 
     def pids(self) -> list[int]:
-        return [pid for member in self._members() for pid in member.pids()]
+        return [pid for member in self._member_cgroups() for pid in member.pids()]
 
     def is_populated(self) -> bool:
-        return any(member.is_populated() for member in self._members())
+        return any(member.is_populated() for member in self._member_cgroups())
 
     def is_alive(self) -> bool:
-        return any(member.is_alive() for member in self._members())
+        return any(member.is_alive() for member in self._member_cgroups())
 
     def kill(self) -> None:
-        for member in self._members():
+        for member in self._member_cgroups():
             member.kill()
 
 

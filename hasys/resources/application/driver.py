@@ -12,7 +12,7 @@ import os
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 
-from hasys.api.schema.protobuf_conversion import seconds_of
+from hasys.api.schema.protobuf_conversion import duration_field_seconds
 from hasys.resources.application import postmaster_pid
 from hasys.resources.application.foreground import ForegroundService
 from hasys.resources.application.script_controlled_service import ScriptConfig, ScriptedService
@@ -56,8 +56,8 @@ def _create_scripted_driver(
         start,
         stop if stop.command else None,
         status if status.command else None,
-        seconds_of(spec, "check_interval"),
-        seconds_of(spec.restart, "start_time"),
+        duration_field_seconds(spec, "check_interval"),
+        duration_field_seconds(spec.restart, "start_time"),
         cleanup,
     )
     fingerprint = command_fingerprint(pb.ApplicationSpec(start=start, stop=stop, status=status))
@@ -68,7 +68,7 @@ def _database_script(spec: pb.DatabaseSpec, action: str) -> pb.Script:
     """Return the start, stop or status script of a Database, with the settings that all three share."""
     command: Sequence[str] = getattr(spec, action)
     script = pb.Script(command=command, user=spec.user, working_directory=spec.working_directory, env=dict(spec.env))
-    script.timeout.FromNanoseconds(int(seconds_of(spec, f"{action}_timeout") * 1e9))
+    script.timeout.FromNanoseconds(int(duration_field_seconds(spec, f"{action}_timeout") * 1e9))
     return script
 
 

@@ -31,7 +31,7 @@ def describe_escaped(instance: ResourceInstance, cgroup: Cgroup, pipe: Path) -> 
     escaped = [
         msg("application.process_in_cgroup", "process {pid} ({name}) in {cgroup}", pid=pid, name=name, cgroup=location)
         for pid, name, location in _find_descendants(instance, str(pipe))
-        if not _is_below_any(location, (NODE_CGROUP_PATTERN, *external))
+        if not _is_under_any_pattern(location, (NODE_CGROUP_PATTERN, *external))
     ]
     if escaped:
         return msg(
@@ -47,7 +47,7 @@ def describe_escaped(instance: ResourceInstance, cgroup: Cgroup, pipe: Path) -> 
     return ""
 
 
-def _is_below_any(path: str, patterns: tuple[str, ...]) -> bool:
+def _is_under_any_pattern(path: str, patterns: tuple[str, ...]) -> bool:
     return any(fnmatchcase(path, pattern) or fnmatchcase(path, f"{pattern}/*") for pattern in patterns)
 
 

@@ -6,12 +6,12 @@ import signal
 
 import anyio
 
-from hasys.api.schema.protobuf_conversion import seconds_of
+from hasys.api.schema.protobuf_conversion import duration_field_seconds
 from hasys.model.failure_reason_extraction import best_error_line
 from hasys.model.text import msg
 from hasys.resources import spec_defaults
 from hasys.resources.application import output_files, process
-from hasys.resources.application.graceful_stop import terminate
+from hasys.resources.application.graceful_stop import signal_and_wait_for_exit
 from hasys.resources.application.process import Process
 from hasys.resources.application.service_interface import Service, ServiceExit, ServicePaths, build_command
 from hasys.v1 import objects_pb2
@@ -28,7 +28,7 @@ class ForegroundService(Service):
         super().__init__(paths)
         self._command = build_command(run, paths)
         self._signal = spec_defaults.text(run, "stop_signal")
-        self._stop_timeout = seconds_of(run, "stop_timeout")
+        self._stop_timeout = duration_field_seconds(run, "stop_timeout")
         self._process: Process | None = None
         self._log_offset = 0
         """The size of the log in bytes when the process was started."""
@@ -72,7 +72,7 @@ class ForegroundService(Service):
         self._process.signal(signum)
         with anyio.move_on_after(self._stop_timeout):
             await self._process.wait()
-            if await terminate(self.paths.cgroup, signum, deadline - anyio.current_time()):
+            if await signal_and_wait_for_exit(self.paths.cgroup, signum, deadline - anyio.current_time()):
                 return ""
         return msg(
             "application.killed_after_signal",
@@ -93,7 +93,7 @@ class ForegroundService(Service):
     async def stop(self, *, force: bool) -> str:
         error = "" if force else await self.stop_gracefully()
         if not (force or error):  # Stop what an exited process left behind.
-            await terminate(self.paths.cgroup, process.parse_signal(self._signal), self._stop_timeout)
+            await signal_and_wait_for_exit(self.paths.cgroup, process.parse_signal(self._signal), self._stop_timeout)
         if self._process is not None:
             self._process.signal(signal.SIGKILL)  # It may be too new to have joined its cgroup.
         await super().stop(force=True)

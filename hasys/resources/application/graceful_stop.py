@@ -25,7 +25,7 @@ class _ProcessInfo(NamedTuple):
     accepts_signal: bool
 
 
-async def terminate(cgroup: Cgroup, signum: int, timeout: float) -> bool:
+async def signal_and_wait_for_exit(cgroup: Cgroup, signum: int, timeout: float) -> bool:
     """Send the signal and wait for every process that does not ignore it. Return False on a timeout."""
     deadline, signalled, delay = anyio.current_time() + timeout, set[int](), 0.0005
     while (procs := _live_processes(cgroup, signum)) and any(proc.accepts_signal for proc in procs.values()):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from hasys.api.schema.kinds import application, database
 from hasys.model.text import msg
 from hasys.resources.application.driver import create_application_driver, create_database_driver
-from hasys.resources.application.preflight import check_program
+from hasys.resources.application.preflight import explain_cannot_start
 from hasys.resources.implementation import (
     SWITCHOVER_HINT,
     Implementation,
@@ -14,18 +14,18 @@ from hasys.resources.implementation import (
 from hasys.v1 import objects_pb2 as pb
 
 
-async def _check_application(resource: pb.Application, context: PreflightContext) -> str:
+async def _preflight_application(resource: pb.Application, context: PreflightContext) -> str:
     spec = resource.spec
-    return await check_program(spec.run if spec.HasField("run") else spec.start, context)
+    return await explain_cannot_start(spec.run if spec.HasField("run") else spec.start, context)
 
 
-async def _check_database(resource: pb.Database, context: PreflightContext) -> str:
+async def _preflight_database(resource: pb.Database, context: PreflightContext) -> str:
     spec = resource.spec
     script = pb.Script(command=spec.start, user=spec.user, working_directory=spec.working_directory, env=spec.env)
-    return await check_program(script, context)
+    return await explain_cannot_start(script, context)
 
 
-def _drill_obstacle(resource: pb.Application | pb.Database) -> str:
+def _explain_not_drillable(resource: pb.Application | pb.Database) -> str:
     if not resource.spec.runs_in:
         return ""
     cgroups = ", ".join(resource.spec.runs_in)
@@ -42,12 +42,12 @@ APPLICATION = Implementation(
     create_driver=lambda resource, context, factory: create_application_driver(
         context, resource.spec, factory.service_paths(context, resource.spec.runs_in)
     ),
-    preflight=_check_application,
+    preflight=_preflight_application,
     may_provide=True,
     create_drill_driver=lambda resource, context, sandbox: create_application_driver(
         context, resource.spec, sandbox.paths
     ),
-    drill_obstacle=_drill_obstacle,
+    drill_obstacle=_explain_not_drillable,
 )
 
 DATABASE = Implementation(
@@ -55,10 +55,10 @@ DATABASE = Implementation(
     create_driver=lambda resource, context, factory: create_database_driver(
         context, resource.spec, factory.service_paths(context, resource.spec.runs_in)
     ),
-    preflight=_check_database,
+    preflight=_preflight_database,
     may_provide=True,
     create_drill_driver=lambda resource, context, sandbox: create_database_driver(
         context, resource.spec, sandbox.paths
     ),
-    drill_obstacle=_drill_obstacle,
+    drill_obstacle=_explain_not_drillable,
 )

@@ -128,7 +128,7 @@ class _OutputPipe:
                 f.write(data[-RETAINED_BYTES:])
                 size = f.tell()
             if size > TRUNCATE_AT_BYTES:
-                _truncate(self._file)
+                _truncate_keeping_tail(self._file)
         except OSError:
             return  # No data or no disk space. Neither is the program's fault.
 
@@ -176,7 +176,7 @@ def last_line(path: Path) -> str:
     return next((line for line in reversed(lines) if line), "")[:200]
 
 
-def _truncate(path: Path) -> None:
+def _truncate_keeping_tail(path: Path) -> None:
     """Discard all but the end of the file, starting at a line boundary."""
     with path.open("r+b") as f:
         f.seek(-RETAINED_BYTES, os.SEEK_END)

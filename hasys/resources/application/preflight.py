@@ -16,7 +16,7 @@ from hasys.resources.implementation import PreflightContext
 from hasys.v1 import objects_pb2 as pb
 
 
-async def check_program(source: pb.Run | pb.Script, context: PreflightContext) -> str:
+async def explain_cannot_start(source: pb.Run | pb.Script, context: PreflightContext) -> str:
     """Return why the command is certain not to start, or ""."""
     directory, user = spec_defaults.text(source, "working_directory"), spec_defaults.text(source, "user")
     command = CommandSpec(tuple(source.command), user, directory, dict(source.env))

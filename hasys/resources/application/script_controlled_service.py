@@ -9,14 +9,14 @@ from dataclasses import dataclass
 import anyio
 from anyio import to_thread
 
-from hasys.api.schema.protobuf_conversion import seconds_of
+from hasys.api.schema.protobuf_conversion import duration_field_seconds
 from hasys.linux import cgroup
 from hasys.model.errors import HasysError
 from hasys.model.failure_reason_extraction import best_error_line
-from hasys.model.not_ready_detection import is_not_ready
+from hasys.model.not_ready_detection import is_temporarily_not_ready
 from hasys.model.text import msg
 from hasys.resources.application import output_files, process, script_runner
-from hasys.resources.application.graceful_stop import DEFAULT_GRACE_SECONDS, terminate
+from hasys.resources.application.graceful_stop import DEFAULT_GRACE_SECONDS, signal_and_wait_for_exit
 from hasys.resources.application.service_interface import (
     Service,
     ServiceExit,
@@ -102,7 +102,7 @@ class ScriptedService(Service):
 
     # ------------------------------------------------------------ start
     async def start(self) -> None:
-        deadline = anyio.current_time() + seconds_of(self._config.start, "timeout")
+        deadline = anyio.current_time() + duration_field_seconds(self._config.start, "timeout")
         record = self.paths.load_record()
         in_progress = record.get("script") == "starting" and self.paths.is_current(record)  # By an earlier agent.
         if not (in_progress and await self._wait_until_up(deadline)):
@@ -113,7 +113,7 @@ class ScriptedService(Service):
         self.status = ServiceStatus()
 
     async def _run_start_script(self, deadline: float) -> None:
-        clean = await self._stop_remnants()
+        clean = await self._stop_leftover_processes()
         with anyio.move_on_after(CLEANUP_TIMEOUT_SECONDS):
             await to_thread.run_sync(self._config.cleanup, abandon_on_cancel=True)
         self.paths.save_record(script="starting")
@@ -150,7 +150,7 @@ class ScriptedService(Service):
             await anyio.sleep(min(self._config.interval, MAX_POLL_SECONDS))
         return False
 
-    async def _stop_remnants(self) -> bool:
+    async def _stop_leftover_processes(self) -> bool:
         """Stop whatever remains of an earlier start, and return whether it has certainly stopped."""
         stopped, pids = True, self.paths.cgroup.pids()
         try:
@@ -187,12 +187,12 @@ class ScriptedService(Service):
         now = anyio.current_time()
         if self.status.state is State.RUNNING:
             self._starting_since = now
-        result = self._evaluate_failure(failure, now)
+        result = self._exit_from_failed_status_check(failure, now)
         if result is None:
             self._set_status(State.STARTING, _starting_message(failure) if failure.is_starting else failure.cause)
         return result
 
-    def _evaluate_failure(self, failure: _ScriptFailure, now: float) -> ServiceExit | None:
+    def _exit_from_failed_status_check(self, failure: _ScriptFailure, now: float) -> ServiceExit | None:
         """Return the exit that a failed status check implies, or None if the service may still be starting."""
         dead = ServiceExit(failure.cause, failure.code)
         if self._had_processes and not self.paths.cgroup.is_populated():
@@ -201,7 +201,7 @@ class ScriptedService(Service):
             return None
         if not failure.is_starting:
             return dead
-        timeout = seconds_of(self._config.start, "timeout")
+        timeout = duration_field_seconds(self._config.start, "timeout")
         if now < self._starting_since + timeout:
             return None
         return ServiceExit(
@@ -226,12 +226,14 @@ class ScriptedService(Service):
         A stop script may return before the service has exited (apachectl, Tomcat's shutdown.sh). The service then gets
         the rest of the script's timeout, and a signal in case the script never reached it.
         """
-        timeout = seconds_of(self._config.stop, "timeout") if self._config.stop else DEFAULT_GRACE_SECONDS
+        timeout = duration_field_seconds(self._config.stop, "timeout") if self._config.stop else DEFAULT_GRACE_SECONDS
         deadline = anyio.current_time() + timeout
         error = "" if force else await self.stop_gracefully()
         if not force and not error:
             await self._wait_for_shutdown(timeout / 2)
-        if not force and not await terminate(self.paths.cgroup, signal.SIGTERM, deadline - anyio.current_time()):
+        if not force and not await signal_and_wait_for_exit(
+            self.paths.cgroup, signal.SIGTERM, deadline - anyio.current_time()
+        ):
             error = error or msg(
                 "application.killed_after_timeout",
                 "killed because it did not exit within {seconds:g} s",
@@ -260,7 +262,7 @@ class ScriptedService(Service):
             self._had_processes
             or record.get("script") == "failed"
             or failure.code == EXIT_NOT_RUNNING
-            or await self._reports_stopped()
+            or await self._status_script_reports_stopped()
         ):
             return ""
         raise TemporaryError(
@@ -281,12 +283,12 @@ class ScriptedService(Service):
             while self._config.stop is not None and self.paths.cgroup.is_populated():
                 if (
                     not any(map(cgroup.is_populated, self.paths.cgroup.external_paths))
-                    and not await self._reports_running()
+                    and not await self._status_script_reports_running()
                 ):
                     return
                 await anyio.sleep(min(self._config.interval, MAX_POLL_SECONDS))
 
-    async def _reports_running(self) -> bool:
+    async def _status_script_reports_running(self) -> bool:
         """Return whether the status script reports that the service is running or starting."""
         failure = (
             await self._run_script(self._config.status, "status")
@@ -295,7 +297,7 @@ class ScriptedService(Service):
         )
         return failure is None or failure.is_starting
 
-    async def _reports_stopped(self) -> bool:
+    async def _status_script_reports_stopped(self) -> bool:
         """Return whether the status script reports that the service is not running."""
         if self._config.status is None:
             return False
@@ -311,7 +313,7 @@ class ScriptedService(Service):
         The processes that the start script leaves running become the service.
         """
         script_cgroup = self.paths.cgroup if name == "start" else self.paths.helper_cgroup
-        timeout = seconds_of(script, "timeout")
+        timeout = duration_field_seconds(script, "timeout")
         offset = output_files.file_size(self.log_file)
         result = await script_runner.run(
             build_command(script, self.paths), script_cgroup, self.output_pipe, timeout, keep_children=name == "start"
@@ -321,5 +323,5 @@ class ScriptedService(Service):
         text = output_files.tail(self.log_file, offset)
         detail = best_error_line(text) if result.code is not None else ""
         cause = msg("application.script_failed", "{script} script: {cause}", script=name, cause=result.describe(detail))
-        is_starting = name == "status" and is_not_ready(script.command, result.code, text)
+        is_starting = name == "status" and is_temporarily_not_ready(script.command, result.code, text)
         return _ScriptFailure(cause, result.code, is_starting)

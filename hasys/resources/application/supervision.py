@@ -9,7 +9,7 @@ import anyio
 from anyio import to_thread
 from google.protobuf.message import Message
 
-from hasys.api.schema.protobuf_conversion import seconds_of
+from hasys.api.schema.protobuf_conversion import duration_field_seconds
 from hasys.model.errors import HasysError
 from hasys.model.text import join_texts, msg
 from hasys.resources import spec_defaults
@@ -41,7 +41,7 @@ class RestartPolicy:
         return max(STABLE_RUN_SECONDS, 10 * self.start_time)
 
     @property
-    def restarts_text(self) -> str:
+    def restart_count_text(self) -> str:
         """The number of restarts used, as text for a message."""
         return msg(
             "application.restart_count", "{count} restart{en_s}", count=self.used, en_s="" if self.used == 1 else "s"
@@ -66,15 +66,15 @@ class SupervisedDriver(Driver):
     def __init__(self, context: DriverContext, service: Service, restart: objects_pb2.Restart) -> None:
         super().__init__(context)
         self._service = service
-        self._service.on_change = self._report
+        self._service.on_change = self._update_condition_from_status
         self._start_time_passed = False
         """Whether the service has stayed up for its start time."""
         self._escaped = ""
         """A description of the service's processes that a fence cannot reach."""
         self._policy = RestartPolicy(
             retries=spec_defaults.retries(restart),
-            start_time=seconds_of(restart, "start_time"),
-            backoff=seconds_of(restart, "backoff"),
+            start_time=duration_field_seconds(restart, "start_time"),
+            backoff=duration_field_seconds(restart, "backoff"),
         )
 
     def fence_targets(self) -> tuple[FenceTarget, ...]:
@@ -154,17 +154,17 @@ class SupervisedDriver(Driver):
             with anyio.move_on_after(remaining):
                 return await self._service.wait_for_exit()
         self._start_time_passed = True
-        await self._check_for_escaped()
-        self._report()
+        await self._report_escaped_processes()
+        self._update_condition_from_status()
         return await self._service.wait_for_exit()
 
-    def _report(self) -> None:
+    def _update_condition_from_status(self) -> None:
         """Update the condition from the status that the service reports."""
         status = self._service.status
         message = join_texts("; ", filter(None, (status.message, self._escaped if self._start_time_passed else "")))
         self.set_state(status.state if self._start_time_passed else State.STARTING, message)
 
-    async def _check_for_escaped(self) -> None:
+    async def _report_escaped_processes(self) -> None:
         """Report in advance any process that a fence could not kill."""
         paths = self._service.paths
         if not self._service.inherits_environment:
@@ -183,7 +183,7 @@ class SupervisedDriver(Driver):
             "application.gave_up",
             "{cause}; gave up after {restarts}",
             cause=result.cause,
-            restarts=self._policy.restarts_text,
+            restarts=self._policy.restart_count_text,
         )
 
 

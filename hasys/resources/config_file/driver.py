@@ -19,7 +19,7 @@ from pathlib import Path
 import anyio
 from anyio import to_thread
 
-from hasys.api.schema.protobuf_conversion import seconds_of
+from hasys.api.schema.protobuf_conversion import duration_field_seconds
 from hasys.model.errors import HasysError
 from hasys.model.failure_reason_extraction import best_error_line
 from hasys.model.text import concat, msg
@@ -31,7 +31,7 @@ from hasys.resources.config_file.managed_file import (
     FileSnapshot,
     ManagedFile,
     SyncAction,
-    choose_action,
+    choose_sync_action,
     decode_losslessly,
     digest,
 )
@@ -120,10 +120,10 @@ class ConfigFileDriver(Driver):
                 )
             await self._publish(snapshot.content)
             return ""
-        action = choose_action(snapshot.digest, snapshot.written_digest, digest(desired))
+        action = choose_sync_action(snapshot.digest, snapshot.written_digest, digest(desired))
         # Edited while no agent was watching.
         if action is SyncAction.PUBLISH and snapshot.content is not None and reload:
-            await self._validate_and_publish(snapshot.content)
+            await self._validate_and_save_edit(snapshot.content)
             return ""
         if action is SyncAction.NOTHING:
             await to_thread.run_sync(self._file.apply_ownership, self._desired_ownership())
@@ -152,9 +152,9 @@ class ConfigFileDriver(Driver):
                     backup=backup,
                 ),
             )
-            await to_thread.run_sync(self._register_backup, backup)
+            await to_thread.run_sync(self._register_backup_in_quarantine, backup)
 
-    def _register_backup(self, backup: Path) -> None:
+    def _register_backup_in_quarantine(self, backup: Path) -> None:
         """List the replaced file in the quarantine. The file is safe already, so a failure must not stop the group."""
         if self._quarantine is None:
             return
@@ -180,7 +180,7 @@ class ConfigFileDriver(Driver):
         self.context.record_event("ConfigFileRefused", concat(self._file.path, ": ", error))
         await self._publish(previous)
 
-    async def _validate_and_publish(self, content: bytes) -> None:
+    async def _validate_and_save_edit(self, content: bytes) -> None:
         """Check an edit that was made while the application runs, then save it. Raise ``HasysError`` on failure."""
         if error := await self._validate():
             raise TemporaryError(error)
@@ -215,7 +215,7 @@ class ConfigFileDriver(Driver):
             if snapshot.content is None and (desired := self._desired_content()) is not None:
                 await self._write(desired, keep_backup=False)
             elif snapshot.content is not None and snapshot.digest != snapshot.written_digest:
-                await self._validate_and_publish(snapshot.content)
+                await self._validate_and_save_edit(snapshot.content)
         except HasysError as e:
             return msg(
                 "config_file.edit_not_published",
@@ -261,7 +261,7 @@ class ConfigFileDriver(Driver):
 
     async def _run_script(self, script: pb.Script, name: str) -> str:
         """Run a script and return an error message, or "" on success."""
-        timeout = seconds_of(script, "timeout")
+        timeout = duration_field_seconds(script, "timeout")
         pipe = output_files.pipe_path(self._paths.output_file())
         try:
             result = await script_runner.run(

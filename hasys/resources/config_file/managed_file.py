@@ -19,7 +19,7 @@ from hasys.model.encodings import decode
 from hasys.model.errors import Refused
 from hasys.model.text import msg
 from hasys.resources.driver import PermanentError
-from hasys.util.files import signature, sync_directory, write_new
+from hasys.util.files import create_and_sync_file, signature, sync_directory
 
 DIGEST_XATTR = "trusted.hasys.written"
 """The extended attribute that holds the digest of the content that hasys last wrote."""
@@ -46,7 +46,7 @@ class SyncAction(Enum):
     """A user edited the file and the desired content has changed too, so the edit is kept as a backup."""
 
 
-def choose_action(current: str, written: str, desired: str) -> SyncAction:
+def choose_sync_action(current: str, written: str, desired: str) -> SyncAction:
     """Choose the action from three digests.
 
     ``current`` is empty if the file does not exist, and ``written`` is empty if hasys never wrote it.
@@ -124,7 +124,7 @@ class ManagedFile:
                 if not stat.S_ISREG(info.st_mode):
                     raise PermanentError(msg("config_file.not_regular_file", "{path} is not a regular file", path=path))
                 content = file.read(MAX_FILE_BYTES + 1)
-                written = _read_digest(file.fileno())
+                written = _read_digest_xattr(file.fileno())
         except FileNotFoundError:
             return FileSnapshot(None, "")
         except OSError as e:
@@ -151,11 +151,11 @@ class ManagedFile:
         path = self.path
         temp_file = path.with_name(f".{path.name}.hasys-new")
         try:
-            backup = _link_backup(path) if keep_backup else None
+            backup = _create_hard_link_backup(path) if keep_backup else None
             temp_file.unlink(missing_ok=True)
-            write_new(temp_file, content)
-            _apply_metadata(temp_file, path, ownership)
-            _write_digest(temp_file, digest(content if rejected is None else rejected))
+            create_and_sync_file(temp_file, content)
+            _copy_ownership_and_acls(temp_file, path, ownership)
+            _write_digest_xattr(temp_file, digest(content if rejected is None else rejected))
             temp_file.replace(path)
             sync_directory(path.parent)
         except OSError as e:
@@ -167,17 +167,17 @@ class ManagedFile:
     def mark_as_written(self, content: bytes) -> None:
         """Record ``content`` as written by hasys, provided that the file still has that content."""
         if self.read().content == content:
-            _write_digest(self.path, digest(content))
+            _write_digest_xattr(self.path, digest(content))
 
     def apply_ownership(self, ownership: FileOwnership) -> None:
         """Set the owner and mode of the file."""
         try:
-            _apply_metadata(self.path, self.path, ownership)
+            _copy_ownership_and_acls(self.path, self.path, ownership)
         except OSError as e:
             raise PermanentError(f"{self.path}: {e.strerror}") from None
 
 
-def _read_digest(fd: int) -> str:
+def _read_digest_xattr(fd: int) -> str:
     try:
         return os.getxattr(fd, DIGEST_XATTR).decode("ascii", "replace")
     except OSError as e:
@@ -186,7 +186,7 @@ def _read_digest(fd: int) -> str:
         raise
 
 
-def _write_digest(path: Path, value: str) -> None:
+def _write_digest_xattr(path: Path, value: str) -> None:
     """Store the digest of a write. Without extended attributes, every difference counts as a user's edit.
 
     Such content is therefore always backed up.
@@ -198,7 +198,7 @@ def _write_digest(path: Path, value: str) -> None:
             raise
 
 
-def _apply_metadata(new: Path, old: Path, ownership: FileOwnership) -> None:
+def _copy_ownership_and_acls(new: Path, old: Path, ownership: FileOwnership) -> None:
     """Give ``new`` the owner, mode, labels and ACLs of ``old``, overridden by ``ownership``."""
     try:
         before = old.stat()
@@ -213,7 +213,7 @@ def _apply_metadata(new: Path, old: Path, ownership: FileOwnership) -> None:
     os.chmod(new, mode if ownership.mode is None else ownership.mode)  # After chown, which clears mode bits.
 
 
-def _link_backup(path: Path) -> Path:
+def _create_hard_link_backup(path: Path) -> Path:
     """Create a hard link to the file, which survives its replacement, and return the link's path."""
     number = 1
     while True:

@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 
 import anyio
 
-from hasys.api.schema.protobuf_conversion import seconds_of
+from hasys.api.schema.protobuf_conversion import duration_field_seconds
 from hasys.model.errors import HasysError
 from hasys.model.failure_reason_extraction import best_error_line
 from hasys.model.text import concat, join_texts, msg
@@ -70,15 +70,15 @@ class DnsNameDriver(Driver):
             self._paths.save_record()
         self.set_state(State.RUNNING)
         if self._spec.HasField("command"):
-            await self._maintain("", self._run_command)
+            await self._keep_name_current("", self._run_command)
         async with anyio.create_task_group() as tasks:
             for server in self._spec.servers:
-                tasks.start_soon(self._maintain, server, self._update_server)
+                tasks.start_soon(self._keep_name_current, server, self._update_name_at_server)
 
     async def stop(self, *, force: bool) -> None:
         self._paths.delete_record()
 
-    async def _maintain(self, server: str, update: Callable[[str, DnsTarget, OwnerStamp], object]) -> None:
+    async def _keep_name_current(self, server: str, update: Callable[[str, DnsTarget, OwnerStamp], object]) -> None:
         """Keep the name current at one server until cancelled. ``update`` returns whether it changed anything."""
         while True:
             await self.context.wait_for_permit()
@@ -89,16 +89,16 @@ class DnsNameDriver(Driver):
                     self.context.record_event("NameWritten", f"{self._name}: {', '.join(target.addresses)}")
             except HasysError as e:
                 error = str(e)
-            self._report(server, error)
+            self._report_update_result(server, error)
             await anyio.sleep(RETRY_SECONDS if error else CHECK_SECONDS)
 
-    def _report(self, server: str, error: str) -> None:
+    def _report_update_result(self, server: str, error: str) -> None:
         if error and not self._errors.get(server):
             self.context.record_event("NameNotWritten", error)
         self._errors[server] = error
         self.set_state(State.RUNNING, join_texts("; ", filter(None, self._errors.values())))
 
-    async def _update_server(self, server: str, target: DnsTarget, stamp: OwnerStamp) -> bool:
+    async def _update_name_at_server(self, server: str, target: DnsTarget, stamp: OwnerStamp) -> bool:
         """Update the name at ``server`` unless a later owner has written it. Return whether anything changed."""
         credentials = credentials_of(self._spec)
         records = await nameserver.query(server, self._name, credentials)
@@ -117,7 +117,7 @@ class DnsNameDriver(Driver):
             )
         if owner == stamp and _resolves_to(records, target):
             return False
-        ttl = round(seconds_of(self._spec, "ttl"))
+        ttl = round(duration_field_seconds(self._spec, "ttl"))
         try:
             await nameserver.replace_records(server, self._name, records, target.addresses, stamp, ttl, credentials)
         except DnsError:  # The reply may be lost, or signed unusually as by Samba.
@@ -136,12 +136,12 @@ class DnsNameDriver(Driver):
         variables: Mapping[str, str] = {
             "HASYS_NAME": self._name,
             "HASYS_ADDRESSES": " ".join(target.addresses),
-            "HASYS_TTL": str(round(seconds_of(self._spec, "ttl"))),
+            "HASYS_TTL": str(round(duration_field_seconds(self._spec, "ttl"))),
             "HASYS_HISTORY": str(stamp.generation),
         }
         command = replace(command, environment={**command.environment, **variables})
         file = self._paths.output_file()
-        timeout = seconds_of(script, "timeout")
+        timeout = duration_field_seconds(script, "timeout")
         result = await script_runner.run(command, self._paths.helper_cgroup, output_files.pipe_path(file), timeout)
         self._paths.outputs.drain(file)
         if result.code != 0:

@@ -18,7 +18,7 @@ from typing import NamedTuple
 from anyio import to_thread
 
 from hasys.model.errors import HasysError, Refused
-from hasys.model.log_format import one_line
+from hasys.model.log_format import escape_to_one_line
 from hasys.model.text import concat, msg
 from hasys.resources.system_commands import CommandRunner
 from hasys.util.files import check_private, memory_file
@@ -133,7 +133,7 @@ def _foreign_record_error(text: str) -> DnsError:
         msg(
             "dns_name.foreign_owner_record",
             "the owner TXT record contains {text!r}, which hasys did not write",
-            text=one_line(text)[:60],
+            text=escape_to_one_line(text)[:60],
         )
     )
 
@@ -272,10 +272,10 @@ def build_update(
     if current.zone:  # Otherwise nsupdate looks it up.
         yield f"zone {current.zone}."
     if current.may_be_wildcard:  # A server silently ignores a record added to a real alias.
-        yield from (*_prerequisites(name, "CNAME", ()), *_prerequisites(owner_name, "CNAME", ()))
+        yield from (*_nsupdate_prereq_lines(name, "CNAME", ()), *_nsupdate_prereq_lines(owner_name, "CNAME", ()))
     for owner, rtype, data in ((name, "A", current.addresses["A"]), (name, "AAAA", current.addresses["AAAA"])):
-        yield from _prerequisites(owner, rtype, data)
-    yield from _prerequisites(owner_name, "TXT", [f'"{text}"' for text in current.owner_texts])
+        yield from _nsupdate_prereq_lines(owner, rtype, data)
+    yield from _nsupdate_prereq_lines(owner_name, "TXT", [f'"{text}"' for text in current.owner_texts])
     for owner, rtype in ((name, "A"), (name, "AAAA"), (owner_name, "TXT")):
         yield f"update delete {owner}. {rtype}"
     for address in addresses:
@@ -284,7 +284,7 @@ def build_update(
     yield "send"
 
 
-def _prerequisites(owner: str, rtype: str, data: Sequence[str]) -> Iterator[str]:
+def _nsupdate_prereq_lines(owner: str, rtype: str, data: Sequence[str]) -> Iterator[str]:
     if not data:
         yield f"prereq nxrrset {owner}. {rtype}"
     for value in data:
@@ -312,7 +312,7 @@ def _explain_failure(output: str) -> str:
     return (
         msg("dns_name.update_no_response", "the server does not respond")
         if _UNREACHABLE.search(output)
-        else one_line(output)[:200]
+        else escape_to_one_line(output)[:200]
         or msg("dns_name.update_failed_silently", "nsupdate failed without an error message")
     )
 

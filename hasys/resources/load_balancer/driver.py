@@ -16,7 +16,7 @@ from typing import Any
 
 import anyio
 
-from hasys.api.schema.protobuf_conversion import seconds_of
+from hasys.api.schema.protobuf_conversion import duration_field_seconds
 from hasys.config import endpoint
 from hasys.model.errors import HasysError
 from hasys.model.text import msg
@@ -69,7 +69,7 @@ def backend_of(spec: pb.LoadBalancerSpec, server: pb.RealServer) -> Backend:
 def desired_service(spec: pb.LoadBalancerSpec) -> VirtualService:
     """Return the virtual service for ``spec``, with every server at its full weight."""
     scheduler = pb.LoadBalancerSpec.Scheduler.Name(spec.scheduler)
-    persistence = round(seconds_of(spec, "persistence"))
+    persistence = round(duration_field_seconds(spec, "persistence"))
     flags = FLAG_PERSISTENT if persistence else 0
     if scheduler in HASH_SCHEDULERS:
         flags |= FLAG_FALLBACK
@@ -151,7 +151,7 @@ class LoadBalancerDriver(Driver):
                     raise
                 self.set_state(State.STARTING, str(e))
                 await anyio.sleep(RETRY_SECONDS)
-        self._report()
+        self._report_server_health()
         async with anyio.create_task_group() as tasks:
             for server in self._spec.servers:
                 tasks.start_soon(self._monitor_server, server)
@@ -176,9 +176,11 @@ class LoadBalancerDriver(Driver):
                 for backend, server in existing.items()
                 if not server.weight and backend in self._desired.servers
             }
-            excluded |= self._desired.servers.keys() - existing.keys() if self._removes_excluded else set()
+            excluded |= (
+                self._desired.servers.keys() - existing.keys() if self._should_remove_excluded_servers else set()
+            )
         self._unhealthy = {backend: problems[backend] for backend in excluded - self._drained}
-        await self._save_record()
+        await self._set_sysctls_and_record_service()
         await self._apply_rules()
 
     async def stop(self, *, force: bool) -> None:
@@ -187,21 +189,25 @@ class LoadBalancerDriver(Driver):
         await self._ipvs.delete_service(self._frontend, record.get("tuned", ()))
         self._records.delete(instance.group, instance.name)
 
-    async def _save_record(self) -> None:
+    async def _set_sysctls_and_record_service(self) -> None:
         """Enable the required sysctls, and record the service for :func:`clean_up_after_fence` and for a later
         agent.
         """
         instance = self.context.instance
         previous = self._records.read(instance.group, instance.name) or {}
         needed = [EXPIRE_NODEST_CONN]
-        needed += [SLOPPY_TCP] if self._desired.scheduler in HASH_SCHEDULERS and not self._removes_excluded else []
+        needed += (
+            [SLOPPY_TCP]
+            if self._desired.scheduler in HASH_SCHEDULERS and not self._should_remove_excluded_servers
+            else []
+        )
         needed += [EXPIRE_QUIESCENT_TEMPLATE] if self._desired.persistence else []
         sysctls = sorted({*previous.get("tuned", ()), *await self._ipvs.enable_sysctls(needed)})
         self._records.write(instance.group, instance.name, {"balancer": [*self._frontend], "tuned": sysctls})
 
     # ------------------------------------------------------------ rules
     @property
-    def _removes_excluded(self) -> bool:
+    def _should_remove_excluded_servers(self) -> bool:
         """Whether a server that gets no new clients is removed from the table instead of set to weight 0."""
         return self._frontend.protocol == socket.IPPROTO_UDP
 
@@ -209,7 +215,7 @@ class LoadBalancerDriver(Driver):
         """Bring the IPVS rules into the desired state, and return the changes that were needed."""
         async with self._rules_lock:
             current, desired = await self._ipvs.get_service(self._frontend), self._desired
-            if self._removes_excluded:
+            if self._should_remove_excluded_servers:
                 excluded = self._drained | self._unhealthy.keys()
                 servers = {backend: server for backend, server in desired.servers.items() if backend not in excluded}
                 desired = replace(desired, servers=servers)
@@ -226,7 +232,7 @@ class LoadBalancerDriver(Driver):
             pending = await self._apply_rules()
         except HasysError as e:
             self._error = str(e)
-        self._report()
+        self._report_server_health()
         return pending
 
     # ------------------------------------------------------------ servers
@@ -235,7 +241,7 @@ class LoadBalancerDriver(Driver):
         check = server.check if server.HasField("check") else self._spec.check
         backend, run_check, first, failures = backend_of(self._spec, server), self._create_check(server), True, 0
         threshold = check.failures if check.HasField("failures") else int(spec_defaults.default(check, "failures"))
-        interval = seconds_of(check, "interval")
+        interval = duration_field_seconds(check, "interval")
         while True:
             problem = await run_check()
             failures = failures + 1 if problem else 0
@@ -251,12 +257,12 @@ class LoadBalancerDriver(Driver):
         else:
             self._unhealthy.pop(backend, None)
         if was_unhealthy == bool(problem):
-            self._report()
+            self._report_server_health()
             return
         await self._reconcile()
         self.context.record_event("ServerLeftOut" if problem else "ServerTakenIn", problem or endpoint(*backend))
 
-    def _report(self) -> None:
+    def _report_server_health(self) -> None:
         problems = sorted(problem for problem in self._unhealthy.values() if problem)
         summary = (
             msg(

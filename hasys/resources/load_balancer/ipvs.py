@@ -158,9 +158,9 @@ class KernelIpvs(Ipvs):
         self._runner = CommandRunner()
 
     async def load_module(self) -> None:
-        if not _is_loaded():
+        if not _is_ipvs_module_loaded():
             await self._modprobe("ip_vs")
-        if not _is_loaded():
+        if not _is_ipvs_module_loaded():
             raise PermanentError(
                 msg(
                     "load_balancer.ipvs_missing",
@@ -170,7 +170,7 @@ class KernelIpvs(Ipvs):
 
     async def preflight_error(self) -> str:
         """Return why this node cannot run a load balancer, or "" if it can. The module is not loaded."""
-        available = _is_loaded() or await self._modprobe("--dry-run", "ip_vs")
+        available = _is_ipvs_module_loaded() or await self._modprobe("--dry-run", "ip_vs")
         return (
             ""
             if available
@@ -187,7 +187,7 @@ class KernelIpvs(Ipvs):
             return False
 
     async def get_service(self, frontend: Frontend) -> VirtualService | None:
-        return await self._call(_read_service, frontend) if _is_loaded() else None
+        return await self._call(_read_service, frontend) if _is_ipvs_module_loaded() else None
 
     async def apply(self, frontend: Frontend, changes: Sequence[IpvsChange]) -> None:
         await self._call(_apply_changes, frontend, changes)
@@ -198,7 +198,7 @@ class KernelIpvs(Ipvs):
     async def delete_service(self, frontend: Frontend, sysctls: Collection[str]) -> None:
         if await self.get_service(frontend) is not None:
             await self.apply(frontend, [IpvsChange(Operation.DELETE)])
-        if sysctls and _is_loaded() and not await self._call(_has_services):
+        if sysctls and _is_ipvs_module_loaded() and not await self._call(_has_services):
             for name in sysctls:
                 _set_sysctl(name, "0")
 
@@ -210,7 +210,7 @@ class KernelIpvs(Ipvs):
             raise TemporaryError(f"IPVS: {e.strerror or e}") from None
 
 
-def _is_loaded() -> bool:
+def _is_ipvs_module_loaded() -> bool:
     return PROC_FILE.exists()
 
 

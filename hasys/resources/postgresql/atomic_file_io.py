@@ -8,7 +8,7 @@ import shutil
 from collections.abc import Sequence
 from pathlib import Path
 
-from hasys.util.files import sync_directory, write_new
+from hasys.util.files import create_and_sync_file, sync_directory
 
 _BEGIN, _END = "# hasys begins: renewed by hasys, write below", "# hasys ends"
 _CLIENTS_BEGIN = "# hasys clients begin: hasys keeps this block last, so your own rules take precedence"
@@ -26,7 +26,7 @@ def write_file(path: Path, text: str, user: str, mode: int = 0o600, *, durable: 
     _replace(path, text, (account.pw_uid, account.pw_gid), mode, durable=durable)
 
 
-def edit_file(path: Path, text: str, user: str) -> None:
+def rewrite_keeping_permissions(path: Path, text: str, user: str) -> None:
     """Replace the content of one of the user's files, keeping its owner and mode. Raise ``OSError`` on failure."""
     if not path.exists():
         write_file(path, text, user, 0o640)
@@ -36,12 +36,12 @@ def edit_file(path: Path, text: str, user: str) -> None:
 
 
 def _replace(path: Path, text: str, owner: tuple[int, int], mode: int, *, durable: bool) -> None:
-    path = _resolve_trusted_link(path)
+    path = _follow_root_owned_symlink(path)
     temp_file = path.with_name(f".{path.name}.new")
     temp_file.unlink(missing_ok=True)
     content = text.encode("utf-8", "surrogateescape")
     if durable:
-        write_new(temp_file, content, mode)
+        create_and_sync_file(temp_file, content, mode)
     else:
         temp_file.touch(0o600, exist_ok=False)  # The content may be a secret.
         temp_file.write_bytes(content)
@@ -53,7 +53,7 @@ def _replace(path: Path, text: str, owner: tuple[int, int], mode: int, *, durabl
         sync_directory(path.parent)
 
 
-def _resolve_trusted_link(path: Path) -> Path:
+def _follow_root_owned_symlink(path: Path) -> Path:
     """Follow ``path`` if it is a symbolic link that root owns.
 
     Configuration files may be links into the directory of another tool. A link that root did not create could lead

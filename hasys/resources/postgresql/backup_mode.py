@@ -34,7 +34,7 @@ class BaseBackup:
 
     async def directories(self) -> Sequence[str]:
         """Return the directories that hold the replica's files. A separate WAL directory comes last."""
-        return await self.cluster.threads.run(_list_directories, self.cluster.data)
+        return await self.cluster.threads.run(_list_directories_to_back_up, self.cluster.data)
 
     @asynccontextmanager
     async def backup_mode(self, clone: str) -> AsyncIterator[float]:
@@ -74,7 +74,7 @@ class BaseBackup:
         await self.cluster.threads.run(lambda: write_file(file, label, self.cluster.user, durable=False))
 
 
-def _list_directories(data: Path) -> Sequence[str]:
+def _list_directories_to_back_up(data: Path) -> Sequence[str]:
     directories = [data.resolve()]
     with suppress(OSError):
         directories += [link.resolve() for link in (data / "pg_tblspc").iterdir() if link.is_symlink()]

@@ -50,7 +50,7 @@ _USER_SETTINGS_QUERY = (
 )
 
 
-async def maintain_primary(context: ReplicaContext) -> NoReturn:
+async def refresh_primary_config_forever(context: ReplicaContext) -> NoReturn:
     """Refresh the settings until cancelled. This is a separate task because it reads the WAL disk, which may hang."""
     while True:
         await anyio.sleep(REFRESH_SECONDS)
@@ -62,7 +62,7 @@ async def maintain_primary(context: ReplicaContext) -> NoReturn:
             session.close()
 
 
-async def refresh_standby(context: ReplicaContext) -> None:
+async def refresh_standby_config(context: ReplicaContext) -> None:
     """Refresh the settings and the access rules once. Raise ``QueryFailed`` on failure."""
     await _refresh(context, context.server.session, access=True)
 
@@ -85,14 +85,14 @@ async def is_overridden(server: PostgresServer, settings: ManagedConfig, name: s
     return bool(await server.session.query_value(_OVERRIDE_QUERY, settings.managed_paths, name))
 
 
-async def restore_precedence(server: PostgresServer, settings: ManagedConfig) -> bool:
+async def restore_managed_precedence(server: PostgresServer, settings: ManagedConfig) -> bool:
     """Make hasys's settings take precedence in a running server, and return whether anything changed.
 
     Raise ``QueryFailed`` on failure.
     """
     threads = server.cluster.threads
     changed = await threads.run(settings.ensure_included_last)
-    for name in await threads.run(settings.altered_settings):
+    for name in await threads.run(settings.alter_system_overrides):
         await server.session.query(f"alter system reset {name}")
         changed = True
     if changed:

@@ -12,7 +12,7 @@ import stat
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from hasys.util.files import sync_directory, write_new
+from hasys.util.files import create_and_sync_file, sync_directory
 
 if TYPE_CHECKING:
     from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
@@ -24,7 +24,7 @@ _REPLACED = ("postgresql.auto.conf", "zz-hasys.conf")
 
 def config_files(cluster: PostgresCluster) -> list[Path]:
     """Return the configuration files in the data directory."""
-    return [] if cluster.is_debian_layout else _list_files(cluster.data)
+    return [] if cluster.is_debian_layout else _list_config_files(cluster.data)
 
 
 def save(cluster: PostgresCluster) -> None:
@@ -36,7 +36,7 @@ def save(cluster: PostgresCluster) -> None:
     temp_path = saved.with_name(f"{saved.name}.partial")
     shutil.rmtree(temp_path, ignore_errors=True)
     temp_path.mkdir(mode=0o700)
-    _copy(files, cluster.data, temp_path)
+    _copy_config_files(files, cluster.data, temp_path)
     temp_path.rename(saved)
     sync_directory(saved.parent)
 
@@ -44,8 +44,8 @@ def save(cluster: PostgresCluster) -> None:
 def restore(data: Path) -> None:
     """Put saved files back into the data directory, and remove the saved ones. No tool may be writing there."""
     saved = _saved_dir(data)
-    if _is_saved(data):
-        copy_back(data)
+    if _has_saved_config(data):
+        copy_saved_config_back(data)
         temp_path = saved.with_name(f"{saved.name}.partial")
         shutil.rmtree(temp_path, ignore_errors=True)
         saved.rename(temp_path)
@@ -53,13 +53,13 @@ def restore(data: Path) -> None:
         shutil.rmtree(temp_path)
 
 
-def copy_back(data: Path) -> None:
+def copy_saved_config_back(data: Path) -> None:
     """Copy saved files into the data directory. They stay saved, because a clone may still be overwriting them."""
-    if _is_saved(data):
-        _copy(_list_files(_saved_dir(data)), _saved_dir(data), data)
+    if _has_saved_config(data):
+        _copy_config_files(_list_config_files(_saved_dir(data)), _saved_dir(data), data)
 
 
-def _is_saved(data: Path) -> bool:
+def _has_saved_config(data: Path) -> bool:
     """Return whether there are saved files. A link in place of their directory could lead anywhere."""
     saved = _saved_dir(data)
     return data.is_dir() and saved.is_dir() and not saved.is_symlink() and os.access(saved, os.R_OK | os.X_OK)
@@ -69,13 +69,13 @@ def _saved_dir(data: Path) -> Path:
     return data.with_name(f"{data.name}.settings")
 
 
-def _list_files(directory: Path) -> list[Path]:
+def _list_config_files(directory: Path) -> list[Path]:
     matches = (path for pattern in _PATTERNS for path in sorted(directory.glob(pattern)))
     contained = (path for path in matches if path.parent == directory or not path.parent.is_symlink())
     return [path for path in contained if (path.is_file() or path.is_symlink()) and path.name not in _REPLACED]
 
 
-def _copy(files: list[Path], source: Path, target: Path) -> None:
+def _copy_config_files(files: list[Path], source: Path, target: Path) -> None:
     for file in files:
         copy = target / file.relative_to(source)
         if copy.parent != target and copy.parent.is_symlink():  # Root must not write where such a link leads.
@@ -88,7 +88,7 @@ def _copy(files: list[Path], source: Path, target: Path) -> None:
         if file.is_symlink():
             temp_path.symlink_to(file.readlink())
         else:
-            write_new(temp_path, file.read_bytes(), stat.S_IMODE(file.stat().st_mode))
+            create_and_sync_file(temp_path, file.read_bytes(), stat.S_IMODE(file.stat().st_mode))
         _copy_owner(file, temp_path)
         if copy.is_dir() and not copy.is_symlink():  # The primary has a directory where this node has a link.
             shutil.rmtree(copy)

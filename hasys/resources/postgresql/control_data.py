@@ -91,7 +91,7 @@ def read_control(cluster: PostgresCluster) -> ControlData | None:
         return None
 
 
-class MarkerKind(StrEnum):
+class ReplicaMarkerKind(StrEnum):
     """The special state of a replica that is not an ordinary standby. The values are stored on disk."""
 
     NONE = ""
@@ -109,7 +109,7 @@ class ReplicaMarker:
     The file survives a power loss, and is removed once the replica streams.
     """
 
-    note: MarkerKind = MarkerKind.NONE
+    note: ReplicaMarkerKind = ReplicaMarkerKind.NONE
     line: int = 0
     """For a primary, the timeline to which it was promoted."""
     spaces: tuple[str, ...] = ()
@@ -126,7 +126,7 @@ def read_marker(cluster: PostgresCluster) -> ReplicaMarker:
     try:
         stored = json.loads(file.read_bytes())
         spaces, wal, preserved = tuple(stored.get("spaces", ())), stored.get("wal", ""), stored.get("preserved", "")
-        return ReplicaMarker(MarkerKind(stored["note"]), int(stored["line"]), spaces, str(wal), str(preserved))
+        return ReplicaMarker(ReplicaMarkerKind(stored["note"]), int(stored["line"]), spaces, str(wal), str(preserved))
     except FileNotFoundError:
         return ReplicaMarker()
     except (OSError, ValueError, KeyError, TypeError) as e:
@@ -140,7 +140,9 @@ def read_marker(cluster: PostgresCluster) -> ReplicaMarker:
         ) from None
 
 
-def set_marker(cluster: PostgresCluster, kind: MarkerKind, timeline: int = 0, tablespaces: Iterable[str] = ()) -> None:
+def set_marker(
+    cluster: PostgresCluster, kind: ReplicaMarkerKind, timeline: int = 0, tablespaces: Iterable[str] = ()
+) -> None:
     """Replace the marker durably with one that has these fields."""
     write_marker(cluster, ReplicaMarker(kind, timeline, tuple(tablespaces)))
 
@@ -200,7 +202,7 @@ def reserve_timelines(cluster: PostgresCluster, after: int, below: int) -> None:
             )
 
 
-def remove_placeholders(cluster: PostgresCluster) -> None:
+def remove_placeholder_history_files(cluster: PostgresCluster) -> None:
     """Remove the newest history files if they are placeholders, because a standby follows the newest one it has."""
     for _, file in sorted(history_files(cluster).items(), reverse=True):
         if PLACEHOLDER_REASON not in file.read_text("utf-8", "replace"):

@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from hasys.model.database_replica_record import ReplicaRecord
-from hasys.resources.postgresql.control_data import ControlData, MarkerKind, ReplicaMarker
-from hasys.resources.postgresql.upstream import Upstream
+from hasys.resources.postgresql.control_data import ControlData, ReplicaMarker, ReplicaMarkerKind
+from hasys.resources.postgresql.primary_queries import UpstreamState
 
 STALL_TIMEOUT_SECONDS = 1.0
 """The time that commits wait for a synchronous standby that acknowledges nothing, before it is dropped."""
@@ -26,14 +26,14 @@ class RejoinMethod(StrEnum):
     CLONE = "copy"
 
 
-def choose_rejoin_method(control: ControlData | None, marker: ReplicaMarker, upstream: Upstream) -> RejoinMethod:
+def choose_rejoin_method(control: ControlData | None, marker: ReplicaMarker, upstream: UpstreamState) -> RejoinMethod:
     """Return how a replica with this data can follow ``upstream``, which belongs to the same cluster."""
-    if control is None or marker.note in (MarkerKind.COPYING, MarkerKind.REWINDING):
+    if control is None or marker.note in (ReplicaMarkerKind.COPYING, ReplicaMarkerKind.REWINDING):
         return RejoinMethod.CLONE
-    if was_opened_without_hasys(control, marker):
+    if was_promoted_outside_hasys(control, marker):
         return RejoinMethod.CLONE  # Its timeline number may be in use twice.
     rewind = RejoinMethod.REWIND if upstream.checkpoint_timeline == upstream.timeline else RejoinMethod.WAIT
-    if marker.note is MarkerKind.PRIMARY:
+    if marker.note is ReplicaMarkerKind.PRIMARY:
         fork = upstream.forks.get(control.timeline)
         stopped_before_fork = control.is_clean_shutdown and fork is not None and control.checkpoint < fork
         return RejoinMethod.FOLLOW if stopped_before_fork else rewind
@@ -44,17 +44,17 @@ def choose_rejoin_method(control: ControlData | None, marker: ReplicaMarker, ups
     )
 
 
-def was_opened_without_hasys(control: ControlData, marker: ReplicaMarker) -> bool:
+def was_promoted_outside_hasys(control: ControlData, marker: ReplicaMarker) -> bool:
     """Return whether this data was last written by a primary that hasys did not promote."""
-    return control.was_primary and (marker.note is not MarkerKind.PRIMARY or control.timeline > marker.line)
+    return control.was_primary and (marker.note is not ReplicaMarkerKind.PRIMARY or control.timeline > marker.line)
 
 
-def is_ancestor(timeline: int, position: int, upstream: Upstream) -> bool:
+def is_ancestor(timeline: int, position: int, upstream: UpstreamState) -> bool:
     """Return whether a standby's WAL up to ``position`` on ``timeline`` is part of the upstream's history."""
     return timeline == upstream.timeline or position <= upstream.forks.get(timeline, -1)
 
 
-def is_wal_removed(position: int, upstream: Upstream) -> bool:
+def is_wal_removed(position: int, upstream: UpstreamState) -> bool:
     """Return whether the upstream has removed the WAL that a standby at ``position`` needs next.
 
     The segment in which a timeline ended is read under the name of the next timeline.
@@ -68,7 +68,7 @@ def is_wal_removed(position: int, upstream: Upstream) -> bool:
     return timeline not in upstream.retained_timelines
 
 
-def can_modify_data(node: str, record: ReplicaRecord, upstream: Upstream) -> bool:
+def can_modify_data(node: str, record: ReplicaRecord, upstream: UpstreamState) -> bool:
     """Return whether the files of the replica on ``node`` may be changed.
 
     They may not if the replica is allowed to take over, or is about to become the synchronous standby.
@@ -134,7 +134,7 @@ class AckStall:
         return now - self.since >= STALL_TIMEOUT_SECONDS
 
 
-def track_stall(previous: AckStall | None, waiting: bool, flushed: int, now: float) -> AckStall | None:
+def track_ack_stall(previous: AckStall | None, waiting: bool, flushed: int, now: float) -> AckStall | None:
     """Return the current stall, or None if no commit is waiting. Progress by the standby starts a new period."""
     if not waiting:
         return None

@@ -15,9 +15,9 @@ from enum import StrEnum
 
 from hasys.model.database_replica_record import ReplicaRecord
 from hasys.resources.postgresql import control_data
-from hasys.resources.postgresql.control_data import ControlData, MarkerKind, ReplicaMarker
+from hasys.resources.postgresql.control_data import ControlData, ReplicaMarker, ReplicaMarkerKind
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
-from hasys.resources.postgresql.upstream import Upstream
+from hasys.resources.postgresql.primary_queries import UpstreamState
 
 _SEGMENT = re.compile(r"([0-9A-F]{8})([0-9A-F]{8})([0-9A-F]{8})")
 _RECORD = re.compile(r"rmgr: (Transaction|LogicalMessage) .*? tx: +(\d+), .*? desc: (.*)")
@@ -25,7 +25,7 @@ _END_OF_WAL = re.compile(r"error in WAL record at ([0-9A-F]+/[0-9A-F]+)|could no
 """pg_waldump reports the end of the WAL as an error. After any other error, the number of commits is unknown."""
 
 
-class Preserve(StrEnum):
+class PreservationScope(StrEnum):
     """The part of a replica that goes to the quarantine before the replica is rewound or cloned."""
 
     NOTHING = "nothing"
@@ -84,7 +84,7 @@ def reuses_timeline(local: Sequence[WalSpan], upstream: Sequence[WalSpan]) -> bo
     return any(starts.get(span.timeline, span.start) != span.start for span in local)
 
 
-def was_synchronous_failover(spans: Sequence[WalSpan], record: ReplicaRecord, upstream: Upstream) -> bool:
+def was_synchronous_failover(spans: Sequence[WalSpan], record: ReplicaRecord, upstream: UpstreamState) -> bool:
     """Return whether the replica that ended the diverged timeline had every synchronously acknowledged commit.
 
     The store allows only such a replica to take over, unless an operator forces a failover or another site takes over.
@@ -97,7 +97,7 @@ def was_synchronous_failover(spans: Sequence[WalSpan], record: ReplicaRecord, up
     return first > record.given_up and first in upstream.forks and first + 1 in (*upstream.forks, upstream.timeline)
 
 
-def choose_what_to_preserve(commits: int | None, *, synchronous: bool, max_sessions: int) -> Preserve:
+def choose_what_to_preserve(commits: int | None, *, synchronous: bool, max_sessions: int) -> PreservationScope:
     """Decide what to keep of a replica whose diverged WAL has this many commits; None stands for an unknown number.
 
     ``synchronous`` means that the failover was synchronous and that no stored setting turns ``synchronous_commit``
@@ -106,12 +106,16 @@ def choose_what_to_preserve(commits: int | None, *, synchronous: bool, max_sessi
     that some were acknowledged.
     """
     if commits == 0:
-        return Preserve.NOTHING
-    return Preserve.WAL if synchronous and (commits is None or commits <= max_sessions) else Preserve.EVERYTHING
+        return PreservationScope.NOTHING
+    return (
+        PreservationScope.WAL
+        if synchronous and (commits is None or commits <= max_sessions)
+        else PreservationScope.EVERYTHING
+    )
 
 
 def local_history(
-    cluster: PostgresCluster, control: ControlData, marker: ReplicaMarker, upstream: Upstream
+    cluster: PostgresCluster, control: ControlData, marker: ReplicaMarker, upstream: UpstreamState
 ) -> list[WalSpan] | None:
     """Return the history of the newest timeline on which this replica has WAL, or None if its history file is lost."""
     files = {
@@ -123,7 +127,7 @@ def local_history(
         if control_data.PLACEHOLDER_REASON not in text
     }
     head = max(control.timeline, control.min_recovery_timeline)
-    if marker.note is MarkerKind.PRIMARY and marker.line in forks:
+    if marker.note is ReplicaMarkerKind.PRIMARY and marker.line in forks:
         head = max(head, marker.line)
     # The control file names a new timeline only some time after a standby has received WAL on it.
     replayed = max(control.min_recovery_lsn, control.checkpoint)
@@ -152,11 +156,11 @@ def segments_in_span(cluster: PostgresCluster, span: WalSpan, segment_size: int)
         if segment.timeline == span.timeline
         and segment.end > span.start
         and (span.end is None or segment.start < span.end)
-        and _is_written(cluster, segment)
+        and _is_segment_written(cluster, segment)
     ]
 
 
-def _is_written(cluster: PostgresCluster, segment: WalSegment) -> bool:
+def _is_segment_written(cluster: PostgresCluster, segment: WalSegment) -> bool:
     """Return whether the first page header has the address of the segment. A recycled file has an older one."""
     with (cluster.data / "pg_wal" / segment.name).open("rb") as file:
         address = file.read(16)[8:]  # xlp_pageaddr
@@ -169,13 +173,15 @@ def count_commits(
     """Return the number of user commits in these spans, or None if they cannot all be read."""
     total = 0
     for span in spans:
-        if (count := _count_span(cluster, control, span, segment_size)) is None:
+        if (count := _count_commits_in_span(cluster, control, span, segment_size)) is None:
             return None
         total += count
     return total
 
 
-def _count_span(cluster: PostgresCluster, control: ControlData, span: WalSpan, segment_size: int) -> int | None:
+def _count_commits_in_span(
+    cluster: PostgresCluster, control: ControlData, span: WalSpan, segment_size: int
+) -> int | None:
     present = segments_in_span(cluster, span, segment_size)
     if span.end is not None and span.end <= span.start:
         return 0

@@ -14,12 +14,16 @@ from pathlib import Path
 from hasys.model.database_replica_record import ReplicaRecord
 from hasys.model.text import msg
 from hasys.resources.postgresql import config_preservation, control_data, divergence, standby_parameters
-from hasys.resources.postgresql.control_data import FIRST_USER_OID, ControlData, MarkerKind, ReplicaMarker
-from hasys.resources.postgresql.decisions import was_opened_without_hasys
-from hasys.resources.postgresql.divergence import Preserve, WalSpan
-from hasys.resources.postgresql.local_instance_discovery import PostgresCluster, read_setting, start_setting_query
+from hasys.resources.postgresql.control_data import FIRST_USER_OID, ControlData, ReplicaMarker, ReplicaMarkerKind
+from hasys.resources.postgresql.decisions import was_promoted_outside_hasys
+from hasys.resources.postgresql.divergence import PreservationScope, WalSpan
+from hasys.resources.postgresql.local_instance_discovery import (
+    PostgresCluster,
+    read_setting_query_result,
+    start_setting_query,
+)
+from hasys.resources.postgresql.primary_queries import UpstreamState
 from hasys.resources.postgresql.quarantine_writer import QuarantineWriter
-from hasys.resources.postgresql.upstream import Upstream
 
 _SERVER_FILES = re.compile(
     r"pg_[a-z_]+|PG_VERSION|base|global|log|postmaster\.(pid|opts)|(standby|recovery)\.signal|backup_manifest"
@@ -41,10 +45,10 @@ To read the rows, restore a base backup from before the failover on another serv
 
 
 @dataclass(frozen=True, slots=True)
-class Verdict:
+class DivergenceVerdict:
     """The result of comparing a replica with its primary."""
 
-    keep: Preserve
+    keep: PreservationScope
     reason: str = ""
     spans: Sequence[WalSpan] = ()
     """The WAL that the primary lacks, if it is known."""
@@ -53,8 +57,14 @@ class Verdict:
 
 
 def preserve(
-    writer: QuarantineWriter, record: ReplicaRecord, upstream: Upstream, primary: str, *, is_new: bool, rewrites: bool
-) -> Verdict:
+    writer: QuarantineWriter,
+    record: ReplicaRecord,
+    upstream: UpstreamState,
+    primary: str,
+    *,
+    is_new: bool,
+    rewrites: bool,
+) -> DivergenceVerdict:
     """Quarantine the data that the node ``primary`` may lack. Raise ``PermanentError`` if there is no space for it.
 
     ``is_new`` means that hasys has not managed this data under the present record. ``rewrites`` is false if the replica
@@ -62,20 +72,29 @@ def preserve(
     """
     cluster = writer.cluster
     control, marker = control_data.read_control(cluster), control_data.read_marker(cluster)
-    if marker.note in (MarkerKind.COPYING, MarkerKind.REWINDING):  # This ran before the marker was written.
-        return Verdict(Preserve.NOTHING)
-    verdict = _judge_origin(cluster, control, marker, upstream, primary, is_new=is_new)
+    if marker.note in (
+        ReplicaMarkerKind.COPYING,
+        ReplicaMarkerKind.REWINDING,
+    ):  # This ran before the marker was written.
+        return DivergenceVerdict(PreservationScope.NOTHING)
+    verdict = _assess_incomparable_data(cluster, control, marker, upstream, primary, is_new=is_new)
     if verdict is None:
         assert control is not None
-        verdict = _judge_wal(cluster, control, marker, record, upstream, primary, is_new=is_new, rewrites=rewrites)
-    strays = _stray_files(cluster, upstream) if rewrites and verdict.keep is not Preserve.EVERYTHING else []
+        verdict = _assess_wal_divergence(
+            cluster, control, marker, record, upstream, primary, is_new=is_new, rewrites=rewrites
+        )
+    strays = (
+        _local_only_user_files(cluster, upstream)
+        if rewrites and verdict.keep is not PreservationScope.EVERYTHING
+        else []
+    )
     # A later step can fail and be retried for days. The marker prevents a new entry for the same data on each retry.
-    key = _state_key(cluster, verdict, strays)
-    if (verdict.keep is Preserve.NOTHING and not strays) or marker.preserved == key:
+    key = _verdict_cache_key(cluster, verdict, strays)
+    if (verdict.keep is PreservationScope.NOTHING and not strays) or marker.preserved == key:
         return verdict
-    if verdict.keep is Preserve.EVERYTHING:
+    if verdict.keep is PreservationScope.EVERYTHING:
         writer.save_cluster(verdict.reason, verdict.spans[-1].timeline if verdict.spans else None)
-    elif verdict.keep is Preserve.WAL:
+    elif verdict.keep is PreservationScope.WAL:
         _preserve_wal(writer, verdict, upstream)
     if strays:
         writer.save_files(
@@ -90,78 +109,89 @@ def preserve(
     return verdict
 
 
-def needs_clone(cluster: PostgresCluster, control: ControlData, marker: ReplicaMarker, upstream: Upstream) -> bool:
+def has_timeline_conflict(
+    cluster: PostgresCluster, control: ControlData, marker: ReplicaMarker, upstream: UpstreamState
+) -> bool:
     """Return whether this replica and the upstream use one timeline number for different WAL."""
     local = divergence.local_history(cluster, control, marker, upstream)
-    wrote_same_timeline = marker.note is MarkerKind.PRIMARY and marker.line == upstream.timeline
+    wrote_same_timeline = marker.note is ReplicaMarkerKind.PRIMARY and marker.line == upstream.timeline
     return wrote_same_timeline or (
         local is not None
         and divergence.reuses_timeline(local, divergence.history_spans(upstream.forks, upstream.timeline))
     )
 
 
-def _judge_origin(
+def _assess_incomparable_data(
     cluster: PostgresCluster,
     control: ControlData | None,
     marker: ReplicaMarker,
-    upstream: Upstream,
+    upstream: UpstreamState,
     primary: str,
     *,
     is_new: bool,
-) -> Verdict | None:
+) -> DivergenceVerdict | None:
     """Judge data whose timelines cannot be compared with those of the upstream. Return None for all other data."""
     if control is None or not (cluster.data / "pg_wal").is_dir():
-        keep = Preserve.EVERYTHING if _has_files(cluster) else Preserve.NOTHING
-        return Verdict(keep, msg("postgresql.quarantine_unreadable", "its control file or its WAL could not be read"))
+        keep = PreservationScope.EVERYTHING if _has_non_config_files(cluster) else PreservationScope.NOTHING
+        return DivergenceVerdict(
+            keep, msg("postgresql.quarantine_unreadable", "its control file or its WAL could not be read")
+        )
     if control.system_id != upstream.system_id or (control.was_primary and is_new):
         is_pristine = (
             control.is_clean_shutdown
             and int(control_data.read_control_fields(cluster)["Latest checkpoint's NextOID"]) <= FIRST_USER_OID
         )
-        return Verdict(
-            Preserve.NOTHING if is_pristine else Preserve.EVERYTHING,
+        return DivergenceVerdict(
+            PreservationScope.NOTHING if is_pristine else PreservationScope.EVERYTHING,
             msg("postgresql.quarantine_unrelated", "it was not a replica of {node}", node=primary),
         )
-    if was_opened_without_hasys(control, marker):
-        return Verdict(
-            Preserve.EVERYTHING,
+    if was_promoted_outside_hasys(control, marker):
+        return DivergenceVerdict(
+            PreservationScope.EVERYTHING,
             msg("postgresql.quarantine_opened_without_hasys", "it was opened for writing without hasys"),
         )
-    if marker.note is MarkerKind.PRIMARY and marker.line == upstream.timeline:
-        return Verdict(
-            Preserve.EVERYTHING,
+    if marker.note is ReplicaMarkerKind.PRIMARY and marker.line == upstream.timeline:
+        return DivergenceVerdict(
+            PreservationScope.EVERYTHING,
             msg("postgresql.quarantine_timeline_diverged", "its timeline diverged from that of {node}", node=primary),
         )
     return None
 
 
-def _judge_wal(
-    cluster: PostgresCluster, control: ControlData, marker: ReplicaMarker, record: ReplicaRecord, upstream: Upstream,
-    primary: str, *, is_new: bool, rewrites: bool,
-) -> Verdict:  # fmt: skip
+def _assess_wal_divergence(
+    cluster: PostgresCluster,
+    control: ControlData,
+    marker: ReplicaMarker,
+    record: ReplicaRecord,
+    upstream: UpstreamState,
+    primary: str,
+    *,
+    is_new: bool,
+    rewrites: bool,
+) -> DivergenceVerdict:
     local = divergence.local_history(cluster, control, marker, upstream)
     if local is None:
-        return Verdict(
-            Preserve.EVERYTHING,
+        return DivergenceVerdict(
+            PreservationScope.EVERYTHING,
             msg("postgresql.quarantine_timeline_diverged", "its timeline diverged from that of {node}", node=primary),
         )
     spans = divergence.diverged_spans(local, divergence.history_spans(upstream.forks, upstream.timeline))
     if not spans or (control.is_clean_shutdown and control.checkpoint < spans[0].start):
-        return Verdict(Preserve.NOTHING)
+        return DivergenceVerdict(PreservationScope.NOTHING)
     synchronous = (
         not is_new
         and divergence.was_synchronous_failover(spans, record, upstream)
         and not upstream.has_asynchronous_commits
-        and read_setting(cluster.config.parent, start_setting_query(cluster, "synchronous_commit"))
+        and read_setting_query_result(cluster.config.parent, start_setting_query(cluster, "synchronous_commit"))
         not in ("off", "local")
     )
     if synchronous and not rewrites:  # An asynchronous standby. The former primary keeps these records.
-        return Verdict(Preserve.NOTHING)
+        return DivergenceVerdict(PreservationScope.NOTHING)
     commits = divergence.count_commits(cluster, control, spans, upstream.segment_size)
     limits = standby_parameters.required_limits(cluster)
     sessions = limits.get("max_connections", 0) + limits.get("max_worker_processes", 0)
     keep = divergence.choose_what_to_preserve(commits, synchronous=synchronous, max_sessions=sessions)
-    if keep is Preserve.WAL:
+    if keep is PreservationScope.WAL:
         reason = msg(
             "postgresql.quarantine_wal_tail", "the end of its WAL had not reached {node} at the failover", node=primary
         )
@@ -176,10 +206,10 @@ def _judge_wal(
             node=primary,
             count=commits,
         )
-    return Verdict(keep, reason, spans, commits)
+    return DivergenceVerdict(keep, reason, spans, commits)
 
 
-def _preserve_wal(writer: QuarantineWriter, verdict: Verdict, upstream: Upstream) -> None:
+def _preserve_wal(writer: QuarantineWriter, verdict: DivergenceVerdict, upstream: UpstreamState) -> None:
     cluster, first, head = writer.cluster, verdict.spans[0], verdict.spans[-1].timeline
     names = [
         segment.name
@@ -191,7 +221,7 @@ def _preserve_wal(writer: QuarantineWriter, verdict: Verdict, upstream: Upstream
     writer.save_wal(verdict.reason, names, text)
 
 
-def _state_key(cluster: PostgresCluster, verdict: Verdict, strays: Sequence[Path]) -> str:
+def _verdict_cache_key(cluster: PostgresCluster, verdict: DivergenceVerdict, strays: Sequence[Path]) -> str:
     """Return a key for the data that a verdict covers. Any server start changes the data directory's mtime."""
     if verdict.spans:
         state = f"timeline {verdict.spans[-1].timeline}"
@@ -200,14 +230,14 @@ def _state_key(cluster: PostgresCluster, verdict: Verdict, strays: Sequence[Path
     return " ".join([verdict.keep, state, *(file.name for file in strays)])
 
 
-def _has_files(cluster: PostgresCluster) -> bool:
+def _has_non_config_files(cluster: PostgresCluster) -> bool:
     """Return whether the data directory has any file besides the settings of this node."""
     settings = set(config_preservation.config_files(cluster))
     walk = os.walk(cluster.data)
     return any(Path(directory, name) not in settings for directory, _, names in walk for name in names)
 
 
-def _stray_files(cluster: PostgresCluster, upstream: Upstream) -> list[Path]:
+def _local_only_user_files(cluster: PostgresCluster, upstream: UpstreamState) -> list[Path]:
     """Return the files that a user left only in this node's data directory. A rewind or a clone would remove them."""
     settings = {
         cluster.data / path.relative_to(cluster.data).parts[0] for path in config_preservation.config_files(cluster)

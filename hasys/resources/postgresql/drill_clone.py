@@ -73,5 +73,5 @@ class DrillClone(Service):
 def _prepare_recovery(cluster: PostgresCluster) -> None:
     """Make the clone recover at its next start and then open for writing."""
     control_data.remove_signal_files(cluster)
-    control_data.remove_placeholders(cluster)
+    control_data.remove_placeholder_history_files(cluster)
     write_file(cluster.data / "recovery.signal", "", cluster.user, durable=False)

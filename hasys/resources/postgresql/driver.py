@@ -13,7 +13,7 @@ from typing import Protocol
 
 import anyio
 
-from hasys.api.schema.protobuf_conversion import seconds_of
+from hasys.api.schema.protobuf_conversion import duration_field_seconds
 from hasys.model.text import msg
 from hasys.resources import spec_defaults
 from hasys.resources.application.service_interface import ServicePaths
@@ -62,8 +62,8 @@ class PostgreSQLDriver(Driver):
         self._allow_alone = spec.alone == pb.PostgreSQLSpec.GoOn
         self._policy = RestartPolicy(
             retries=spec_defaults.retries(spec.restart),
-            start_time=seconds_of(spec.restart, "start_time"),
-            backoff=seconds_of(spec.restart, "backoff"),
+            start_time=duration_field_seconds(spec.restart, "start_time"),
+            backoff=duration_field_seconds(spec.restart, "backoff"),
         )
 
     def fence_targets(self) -> tuple[FenceTarget, ...]:
@@ -116,7 +116,7 @@ class PostgreSQLDriver(Driver):
                         "application.gave_up",
                         "{cause}; gave up after {restarts}",
                         cause=result.cause,
-                        restarts=self._policy.restarts_text,
+                        restarts=self._policy.restart_count_text,
                     ),
                     exit_code=result.code,
                 )

@@ -42,12 +42,12 @@ async def ensure_login(context: ReplicaContext, hosts: Iterable[str]) -> None:
     server, deadline = context.server, anyio.current_time() + QUERY_TIMEOUT_SECONDS
     while True:
         try:
-            return await server.verify_sessions()
+            return await server.reconnect_unprivileged_sessions()
         except QueryFailed as e:
             if not e.sqlstate.startswith(ACCESS_DENIED_SQLSTATES):
                 raise
             if anyio.current_time() > deadline:
-                server.switch_role(ROLE)
+                server.set_login_role(ROLE)
                 raise QueryFailed(
                     msg(
                         "postgresql.role_not_superuser", "role {name} must be a superuser: {error}", name=ROLE, error=e
@@ -56,7 +56,7 @@ async def ensure_login(context: ReplicaContext, hosts: Iterable[str]) -> None:
                 ) from None
         if server.role == ROLE:
             await context.cluster.threads.run(context.settings.write_access_rules, hosts, context.cluster.user)
-            server.switch_role(context.cluster.user)
+            server.set_login_role(context.cluster.user)
         server.reload()
         await anyio.sleep(RETRY_SECONDS)
 
@@ -80,6 +80,6 @@ async def repair_access(context: ReplicaContext, peers: Iterable[Peer]) -> None:
     if repair := _DATABASE_REPAIRS.get(databases[0][0] if databases else None):
         await server.session.query(repair, timeout=_CREATE_TIMEOUT_SECONDS)
     if repair or server.role != ROLE:
-        server.switch_role(ROLE)
+        server.set_login_role(ROLE)
     if await context.cluster.threads.run(context.settings.write_access_rules, hosts):
         server.reload()

@@ -109,7 +109,7 @@ class ReplicaStatus:
         return replace(self, **changes)  # type: ignore[arg-type]
 
 
-async def apply_with_retry(store: ReplicaRecordStore, change: Change) -> ReplicaRecord:
+async def update_record_with_retry(store: ReplicaRecordStore, change: Change) -> ReplicaRecord:
     """Send ``change`` until the store answers, and return the new record. Raise ``Refused`` if a rule forbids it.
 
     Every change is safe to request twice. A refusal because this node's record was outdated is not final: the newer

@@ -116,7 +116,7 @@ def find_cluster(
         create_command = f"pg_createcluster {version} {matched[2]}"
     elif name.startswith("/"):
         config_dir, log = Path(name), None
-        config_preservation.copy_back(config_dir)  # A rewind or a clone may have been interrupted.
+        config_preservation.copy_saved_config_back(config_dir)  # A rewind or a clone may have been interrupted.
         version, create_command = _version_of(config_dir), f"initdb -D {name}"
     else:
         raise PermanentError(
@@ -163,7 +163,7 @@ def _read_settings(bin_dir: Path, config_dir: Path, user: str) -> dict[str, Any]
     Raise ``PermanentError`` or ``TemporaryError``.
     """
     queries = {setting: _spawn_query(bin_dir, config_dir, user, setting) for setting in _QUERIED_SETTINGS}
-    values = {setting: read_setting(config_dir, query) for setting, query in queries.items()}
+    values = {setting: read_setting_query_result(config_dir, query) for setting, query in queries.items()}
     return {
         "data": Path(values["data_directory"]),
         "hba": Path(values["hba_file"]),
@@ -220,7 +220,7 @@ def _find_bin_dir(version: int) -> Path:
 def start_setting_query(cluster: PostgresCluster, name: str) -> subprocess.Popen[str]:
     """Start a query for the configured value of a setting. Several queries may run at a time.
 
-    :func:`read_setting` returns the result.
+    :func:`read_setting_query_result` returns the result.
     """
     return _spawn_query(cluster.bin_dir, cluster.config.parent, cluster.user, name)
 
@@ -248,7 +248,7 @@ def _spawn_query(bin_dir: Path, config_dir: Path, user: str, name: str) -> subpr
     )
 
 
-def read_setting(config_dir: Path, query: subprocess.Popen[str]) -> str:
+def read_setting_query_result(config_dir: Path, query: subprocess.Popen[str]) -> str:
     """Return the result of a setting query.
 
     Raise ``PermanentError`` with PostgreSQL's error message, or ``TemporaryError`` on a timeout.

@@ -33,7 +33,7 @@ def save(data: Path, configured: str) -> None:
         if os.path.lexists(data / name) and not os.path.ismount(data / name) and not saved.is_symlink():
             try:
                 saved.mkdir(mode=0o700, exist_ok=True)
-                _move(data / name, saved / name)
+                _move_tree_crash_safely(data / name, saved / name)
             except OSError as error:  # Logs must not prevent the replica from rejoining.
                 log.warning(
                     "cannot preserve the server logs in %s; those of the primary will replace them: %s",
@@ -51,7 +51,7 @@ def restore(data: Path) -> None:
         if not path.suffix:  # Anything else is left over from an interrupted move.
             _remove(data / path.name)
             try:
-                _move(path, data / path.name)
+                _move_tree_crash_safely(path, data / path.name)
             except OSError as error:
                 log.warning("cannot restore the server logs; they remain in %s: %s", path, error)
                 saved.rename(saved.with_name(f"{saved.name}.{secrets.token_hex(4)}"))
@@ -63,7 +63,7 @@ def _saved_dir(data: Path) -> Path:
     return data.with_name(f"{data.name}.hasys-logs")
 
 
-def _move(source: Path, target: Path) -> None:
+def _move_tree_crash_safely(source: Path, target: Path) -> None:
     """Move a tree so that its name always refers to the whole of it, even if the data directory is a mount point."""
     try:
         source.rename(target)

@@ -17,11 +17,15 @@ from hasys.model.text import msg
 from hasys.resources.application.service_interface import StartFailed
 from hasys.resources.driver import PermanentError, TemporaryError
 from hasys.resources.postgresql import adoption, control_data, unlogged
-from hasys.resources.postgresql.config_maintenance import bypass_config_errors, maintain_primary, restore_precedence
+from hasys.resources.postgresql.config_maintenance import (
+    bypass_config_errors,
+    refresh_primary_config_forever,
+    restore_managed_precedence,
+)
 from hasys.resources.postgresql.connection_check import wait_until_unreachable
-from hasys.resources.postgresql.control_data import MarkerKind, parse_history
+from hasys.resources.postgresql.control_data import ReplicaMarkerKind, parse_history
 from hasys.resources.postgresql.hasys_login_role import ensure_login, repair_access
-from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, ReplicaState, apply_with_retry
+from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, ReplicaState, update_record_with_retry
 from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.settings import ROLE, scram_verifier
 from hasys.resources.postgresql.sql_session import QueryFailed
@@ -84,9 +88,9 @@ class PrimaryRole:
                 errors.append(QueryFailed(cause))
                 tasks.cancel_scope.cancel()
 
-            tasks.start_soon(context.write_probe.watch, self._on_disk_change)
+            tasks.start_soon(context.write_probe.watch, self._on_write_probe_change)
             tasks.start_soon(fail_when_unreachable)
-            tasks.start_soon(maintain_primary, context)
+            tasks.start_soon(refresh_primary_config_forever, context)
             try:
                 await self._serve(peers, allow_alone, adopted=adopted)
             except Exception as e:
@@ -112,7 +116,7 @@ class PrimaryRole:
             await self._checkpoint()
         await replication.run()
 
-    def _on_disk_change(self) -> None:
+    def _on_write_probe_change(self) -> None:
         self._context.set_state(self._context.status.state, self._context.write_probe.error)
 
     async def _adopt_primary(self, hosts: Sequence[str]) -> bool:
@@ -148,13 +152,13 @@ class PrimaryRole:
             )
             await context.server.ensure_stopped()
             await context.cluster.threads.run(context.cluster.refresh)
-            await context.cluster.threads.run(self._validate_data, record)
+            await context.cluster.threads.run(self._check_data_is_promotable, record)
             await context.cluster.threads.run(context.settings.write_persistent)
             await context.cluster.threads.run(unlogged.hide_init_forks, context.cluster)
             if not record.primary:
-                await self._create_role()
+                await self._create_login_role()
             elif record.primary == context.node:
-                await self._apply_lowered_limits()
+                await self._record_lowered_limits_in_wal()
             await context.cluster.threads.run(control_data.write_standby_signal, context.cluster)
         await context.cluster.threads.run(context.settings.write_access_rules, hosts)
         if context.server.is_running():
@@ -164,7 +168,7 @@ class PrimaryRole:
         else:
             context.settings.write_standby_settings(
                 **_FAST_REPLAY_SETTINGS,
-                recovery_target_timeline=await context.cluster.threads.run(self._recovery_target, record),
+                recovery_target_timeline=await context.cluster.threads.run(self._recovery_target_timeline, record),
             )
             await context.server.start()
         try:
@@ -183,10 +187,10 @@ class PrimaryRole:
             )
         )
         await ensure_login(context, hosts)
-        await restore_precedence(context.server, context.settings)
+        await restore_managed_precedence(context.server, context.settings)
         await bypass_config_errors(context.server, context.settings)
 
-    def _validate_data(self, record: ReplicaRecord) -> None:
+    def _check_data_is_promotable(self, record: ReplicaRecord) -> None:
         """Raise ``PermanentError`` if this data must not be promoted."""
         cluster = self._context.cluster
         control, marker = control_data.read_control(cluster), control_data.read_marker(cluster)
@@ -198,13 +202,16 @@ class PrimaryRole:
                     path=cluster.data,
                 )
             )
-        if marker.note in (MarkerKind.COPYING, MarkerKind.REWINDING) and record.partner != self._context.node:
+        if (
+            marker.note in (ReplicaMarkerKind.COPYING, ReplicaMarkerKind.REWINDING)
+            and record.partner != self._context.node
+        ):
             raise PermanentError(
                 msg(
                     "postgresql.data_incomplete",
                     "{path} is inconsistent because {tool} was interrupted; it needs a new base backup",
                     path=cluster.data,
-                    tool="pg_rewind" if marker.note is MarkerKind.REWINDING else "pg_basebackup",
+                    tool="pg_rewind" if marker.note is ReplicaMarkerKind.REWINDING else "pg_basebackup",
                 )
             )
         if record.system not in ("", control.system_id):
@@ -229,13 +236,13 @@ class PrimaryRole:
                 )
             )
 
-    def _recovery_target(self, record: ReplicaRecord) -> str:
+    def _recovery_target_timeline(self, record: ReplicaRecord) -> str:
         """Return the value for ``recovery_target_timeline``, preferring "latest" where that is equivalent.
 
         The setting survives a crash, and an administrator who then starts the server manually should get its newest
         timeline.
         """
-        control_data.remove_placeholders(self._context.cluster)
+        control_data.remove_placeholder_history_files(self._context.cluster)
         target, newest = self._base_timeline(record), max(control_data.history_files(self._context.cluster), default=1)
         return "latest" if target == str(newest) else target
 
@@ -251,7 +258,7 @@ class PrimaryRole:
         is_unrecorded = file is not None and record.line in parse_history(file.read_text("utf-8", "replace"))
         return str((newest if is_unrecorded else record.line) or "latest")
 
-    async def _apply_lowered_limits(self) -> None:
+    async def _record_lowered_limits_in_wal(self) -> None:
         """Record lowered limits, such as ``max_connections``, in the WAL of a former primary.
 
         A standby cannot run with lower limits than its primary had. This replica was the primary, so a brief
@@ -266,7 +273,7 @@ class PrimaryRole:
             await self._context.cluster.threads.run(control_data.remove_signal_files, self._context.cluster)
             await self._context.server.run_single_user("select 1;")
 
-    async def _create_role(self) -> None:
+    async def _create_login_role(self) -> None:
         """Create the role that hasys and the replicas log in as.
 
         At the first start only single-user mode can do that.
@@ -331,11 +338,15 @@ class PrimaryRole:
         control = await context.cluster.threads.run(control_data.read_control, context.cluster)
         assert control is not None, "a running server has a control file"
         histories = await context.cluster.threads.run(control_data.history_files, context.cluster)
-        new_timeline = (await apply_with_retry(self._store, Begin(max(histories, default=control.timeline)))).number
+        new_timeline = (
+            await update_record_with_retry(self._store, Begin(max(histories, default=control.timeline)))
+        ).number
         await context.cluster.threads.run(
             control_data.reserve_timelines, context.cluster, control.timeline, new_timeline
         )
-        await context.cluster.threads.run(control_data.set_marker, context.cluster, MarkerKind.PRIMARY, new_timeline)
+        await context.cluster.threads.run(
+            control_data.set_marker, context.cluster, ReplicaMarkerKind.PRIMARY, new_timeline
+        )
         await self._wait_for_permit()
         await context.server.session.query("select pg_promote(false)")  # Its own wait polls only ten times a second.
         with anyio.move_on_after(PROMOTE_TIMEOUT_SECONDS):
@@ -343,7 +354,7 @@ class PrimaryRole:
             while await context.server.session.query_value("select pg_is_in_recovery()"):  # noqa: ASYNC110
                 await anyio.sleep(0.005)
         await context.cluster.threads.run(control_data.write_standby_signal, context.cluster)
-        await unlogged.finish_promotion(context.server)
+        await unlogged.restore_unlogged_after_promotion(context.server)
         timeline = await context.server.session.query_value(_TIMELINE_QUERY)
         if timeline != new_timeline:
             raise TemporaryError(
@@ -355,7 +366,7 @@ class PrimaryRole:
                 )
             )
         min_position = await self._sync_names.emit_wal_record()
-        await apply_with_retry(self._store, Lead(new_timeline, control.system_id, min_position))
+        await update_record_with_retry(self._store, Lead(new_timeline, control.system_id, min_position))
         context.set_state(ReplicaState.PROMOTING, timeline=new_timeline, position=min_position)
 
     async def _checkpoint(self) -> None:

@@ -17,12 +17,12 @@ from pg_control_checkpoint()
 """
 
 
-def is_usable(cluster: PostgresCluster, system_id: str) -> bool:
+def is_consistent_replica(cluster: PostgresCluster, system_id: str) -> bool:
     """Return whether the data directory holds a consistent replica of the cluster with this system identifier."""
     control = control_data.read_control(cluster)
     is_inconsistent = control_data.read_marker(cluster).note in (
-        control_data.MarkerKind.COPYING,
-        control_data.MarkerKind.REWINDING,
+        control_data.ReplicaMarkerKind.COPYING,
+        control_data.ReplicaMarkerKind.REWINDING,
     )
     return control is not None and control.system_id == system_id and not is_inconsistent
 

@@ -14,7 +14,7 @@ from hasys.resources.application.service_interface import ServiceExit, ServicePa
 from hasys.resources.driver import PermanentError, TemporaryError
 from hasys.resources.postgresql import control_data, data_directories, rewind_and_clone, unlogged
 from hasys.resources.postgresql.backup_mode import BaseBackup
-from hasys.resources.postgresql.control_data import MarkerKind
+from hasys.resources.postgresql.control_data import ReplicaMarkerKind
 from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, ReplicaState, ReplicaStatus
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.resources.postgresql.promotion import PrimaryRole
@@ -129,7 +129,7 @@ class PostgresReplica:
         except StartFailed as e:
             result = ServiceExit(str(e), e.code)
         except QueryFailed as e:
-            result = await self._diagnose_failure(e)
+            result = await self._diagnose_and_kill_server(e)
         except (OSError, SubprocessError) as e:
             context.set_state(ReplicaState.CRASHED, str(e))
             raise TemporaryError(concat(context.cluster.data, ": ", e)) from None
@@ -151,7 +151,7 @@ class PostgresReplica:
                 )
         return result
 
-    async def _diagnose_failure(self, error: QueryFailed) -> ServiceExit:
+    async def _diagnose_and_kill_server(self, error: QueryFailed) -> ServiceExit:
         """Return why the server did not answer. If it is still running it is useless, so kill it."""
         with anyio.move_on_after(EXIT_TIMEOUT_SECONDS):
             return await self._context.server.wait_for_exit()
@@ -182,7 +182,7 @@ class PostgresReplica:
             await context.cluster.threads.run(control_data.remove_signal_files, context.cluster)
             await context.server.run_single_user(f"drop role {ROLE};")  # Do not leave an unknown superuser.
         await context.cluster.threads.run(context.settings.uninstall)  # Last, because it allows starts again.
-        await context.cluster.threads.run(control_data.set_marker, context.cluster, MarkerKind.NONE)
+        await context.cluster.threads.run(control_data.set_marker, context.cluster, ReplicaMarkerKind.NONE)
 
     async def checkpoint(self) -> None:
         """Write the dirty buffers of a serving primary, which shortens its stop. May overlap :meth:`run_primary`."""

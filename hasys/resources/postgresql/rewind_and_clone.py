@@ -17,15 +17,19 @@ from hasys.resources.postgresql import (
     control_data,
     data_directories,
     log_preservation,
-    upstream,
+    primary_queries,
     wal_archive_catchup,
 )
-from hasys.resources.postgresql.control_data import FIRST_USER_OID, MarkerKind, ReplicaMarker
+from hasys.resources.postgresql.control_data import FIRST_USER_OID, ReplicaMarker, ReplicaMarkerKind
 from hasys.resources.postgresql.interfaces import Peer, ReplicaState
-from hasys.resources.postgresql.local_instance_discovery import PostgresCluster, read_setting, start_setting_query
+from hasys.resources.postgresql.local_instance_discovery import (
+    PostgresCluster,
+    read_setting_query_result,
+    start_setting_query,
+)
+from hasys.resources.postgresql.primary_queries import UpstreamState
 from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.server import TOOL_TIMEOUT_SECONDS
-from hasys.resources.postgresql.upstream import Upstream
 
 _WAL_FILES = re.compile(r"\.?[0-9A-F]{8}.*|archive_status|summaries|xlogtemp\..*|RECOVERY(XLOG|HISTORY)")
 _REWIND_STARTED = re.compile(r"need to copy|kB \(\d+%\) copied")
@@ -35,7 +39,7 @@ pg_rewind prints the first pattern before it changes files. Only the second is l
 """
 
 
-async def rewind(context: ReplicaContext, peer: Peer, primary: Upstream) -> str:
+async def rewind(context: ReplicaContext, peer: Peer, primary: UpstreamState) -> str:
     """Remove the changes that the primary does not have. Return an error message, or "" on success.
 
     If the rewind fails before it changes anything, the marker identifies the replica as a former primary. The caller
@@ -48,7 +52,7 @@ async def rewind(context: ReplicaContext, peer: Peer, primary: Upstream) -> str:
     await context.server.ensure_stopped()
     fallback_marker = await context.cluster.threads.run(_former_primary_marker, context.cluster)
     await context.cluster.threads.run(config_preservation.save, context.cluster)
-    await context.cluster.threads.run(control_data.set_marker, context.cluster, MarkerKind.REWINDING)
+    await context.cluster.threads.run(control_data.set_marker, context.cluster, ReplicaMarkerKind.REWINDING)
     await context.cluster.threads.run(_save_logs, context.cluster)
     await context.cluster.threads.run(control_data.remove_signal_files, context.cluster)
     # The crash recovery that precedes the rewind must not remove the WAL that the rewind reads.
@@ -58,18 +62,21 @@ async def rewind(context: ReplicaContext, peer: Peer, primary: Upstream) -> str:
         "--progress",
         "-D",
         str(context.cluster.data),
-        f"--source-server={upstream.conninfo(context.cluster, peer)} dbname=postgres",
+        f"--source-server={primary_queries.conninfo(context.cluster, peer)} dbname=postgres",
     ]
     if context.cluster.version >= 15:
         args.append(f"--config-file={context.cluster.config}")
     else:  # Older versions would recover with the configuration in the data directory, which has none.
         await context.server.run_single_user("select 1;")
     error = await context.server.run_tool(
-        "pg_rewind", *args, timeout=TOOL_TIMEOUT_SECONDS, environment=upstream.libpq_environment(context.password)
+        "pg_rewind",
+        *args,
+        timeout=TOOL_TIMEOUT_SECONDS,
+        environment=primary_queries.libpq_environment(context.password),
     )
     await context.cluster.threads.run(restore_local_files, context.cluster)
     if not error:
-        await context.cluster.threads.run(wal_archive_catchup.mark_inherited_done, context.cluster)
+        await context.cluster.threads.run(wal_archive_catchup.mark_inherited_wal_archived, context.cluster)
     elif not _REWIND_STARTED.search(context.server.tool_output):
         await context.cluster.threads.run(control_data.write_standby_signal, context.cluster)
         await context.cluster.threads.run(control_data.write_marker, context.cluster, fallback_marker)
@@ -85,7 +92,7 @@ def restore_local_files(cluster: PostgresCluster) -> None:
 def _save_logs(cluster: PostgresCluster) -> None:
     configured = ""
     with suppress(PermanentError, TemporaryError):  # An empty data directory has neither settings nor logs.
-        configured = read_setting(cluster.config.parent, start_setting_query(cluster, "log_directory"))
+        configured = read_setting_query_result(cluster.config.parent, start_setting_query(cluster, "log_directory"))
     log_preservation.save(cluster.data, configured)
 
 
@@ -93,10 +100,14 @@ def _former_primary_marker(cluster: PostgresCluster) -> ReplicaMarker:
     """Return the marker for this data after the crash recovery of ``pg_rewind``, which makes a standby a primary."""
     marker, control = control_data.read_marker(cluster), control_data.read_control(cluster)
     timeline = max(marker.line, control.timeline, control.min_recovery_timeline) if control else marker.line
-    return replace(marker, note=MarkerKind.PRIMARY, line=marker.line if marker.note is MarkerKind.PRIMARY else timeline)
+    return replace(
+        marker,
+        note=ReplicaMarkerKind.PRIMARY,
+        line=marker.line if marker.note is ReplicaMarkerKind.PRIMARY else timeline,
+    )
 
 
-async def clone(context: ReplicaContext, peer: Peer, primary: Upstream, cause: str) -> str:
+async def clone(context: ReplicaContext, peer: Peer, primary: UpstreamState, cause: str) -> str:
     """Replace the data with a base backup of the primary. Return an error message, or "" on success.
 
     ``PermanentError`` is raised only before anything is removed. The caller must have preserved the data.
@@ -106,15 +117,15 @@ async def clone(context: ReplicaContext, peer: Peer, primary: Upstream, cause: s
     )
     context.set_state(ReplicaState.COPYING, message)
     await context.server.ensure_stopped()
-    required_bytes = await upstream.query_size(context.cluster, peer, context.password)
+    required_bytes = await primary_queries.query_size(context.cluster, peer, context.password)
     owned = await context.cluster.threads.run(
         data_directories.check_clone_target, context.cluster, primary.tablespaces, required_bytes
     )
-    wal_dir = await context.cluster.threads.run(_wipe, context.cluster, owned, primary.tablespaces)
+    wal_dir = await context.cluster.threads.run(_remove_replica_files, context.cluster, owned, primary.tablespaces)
     await context.cluster.threads.run(data_directories.create_tablespace_dirs, context.cluster, primary.tablespaces)
     args = [
         "-d",
-        upstream.conninfo(context.cluster, peer),
+        primary_queries.conninfo(context.cluster, peer),
         "-D",
         str(context.cluster.data),
         "-c",
@@ -125,13 +136,16 @@ async def clone(context: ReplicaContext, peer: Peer, primary: Upstream, cause: s
     args.append("--no-clean")  # After a failure, the next attempt must find the WAL directory.
     args += [*(["--waldir", str(wal_dir)] if wal_dir else [])]
     error = await context.server.run_tool(
-        "pg_basebackup", *args, timeout=TOOL_TIMEOUT_SECONDS, environment=upstream.libpq_environment(context.password)
+        "pg_basebackup",
+        *args,
+        timeout=TOOL_TIMEOUT_SECONDS,
+        environment=primary_queries.libpq_environment(context.password),
     )
     await context.cluster.threads.run(restore_local_files, context.cluster)
     return error
 
 
-def find_user_object(cluster: PostgresCluster) -> str:
+def describe_user_created_object(cluster: PostgresCluster) -> str:
     """Describe an object that a user created, judging by the files. Return "" for a freshly initialized cluster."""
     for database in _list_oids(cluster.data / "base"):
         if database >= FIRST_USER_OID:
@@ -148,7 +162,7 @@ def _list_oids(directory: Path) -> list[int]:
         return []
 
 
-def _wipe(cluster: PostgresCluster, owned: Sequence[str], required: Sequence[str]) -> Path | None:
+def _remove_replica_files(cluster: PostgresCluster, owned: Sequence[str], required: Sequence[str]) -> Path | None:
     """Remove the files of this replica, and return its WAL directory if that lies outside the data directory.
 
     ``owned`` are all of its tablespace directories, and ``required`` are those of the primary. The directories
@@ -172,7 +186,9 @@ def _wipe(cluster: PostgresCluster, owned: Sequence[str], required: Sequence[str
                     )
                 )
     config_preservation.save(cluster)
-    control_data.write_marker(cluster, ReplicaMarker(MarkerKind.COPYING, spaces=tuple(owned), wal=str(wal or "")))
+    control_data.write_marker(
+        cluster, ReplicaMarker(ReplicaMarkerKind.COPYING, spaces=tuple(owned), wal=str(wal or ""))
+    )
     _save_logs(cluster)
     for path in (
         path for tablespace in owned for path in Path(tablespace).glob("*") if version_dir.fullmatch(path.name)

@@ -16,7 +16,7 @@ from types import MappingProxyType
 
 import anyio
 
-from hasys.linux.disks.process_holders import is_hung
+from hasys.linux.disks.process_holders import is_hung_after_kill
 from hasys.linux.procfs import read_value, started_at
 from hasys.model.failure_reason_extraction import best_error_line
 from hasys.model.text import concat, msg, program_output
@@ -101,7 +101,7 @@ class PostgresServer:
         postmaster = self._process
         if postmaster is None or postmaster.exited or started_at(postmaster.pid) != postmaster.start_ticks:
             return False
-        return not is_hung(postmaster.pid)
+        return not is_hung_after_kill(postmaster.pid)
 
     def is_outdated(self) -> bool:
         """Return whether an update has replaced the server's executable since its start."""
@@ -145,7 +145,7 @@ class PostgresServer:
         await self.ensure_stopped()
         await self.cluster.threads.run(_create_socket_dir, self.cluster)
         self._log_offset = output_files.file_size(self._log_file())
-        await self.cluster.threads.run(self._collector_log.mark_start)
+        await self.cluster.threads.run(self._collector_log.record_start_offset)
         argv = [self.cluster.program("postgres"), "-D", str(self.cluster.data)]
         argv += ["-c", f"config_file={self._config_file}"]
         limits = await self.cluster.threads.run(insufficient_limits, self.cluster) if self.check_limits else {}
@@ -179,7 +179,7 @@ class PostgresServer:
                 )
             if anyio.current_time() >= deadline:
                 return False
-            await self._check_progress(on_progress)
+            await self._poll_recovery_progress(on_progress)
         if self.is_starting:  # Connect before clients take all slots.
             self.is_starting = False
             for session in (self.session, self.sync_session):
@@ -187,7 +187,7 @@ class PostgresServer:
                     await session.query("select")
         return True
 
-    async def verify_sessions(self) -> None:
+    async def reconnect_unprivileged_sessions(self) -> None:
         """Reconnect any session that has lost its superuser privileges.
 
         If our role was dropped and recreated, older connections silently lose their privileges. Raise ``QueryFailed``
@@ -203,13 +203,13 @@ class PostgresServer:
         """The database role that our sessions log in as."""
         return self.session.role
 
-    def switch_role(self, role: str) -> None:
+    def set_login_role(self, role: str) -> None:
         """Log in as ``role`` from the next query on."""
         for session in (self.session, self.sync_session):
             session.close()
             session.role = role
 
-    async def _check_progress(self, on_progress: Callable[[str], None]) -> None:
+    async def _poll_recovery_progress(self, on_progress: Callable[[str], None]) -> None:
         """Check the recovery at most twice a second.
 
         Raise ``StartFailed`` after :data:`RECOVERY_STALL_SECONDS` without progress.
@@ -243,12 +243,12 @@ class PostgresServer:
             self._process.signal(signal.SIGINT)
             with anyio.move_on_after(timeout):
                 async with anyio.create_task_group() as tasks:
-                    tasks.start_soon(self._expedite_shutdown, tasks.cancel_scope)
+                    tasks.start_soon(self._terminate_shutdown_blockers, tasks.cancel_scope)
                     await self._process.wait()
                     tasks.cancel_scope.cancel()
         await self.kill()
 
-    async def _expedite_shutdown(self, wait: anyio.CancelScope) -> None:
+    async def _terminate_shutdown_blockers(self, wait: anyio.CancelScope) -> None:
         """Terminate processes that delay a shutdown without protecting a commit.
 
         Cancel ``wait`` if only the archiver remains.

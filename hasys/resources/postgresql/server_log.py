@@ -18,7 +18,7 @@ class CollectorLog:
         self._cluster = cluster
         self._previous_end: tuple[Path | None, int] = None, 0
 
-    def mark_start(self) -> None:
+    def record_start_offset(self) -> None:
         """Record where the log of the previous run ends, because the next run may append to the same file."""
         file = self._current_file()
         self._previous_end = file, output_files.file_size(file) if file else 0

@@ -24,8 +24,8 @@ from hasys.model.text import msg
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql import wal_retention
 from hasys.resources.postgresql.atomic_file_io import (
-    edit_file,
     read_file,
+    rewrite_keeping_permissions,
     with_managed_blocks,
     without_managed_blocks,
     write_file,
@@ -173,7 +173,7 @@ class ManagedConfig:
         """The files that hold hasys's settings, under the names by which the server knows them."""
         return [str(self.persistent_file), str(self.runtime_file), str(self._defaults_file)]
 
-    def altered_settings(self) -> list[str]:
+    def alter_system_overrides(self) -> list[str]:
         """Return the hasys settings that someone has set with ``ALTER SYSTEM``, which overrides every other file."""
         managed = set(re.findall(r"^(\w+) = ", f"{read_file(self.persistent_file)}{self.read_runtime_file()}", re.M))
         altered = (line.partition("=")[0].strip() for line in read_file(self._auto_conf).splitlines())
@@ -247,7 +247,7 @@ class ManagedConfig:
         return changed
 
     def _write_defaults(self) -> bool:
-        text = _render_settings(wal_retention.default_settings(wal_retention.measure(self.cluster.data)))
+        text = _render_settings(wal_retention.default_settings(wal_retention.measure_wal_space(self.cluster.data)))
         if text == read_file(self._defaults_file):
             return False
         self._create_runtime_dir()
@@ -291,7 +291,7 @@ class ManagedConfig:
             (self.cluster.ident, ident_maps, []),
         ):
             if (after := with_managed_blocks(before := read_file(file), lines, trailing)) != before:
-                self._edit(file, after)
+                self._rewrite_user_file(file, after)
                 changed = True
         return changed
 
@@ -299,18 +299,18 @@ class ManagedConfig:
         """Prevent both a boot and ``pg_ctlcluster`` from starting the cluster, so that only hasys starts it."""
         file = self.cluster.config.parent / "start.conf"
         if file.exists() and "disabled" not in (mode := re.sub(r"#.*", "", read_file(file))):
-            self._edit(file, f"{_START_CONF_MARKER}\n{_WAS_MANUAL if 'manual' in mode else ''}disabled\n")
+            self._rewrite_user_file(file, f"{_START_CONF_MARKER}\n{_WAS_MANUAL if 'manual' in mode else ''}disabled\n")
 
     def uninstall(self) -> None:
         """Remove everything that hasys added to the configuration, returning the cluster to the distribution."""
         start, config = self.cluster.config.parent / "start.conf", self.cluster.config
         if _START_CONF_MARKER in (text := read_file(start)):
-            self._edit(start, "manual\n" if _WAS_MANUAL in text else "auto\n")
+            self._rewrite_user_file(start, "manual\n" if _WAS_MANUAL in text else "auto\n")
         if self._include_line in (text := read_file(config)):
-            self._edit(config, text.replace(self._include_line, ""))
+            self._rewrite_user_file(config, text.replace(self._include_line, ""))
         for file in (self.cluster.hba, self.cluster.ident):
             if file.exists():
-                self._edit(file, without_managed_blocks(read_file(file)))
+                self._rewrite_user_file(file, without_managed_blocks(read_file(file)))
         tls_files = [config.parent / name for name in ("hasys.crt", "hasys.key")]
         for file in (
             self.persistent_file,
@@ -325,8 +325,8 @@ class ManagedConfig:
     def _write(self, file: Path, text: str, mode: int = 0o640) -> None:
         write_file(file, text, self.cluster.user, mode)
 
-    def _edit(self, file: Path, text: str) -> None:
-        edit_file(file, text, self.cluster.user)
+    def _rewrite_user_file(self, file: Path, text: str) -> None:
+        rewrite_keeping_permissions(file, text, self.cluster.user)
 
     def ensure_included_last(self) -> bool:
         """Make the server read the persistent file last, and return whether anything changed.
@@ -340,14 +340,16 @@ class ManagedConfig:
             self.cluster.is_debian_layout
             and directives
             and _INCLUDE_CONF_D.match(directives[-1])
-            and not self._has_later_file()
+            and not self._has_later_conf_d_file()
         )
         if text.endswith(self._include_line) or conf_d_is_last:
             return False
-        self._edit(self.cluster.config, text.replace(self._include_line, "").rstrip("\n") + "\n" + self._include_line)
+        self._rewrite_user_file(
+            self.cluster.config, text.replace(self._include_line, "").rstrip("\n") + "\n" + self._include_line
+        )
         return True
 
-    def _has_later_file(self) -> bool:
+    def _has_later_conf_d_file(self) -> bool:
         """Return whether PostgreSQL reads another file in conf.d after ours."""
         return any(file.name > MANAGED_CONFIG_NAME for file in self.persistent_file.parent.glob("[!.]*.conf"))
 

@@ -65,7 +65,7 @@ class SlotTracker:
         stored = SlotInventory.parse(await self._session.query_value(_COMMENT_QUERY, ROLE) or "")
         current = await self._read_slots(timeline)
         if stored.names and stored.timeline != timeline:  # On the same timeline, the user dropped any missing slot.
-            await self._recover_slots(stored, current)
+            await self._recreate_missing_slots(stored, current)
             current = await self._read_slots(timeline)
         if invalid := [name for name in current.invalid if name not in stored.invalid]:
             self._record_event(
@@ -101,7 +101,7 @@ class SlotTracker:
             names.append(row["name"])
         return inventory
 
-    async def _recover_slots(self, stored: SlotInventory, current: SlotInventory) -> None:
+    async def _recreate_missing_slots(self, stored: SlotInventory, current: SlotInventory) -> None:
         lost = [name for name in stored.logical if name not in current.names]
         recreated: list[str] = []
         for name in stored.physical:

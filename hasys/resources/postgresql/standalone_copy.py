@@ -42,38 +42,42 @@ The server accepts connections once it has replayed its WAL. Use pg_dump or \\co
 
 def required_space(cluster: PostgresCluster) -> int:
     """Return the bytes that :func:`create` needs."""
-    return sum(map(disk_usage, _sources(cluster).values()))
+    return sum(map(disk_usage, _source_directories(cluster).values()))
 
 
 def create(cluster: PostgresCluster, target: Path, timeline: int | None) -> None:
     """Fill the empty directory ``target``. A standby is recovered along ``timeline``, if that is known."""
     data = target / "data"
-    for name, source in _sources(cluster).items():
+    for name, source in _source_directories(cluster).items():
         copy_tree(source, target / name)
-    for link in _links(data):  # They still lead to the directories of the replica.
+    for link in _wal_and_tablespace_links(data):  # They still lead to the directories of the replica.
         link.unlink()
-        link.symlink_to(os.path.relpath(target / _name_of(link), link.parent))
+        link.symlink_to(os.path.relpath(target / _directory_name_for_link(link), link.parent))
     data_directories.ensure_private_dir(data, cluster.user)
-    _configure(cluster, data, timeline)
+    _write_standalone_config(cluster, data, timeline)
     text = _INSTRUCTIONS.format(source=cluster.data, user=cluster.user, programs=cluster.bin_dir, port=PORT)
     write_file(target / "README", text, cluster.user, 0o644)
 
 
-def _sources(cluster: PostgresCluster) -> dict[str, Path]:
+def _source_directories(cluster: PostgresCluster) -> dict[str, Path]:
     """Return the directories of the cluster by their names in the result."""
-    linked = {_name_of(link): link.resolve() for link in _links(cluster.data) if link.is_dir()}
+    linked = {
+        _directory_name_for_link(link): link.resolve()
+        for link in _wal_and_tablespace_links(cluster.data)
+        if link.is_dir()
+    }
     return {"data": cluster.data.resolve(), **linked}
 
 
-def _name_of(link: Path) -> str:
+def _directory_name_for_link(link: Path) -> str:
     return "wal" if link.name == "pg_wal" else f"tablespace-{link.name}"
 
 
-def _links(data: Path) -> list[Path]:
+def _wal_and_tablespace_links(data: Path) -> list[Path]:
     return [path for path in (data / "pg_wal", *sorted(data.glob("pg_tblspc/*"))) if path.is_symlink()]
 
 
-def _configure(cluster: PostgresCluster, data: Path, timeline: int | None) -> None:
+def _write_standalone_config(cluster: PostgresCluster, data: Path, timeline: int | None) -> None:
     for name in (*_REPLACED, "standby.signal", "recovery.signal", "tablespace_map"):
         if os.path.lexists(data / name):
             (data / name).rename(data / f"{name}.original")

@@ -19,13 +19,17 @@ from hasys.resources.postgresql import (
     control_data,
     data_directories,
     divergence_quarantine,
+    primary_queries,
     rewind_and_clone,
     unlogged,
-    upstream,
     wal_archive_catchup,
 )
-from hasys.resources.postgresql.config_maintenance import is_overridden, refresh_standby, restore_precedence
-from hasys.resources.postgresql.control_data import MarkerKind, ReplicaMarker
+from hasys.resources.postgresql.config_maintenance import (
+    is_overridden,
+    refresh_standby_config,
+    restore_managed_precedence,
+)
+from hasys.resources.postgresql.control_data import ReplicaMarker, ReplicaMarkerKind
 from hasys.resources.postgresql.decisions import (
     RejoinMethod,
     can_modify_data,
@@ -33,14 +37,14 @@ from hasys.resources.postgresql.decisions import (
     is_ancestor,
     is_wal_removed,
 )
-from hasys.resources.postgresql.divergence import Preserve
+from hasys.resources.postgresql.divergence import PreservationScope
 from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, ReplicaState
 from hasys.resources.postgresql.locales import find_missing_locale
+from hasys.resources.postgresql.primary_queries import UpstreamState, UpstreamUnavailable
 from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.server import find_postmasters
 from hasys.resources.postgresql.sql_session import QueryFailed
 from hasys.resources.postgresql.standby_parameters import insufficient_limits
-from hasys.resources.postgresql.upstream import Upstream, UpstreamUnavailable
 
 POLL_SECONDS = 0.2
 """The interval between checks of the standby."""
@@ -159,11 +163,11 @@ class StandbyRole:
         control = await context.cluster.threads.run(control_data.read_control, context.cluster)
         marker = await context.cluster.threads.run(control_data.read_marker, context.cluster)
         try:
-            primary = await upstream.query_state(context.cluster, peer, context.node, context.password)
+            primary = await primary_queries.query_state(context.cluster, peer, context.node, context.password)
         except UpstreamUnavailable:
             if (
                 control is None
-                or marker.note is not MarkerKind.NONE
+                or marker.note is not ReplicaMarkerKind.NONE
                 or control.was_primary
                 or control.system_id != self._store.record.system
                 or self._is_unmanaged(marker)
@@ -193,14 +197,14 @@ class StandbyRole:
                 )
             )
         if control is not None and not await context.cluster.threads.run(
-            self._is_reusable, control, marker, peer, primary
+            self._shares_history_with_primary, control, marker, peer, primary
         ):
             control = None
         method = RejoinMethod.CLONE if self._wal_removed else choose_rejoin_method(control, marker, primary)
         if self._rebuilt:
             await self._resume(peer, primary, marker)
         elif method is RejoinMethod.FOLLOW:
-            await self._preserve(peer, primary, marker, rewrites=False)
+            await self._quarantine_diverged_data(peer, primary, marker, rewrites=False)
             await self._resume(peer, primary, marker)
         elif method is RejoinMethod.WAIT:
             context.set_state(
@@ -217,24 +221,24 @@ class StandbyRole:
                     node=peer.name,
                 ),
             )
-        elif await self._request_release(peer, primary):
-            await self._rebuild(peer, primary, method, marker, self._clone_reason(control, marker.note))
+        elif await self._request_permission_to_modify(peer, primary):
+            await self._rewind_or_clone(peer, primary, method, marker, self._clone_reason(control, marker.note))
 
-    async def _resume(self, peer: Peer, primary: Upstream, marker: ReplicaMarker) -> None:
+    async def _resume(self, peer: Peer, primary: UpstreamState, marker: ReplicaMarker) -> None:
         """Start streaming with the data as it is."""
         cluster = self._context.cluster
         await cluster.threads.run(data_directories.create_tablespace_dirs, cluster, primary.tablespaces)
-        if marker.note is MarkerKind.PRIMARY:
+        if marker.note is ReplicaMarkerKind.PRIMARY:
             await cluster.threads.run(control_data.drop_slots, cluster)
         await self._start(peer)
 
-    async def _preserve(
-        self, peer: Peer, primary: Upstream, marker: ReplicaMarker, *, rewrites: bool
-    ) -> divergence_quarantine.Verdict:
+    async def _quarantine_diverged_data(
+        self, peer: Peer, primary: UpstreamState, marker: ReplicaMarker, *, rewrites: bool
+    ) -> divergence_quarantine.DivergenceVerdict:
         """Quarantine the data that would be lost. Raise ``PermanentError`` if there is no space for it."""
         context = self._context
-        if marker.note is MarkerKind.PRIMARY:
-            await wal_archive_catchup.catch_up(context, primary)
+        if marker.note is ReplicaMarkerKind.PRIMARY:
+            await wal_archive_catchup.archive_pending_wal(context, primary)
         context.set_state(
             ReplicaState.STARTING,
             msg("postgresql.preserving_data", "quarantining any data that {node} lacks", node=peer.name),
@@ -244,17 +248,17 @@ class StandbyRole:
         )
         return await context.cluster.threads.run(lambda: preserve(is_new=self._is_unmanaged(marker), rewrites=rewrites))
 
-    def _is_reusable(
-        self, control: control_data.ControlData, marker: ReplicaMarker, peer: Peer, primary: Upstream
+    def _shares_history_with_primary(
+        self, control: control_data.ControlData, marker: ReplicaMarker, peer: Peer, primary: UpstreamState
     ) -> bool:
         """Return whether this data shares a history with the primary.
 
         Raise ``PermanentError`` if it is unrelated and someone may still need it.
         """
         cluster = self._context.cluster
-        if self._is_unrelated(control, marker, peer, primary.system_id):
+        if self._is_from_other_cluster(control, marker, peer, primary.system_id):
             return False
-        return (cluster.data / "pg_wal").is_dir() and not divergence_quarantine.needs_clone(
+        return (cluster.data / "pg_wal").is_dir() and not divergence_quarantine.has_timeline_conflict(
             cluster, control, marker, primary
         )
 
@@ -267,9 +271,9 @@ class StandbyRole:
             and find_postmasters(cluster.data)
             and (control := control_data.read_control(cluster))
         ):
-            self._is_unrelated(control, marker, peer, self._store.record.system or control.system_id)
+            self._is_from_other_cluster(control, marker, peer, self._store.record.system or control.system_id)
 
-    def _is_unrelated(
+    def _is_from_other_cluster(
         self, control: control_data.ControlData, marker: ReplicaMarker, peer: Peer, system_id: str
     ) -> bool:
         """Return whether this data is not a replica of the cluster ``system_id``.
@@ -279,7 +283,7 @@ class StandbyRole:
         cluster = self._context.cluster
         if control.system_id == system_id and not (control.was_primary and self._is_unmanaged(marker)):
             return False
-        if user_object := rewind_and_clone.find_user_object(cluster):
+        if user_object := rewind_and_clone.describe_user_created_object(cluster):
             raise PermanentError(
                 msg(
                     "postgresql.unrelated_data",
@@ -294,10 +298,10 @@ class StandbyRole:
 
     def _is_unmanaged(self, marker: ReplicaMarker) -> bool:
         """Return whether hasys has never managed this data, or has since returned it to the distribution."""
-        return marker.note is MarkerKind.NONE and not self._context.settings.persistent_file.exists()
+        return marker.note is ReplicaMarkerKind.NONE and not self._context.settings.persistent_file.exists()
 
-    def _clone_reason(self, control: control_data.ControlData | None, kind: MarkerKind) -> str:
-        if kind in (MarkerKind.COPYING, MarkerKind.REWINDING):
+    def _clone_reason(self, control: control_data.ControlData | None, kind: ReplicaMarkerKind) -> str:
+        if kind in (ReplicaMarkerKind.COPYING, ReplicaMarkerKind.REWINDING):
             return msg("postgresql.clone_reason_interrupted", "an earlier base backup or pg_rewind was interrupted")
         if control is None:
             return msg("postgresql.clone_reason_no_data", "this node has no data of the cluster")
@@ -305,7 +309,7 @@ class StandbyRole:
             return msg("postgresql.clone_reason_wal_removed", "the primary has already removed the required WAL")
         return msg("postgresql.clone_reason_opened", "the data was opened outside hasys")
 
-    async def _request_release(self, peer: Peer, primary: Upstream) -> bool:
+    async def _request_permission_to_modify(self, peer: Peer, primary: UpstreamState) -> bool:
         """Return whether the replica's files may be changed. If not, ask the primary to drop this standby.
 
         Files may be changed only when no commit waits for this replica and it is not allowed to take over.
@@ -321,19 +325,19 @@ class StandbyRole:
                 node=peer.name,
             ),
         )
-        await upstream.query_state(context.cluster, peer, context.node, context.password, release=True)
+        await primary_queries.query_state(context.cluster, peer, context.node, context.password, release=True)
         return False
 
-    async def _rebuild(
-        self, peer: Peer, primary: Upstream, method: RejoinMethod, marker: ReplicaMarker, clone_reason: str
+    async def _rewind_or_clone(
+        self, peer: Peer, primary: UpstreamState, method: RejoinMethod, marker: ReplicaMarker, clone_reason: str
     ) -> None:
         """Preserve diverged data, rewind or clone the replica, and start it. A failed rewind falls back to a clone."""
         context = self._context
-        verdict = await self._preserve(peer, primary, marker, rewrites=True)
+        verdict = await self._quarantine_diverged_data(peer, primary, marker, rewrites=True)
         error = await rewind_and_clone.rewind(context, peer, primary) if method is RejoinMethod.REWIND else clone_reason
         new_marker = await context.cluster.threads.run(control_data.read_marker, context.cluster)
-        if error and method is RejoinMethod.REWIND and new_marker.note is MarkerKind.PRIMARY:
-            latest = await upstream.query_state(context.cluster, peer, context.node, context.password)
+        if error and method is RejoinMethod.REWIND and new_marker.note is ReplicaMarkerKind.PRIMARY:
+            latest = await primary_queries.query_state(context.cluster, peer, context.node, context.password)
             if latest.timeline != primary.timeline:
                 return  # The primary went down, which is no reason to discard this data.
         if error:
@@ -345,7 +349,7 @@ class StandbyRole:
             )
             await anyio.sleep(RECHECK_SECONDS)
             return
-        if verdict.keep is Preserve.WAL and verdict.commits:
+        if verdict.keep is PreservationScope.WAL and verdict.commits:
             context.record_event(
                 "CommitsDropped",
                 msg(
@@ -363,20 +367,20 @@ class StandbyRole:
         context = self._context
         context.set_state(ReplicaState.STARTING)
         self._may_have_marker, self._recovery_activity = True, ("", 0.0)
-        await context.cluster.threads.run(self._prepare_files)
-        self._set_primary(peer, recovery_target_timeline="latest")
+        await context.cluster.threads.run(self._write_standby_config_files)
+        self._set_upstream(peer, recovery_target_timeline="latest")
         await context.server.start()
         self._streamed_at = anyio.current_time()
 
-    def _prepare_files(self) -> None:
+    def _write_standby_config_files(self) -> None:
         context = self._context
         context.settings.write_persistent()
         context.settings.write_access_rules(())
         context.settings.disable_autostart()
-        control_data.remove_placeholders(context.cluster)
+        control_data.remove_placeholder_history_files(context.cluster)
         control_data.write_standby_signal(context.cluster)
 
-    def _set_primary(self, peer: Peer | None, **settings: str) -> None:
+    def _set_upstream(self, peer: Peer | None, **settings: str) -> None:
         """Make the server stream from ``peer``, or from no node if it is None."""
         context = self._context
         conninfo = context.settings.primary_conninfo(peer.host, context.node, context.password) if peer else ""
@@ -392,10 +396,10 @@ class StandbyRole:
                 # It was started for promotion and must not replay WAL like that.
                 await context.server.stop(STOP_TIMEOUT_SECONDS)
                 return
-            self._set_primary(peer)
+            self._set_upstream(peer)
             self._config_checked_at = -config_maintenance.CHECK_SECONDS  # An error may block the reload.
-        if not await context.server.wait_until_ready(self._on_recovery, RECHECK_SECONDS):
-            await self._check_recovery(peer)
+        if not await context.server.wait_until_ready(self._on_recovery_activity, RECHECK_SECONDS):
+            await self._stop_if_recovery_is_stuck(peer)
             self._streamed_at = anyio.current_time()  # Nothing can stream yet.
             return
         row = (await context.server.session.query(_STANDBY_STATUS_QUERY))[0]
@@ -418,14 +422,14 @@ class StandbyRole:
         self._paused = row["paused"]
         now, receiver = anyio.current_time(), row["receiver"] or 0
         if now >= self._config_checked_at + config_maintenance.CHECK_SECONDS:
-            await context.server.verify_sessions()
+            await context.server.reconnect_unprivileged_sessions()
             if await is_overridden(context.server, context.settings, "primary_conninfo"):
-                await restore_precedence(context.server, context.settings)
+                await restore_managed_precedence(context.server, context.settings)
             self._config_error, self._config_checked_at = (
                 await config_maintenance.bypass_config_errors(context.server, context.settings),
                 now,
             )
-            await refresh_standby(context)
+            await refresh_standby_config(context)
         is_sync_standby = self._store.record.partner == context.node
         position = row["received"] or row["replayed"]
         if receiver not in (0, self._accepted_pid) and receiver == self._receiver_pid:
@@ -439,7 +443,7 @@ class StandbyRole:
             self._streamed_at, self._failed_starts, self._rebuilt = now, 0, False
             self._streamed_timeline = max(self._streamed_timeline, row["line"])
             await self._clear_marker()
-            await self._compare_libraries(peer)
+            await self._compare_extensions_and_collations(peer)
         metrics = {
             "position": position,
             "timeline": row["line"] or row["settled"],
@@ -459,9 +463,9 @@ class StandbyRole:
                 else msg("postgresql.primary_not_responding", "the primary is not responding")
             )
             context.set_state(ReplicaState.IN_SYNC if is_sync_standby else ReplicaState.FOLLOWING, message, **metrics)
-        if peer is not None and self._is_outdated(now):
-            primary = await upstream.query_state(context.cluster, peer, context.node, context.password)
-            if await self._request_release(peer, primary):
+        if peer is not None and self._is_running_replaced_binary(now):
+            primary = await primary_queries.query_state(context.cluster, peer, context.node, context.password)
+            if await self._request_permission_to_modify(peer, primary):
                 await context.server.stop(STOP_TIMEOUT_SECONDS)
         elif not receiver and now > self._streamed_at + RECHECK_SECONDS and peer is not None:
             # A receiver that has just appeared is not diagnosed here; the next check accepts or rejects it.
@@ -478,14 +482,14 @@ class StandbyRole:
         """
         context = self._context
         try:
-            primary = await upstream.query_state(
+            primary = await primary_queries.query_state(
                 context.cluster, peer, context.node, context.password, position=position
             )
         except UpstreamUnavailable:
             return timeline >= self._store.record.line  # The primary may have no free connection.
         return is_ancestor(timeline, replayed, primary) and not is_wal_removed(position, primary)
 
-    async def _compare_libraries(self, peer: Peer | None) -> None:
+    async def _compare_extensions_and_collations(self, peer: Peer | None) -> None:
         """Compare extensions and collations with the primary once per stream.
 
         An update of either side ends the stream.
@@ -494,34 +498,38 @@ class StandbyRole:
             return
         self._compared_stream, context = (peer, self._receiver_pid), self._context
         with suppress(UpstreamUnavailable):
-            local = await context.server.session.query_value(upstream.LIBRARIES_QUERY)
-            self._library_warning = await upstream.compare_libraries(context.cluster, peer, context.password, local)
+            local = await context.server.session.query_value(primary_queries.LIBRARIES_QUERY)
+            self._library_warning = await primary_queries.compare_extensions_and_collations(
+                context.cluster, peer, context.password, local
+            )
 
-    async def _check_recovery(self, peer: Peer | None) -> None:
+    async def _stop_if_recovery_is_stuck(self, peer: Peer | None) -> None:
         """Stop a server that is not readable yet if it has diverged, or waits for WAL that the primary has removed."""
         context = self._context
         control = await context.cluster.threads.run(control_data.read_control, context.cluster)
         if peer is None or control is None:
             return
-        primary = await upstream.query_state(context.cluster, peer, context.node, context.password)
-        if needed := self._awaited_position(primary.segment_size):
-            primary = await upstream.query_state(context.cluster, peer, context.node, context.password, position=needed)
+        primary = await primary_queries.query_state(context.cluster, peer, context.node, context.password)
+        if needed := self._awaited_wal_segment_start(primary.segment_size):
+            primary = await primary_queries.query_state(
+                context.cluster, peer, context.node, context.password, position=needed
+            )
         self._wal_removed = is_wal_removed(needed, primary)
         is_stuck = self._wal_removed or not is_ancestor(
             control.min_recovery_timeline or control.timeline, control.min_recovery_lsn, primary
         )
-        if is_stuck and await self._request_release(peer, primary):
+        if is_stuck and await self._request_permission_to_modify(peer, primary):
             self._rebuilt = False
             await context.server.stop(STOP_TIMEOUT_SECONDS)
 
-    def _on_recovery(self, activity: str) -> None:
+    def _on_recovery_activity(self, activity: str) -> None:
         if activity != self._recovery_activity[0]:
             self._recovery_activity = activity, anyio.current_time()
         self._context.set_state(
             ReplicaState.STARTING, msg("postgresql.in_recovery", "in recovery: {activity}", activity=activity)
         )
 
-    def _awaited_position(self, segment_size: int) -> int:
+    def _awaited_wal_segment_start(self, segment_size: int) -> int:
         """Return the start of the WAL segment for which the recovery has been waiting for a while, or 0."""
         activity, since = self._recovery_activity
         match = _WAITING_FOR_SEGMENT.search(activity)
@@ -533,7 +541,7 @@ class StandbyRole:
         """Find out why the standby does not stream, and stop it if it has diverged or its WAL is gone."""
         context = self._context
         try:
-            primary = await upstream.query_state(
+            primary = await primary_queries.query_state(
                 context.cluster, peer, context.node, context.password, position=position
             )
         except UpstreamUnavailable:
@@ -542,11 +550,13 @@ class StandbyRole:
             raise
         self._wal_removed = is_wal_removed(position, primary)
         if self._wal_removed or not is_ancestor(timeline, replayed, primary):
-            if await self._request_release(peer, primary):
+            if await self._request_permission_to_modify(peer, primary):
                 self._rebuilt = False
                 await context.server.stop(STOP_TIMEOUT_SECONDS)
             return
-        await restore_precedence(context.server, context.settings)  # Another tool may have rewritten the user's file.
+        await restore_managed_precedence(
+            context.server, context.settings
+        )  # Another tool may have rewritten the user's file.
         if self._store.record.partner != context.node:
             error = await context.server.last_error()
             message = msg("postgresql.not_streaming_yet", "not yet streaming from {node}", node=peer.name) + (
@@ -556,7 +566,7 @@ class StandbyRole:
             if _DIGITS.sub("", message) != _DIGITS.sub("", context.status.message):
                 context.set_state(ReplicaState.STARTING, message)
 
-    def _is_outdated(self, now: float) -> bool:
+    def _is_running_replaced_binary(self, now: float) -> bool:
         """Return whether the executable was replaced so long ago that the package update must be complete."""
         if not self._context.server.is_outdated():
             self._outdated_since = None
@@ -568,5 +578,5 @@ class StandbyRole:
         """Remove the marker file, which is obsolete once the standby streams."""
         cluster = self._context.cluster
         if self._may_have_marker and (await cluster.threads.run(control_data.read_marker, cluster)) != ReplicaMarker():
-            await cluster.threads.run(control_data.set_marker, cluster, MarkerKind.NONE)
+            await cluster.threads.run(control_data.set_marker, cluster, ReplicaMarkerKind.NONE)
         self._may_have_marker = False

@@ -8,7 +8,11 @@ from __future__ import annotations
 import subprocess
 
 from hasys.resources.postgresql.control_data import read_control_fields
-from hasys.resources.postgresql.local_instance_discovery import PostgresCluster, read_setting, start_setting_query
+from hasys.resources.postgresql.local_instance_discovery import (
+    PostgresCluster,
+    read_setting_query_result,
+    start_setting_query,
+)
 
 _CONTROL_FIELDS = {
     "max_connections": "max_connections setting",
@@ -30,5 +34,5 @@ def insufficient_limits(cluster: PostgresCluster) -> dict[str, str]:
     """Return the required value of every setting that is too low on this node. Raise ``PermanentError`` on failure."""
     required = required_limits(cluster)
     queries: dict[str, subprocess.Popen[str]] = {name: start_setting_query(cluster, name) for name in required}
-    configured = {name: int(read_setting(cluster.config.parent, query)) for name, query in queries.items()}
+    configured = {name: int(read_setting_query_result(cluster.config.parent, query)) for name, query in queries.items()}
     return {name: str(value) for name, value in required.items() if configured[name] < value}

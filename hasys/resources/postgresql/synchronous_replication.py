@@ -15,24 +15,24 @@ import anyio
 from hasys.model.database_replica_record import Pair
 from hasys.model.errors import Refused
 from hasys.model.text import concat, msg
-from hasys.resources.postgresql.config_maintenance import bypass_config_errors, restore_precedence
+from hasys.resources.postgresql.config_maintenance import bypass_config_errors, restore_managed_precedence
 from hasys.resources.postgresql.decisions import (
     MAX_LAG_SECONDS,
     AckStall,
     CommitSample,
     WalSample,
     sync_candidates,
-    track_stall,
+    track_ack_stall,
     unacknowledged_commits,
 )
 from hasys.resources.postgresql.hasys_login_role import ACCESS_DENIED_SQLSTATES, repair_access
-from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, ReplicaState, apply_with_retry
+from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, ReplicaState, update_record_with_retry
+from hasys.resources.postgresql.primary_queries import RELEASE_REQUEST_PREFIX
 from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.settings import BLOCK_COMMITS
 from hasys.resources.postgresql.slots import SlotTracker
 from hasys.resources.postgresql.sql_session import QueryFailed
 from hasys.resources.postgresql.synchronous_standby_names import PrimarySnapshot, SyncStandbyNames
-from hasys.resources.postgresql.upstream import RELEASE_REQUEST_PREFIX
 
 POLL_SECONDS = 0.2
 """The interval between checks of the primary."""
@@ -131,16 +131,16 @@ class SyncReplication:
                 await repair_access(self._context, self._peers())
                 self._config_error = await bypass_config_errors(self._context.server, self._context.settings)
             snapshot = await self._sync_names.snapshot()
-            if await self._has_drifted(snapshot):
+            if await self._has_settings_drift(snapshot):
                 if self.standby or anyio.current_time() >= self._retry_at:  # Otherwise a repair has just failed.
                     await self._repair_drift(snapshot)
             elif not self._superseded:
-                await self._update_standby(snapshot, anyio.current_time())
+                await self._reconcile_sync_standby(snapshot, anyio.current_time())
             if anyio.current_time() >= self._next_slot_check and not self._superseded:
                 self._next_slot_check = anyio.current_time() + SLOT_CHECK_SECONDS
                 with suppress(QueryFailed):  # The next snapshot shows whether the server has failed.
                     await self._slots.reconcile(self._context.status.timeline)
-            self._report(snapshot)
+            self._report_replication_status(snapshot)
             await anyio.sleep(POLL_SECONDS)
 
     async def resume(self) -> None:
@@ -161,7 +161,7 @@ class SyncReplication:
                 (),
             )
 
-    async def _update_standby(self, snapshot: PrimarySnapshot, now: float) -> None:
+    async def _reconcile_sync_standby(self, snapshot: PrimarySnapshot, now: float) -> None:
         """Add, drop or replace the synchronous standby as the current state requires."""
         self._wal_samples.append(WalSample(now, snapshot.flush_lsn))
         while len(self._wal_samples) > 2 and self._wal_samples[1].at <= now - MAX_LAG_SECONDS:
@@ -172,8 +172,8 @@ class SyncReplication:
         destination = next((peer.name for peer in peers if peer.is_destination), "")
         eligible.sort(key=lambda name: name != destination)
         if self.standby:
-            self._report_unacknowledged(snapshot)
-            self._stall = track_stall(self._stall, bool(snapshot.waiting), snapshot.flushed(self.standby), now)
+            self._report_unacknowledged_commits(snapshot)
+            self._stall = track_ack_stall(self._stall, bool(snapshot.waiting), snapshot.flushed(self.standby), now)
             candidates = [name for name in eligible if name != self.standby]
             if f"{RELEASE_REQUEST_PREFIX}{self.standby}" in snapshot.session_names:
                 await self._drop_standby(
@@ -203,18 +203,18 @@ class SyncReplication:
                     candidates,
                 )
             elif now > self._recorded_at + POSITION_UPDATE_SECONDS:
-                await self._record_position()
+                await self._record_standby_flush_position()
         elif eligible and now >= self._retry_at:
             await self._add_standby(eligible[0])
 
-    async def _record_position(self) -> None:
+    async def _record_standby_flush_position(self) -> None:
         position = 0
         with anyio.move_on_after(CATCH_UP_TIMEOUT_SECONDS):
             position = await self._sync_names.wait_for_flush(self.standby)
         if position:
             await self._update_record(Pair(self.standby, position))
 
-    def _report_unacknowledged(self, snapshot: PrimarySnapshot) -> None:
+    def _report_unacknowledged_commits(self, snapshot: PrimarySnapshot) -> None:
         self._commit_samples.append(CommitSample(snapshot.waiting, snapshot.flushed(self.standby)))
         if count := len(unacknowledged_commits(self._commit_samples) - self._waiting_at_join):
             cause = msg(
@@ -233,10 +233,10 @@ class SyncReplication:
 
         Commits are blocked first. Once the store records two replicas, no commit may be acknowledged by one alone.
         """
-        if not (await self._sync_names.block_commits(BLOCK_TIMEOUT_SECONDS) and await self._switch_to(node)):
+        if not (await self._sync_names.block_commits(BLOCK_TIMEOUT_SECONDS) and await self._switch_sync_standby(node)):
             await self._continue_without_standby()
 
-    async def _switch_to(self, node: str) -> bool:
+    async def _switch_sync_standby(self, node: str) -> bool:
         """Make commits wait for ``node`` and record it in the store. Return False if it does not catch up in time.
 
         Commits must already be waiting, either for no standby or for a previous one that the store no longer names.
@@ -279,7 +279,7 @@ class SyncReplication:
                     cause=cause,
                 ),
             )
-        if not (candidates and await self._switch_to(candidates[0])):
+        if not (candidates and await self._switch_sync_standby(candidates[0])):
             await self._continue_without_standby()
 
     async def _continue_without_standby(self) -> None:
@@ -299,14 +299,14 @@ class SyncReplication:
     async def _update_record(self, change: Pair) -> bool:
         """Apply ``change`` in the store. Return False if this node was superseded and must change nothing more."""
         try:
-            await apply_with_retry(self._store, change)
+            await update_record_with_retry(self._store, change)
         except Refused as e:
             self._superseded = str(e)
             return False
         self._recorded_at = anyio.current_time()
         return True
 
-    async def _has_drifted(self, snapshot: PrimarySnapshot) -> bool:
+    async def _has_settings_drift(self, snapshot: PrimarySnapshot) -> bool:
         """Return whether someone else has changed the durability settings.
 
         The check is repeated after a reload, because the server may simply not have read our change yet.
@@ -354,10 +354,10 @@ class SyncReplication:
                 else msg("postgresql.no_standby_can_take_over", "no standby can take over: {cause}", cause=cause)
             ),
         )
-        await restore_precedence(self._context.server, self._context.settings)
+        await restore_managed_precedence(self._context.server, self._context.settings)
         await self._continue_without_standby()
 
-    def _report(self, snapshot: PrimarySnapshot) -> None:
+    def _report_replication_status(self, snapshot: PrimarySnapshot) -> None:
         message, state = self._superseded or self._context.write_probe.error, ReplicaState.PRIMARY
         if not message and self._stall is not None and self._stall.has_timed_out(anyio.current_time()):
             message = msg(

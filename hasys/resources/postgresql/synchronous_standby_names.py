@@ -12,7 +12,11 @@ from dataclasses import dataclass
 
 import anyio
 
-from hasys.resources.postgresql.config_maintenance import bypass_config_errors, is_overridden, restore_precedence
+from hasys.resources.postgresql.config_maintenance import (
+    bypass_config_errors,
+    is_overridden,
+    restore_managed_precedence,
+)
 from hasys.resources.postgresql.decisions import StandbyInfo, have_senders_reloaded
 from hasys.resources.postgresql.server import PostgresServer
 from hasys.resources.postgresql.settings import BLOCK_COMMITS, ManagedConfig
@@ -125,7 +129,7 @@ class SyncStandbyNames:
         while True:
             snapshot = await self.snapshot()
             if snapshot.is_overridden:  # Commits may be waiting for a standby that never connects.
-                await restore_precedence(self._server, self._settings)
+                await restore_managed_precedence(self._server, self._settings)
                 await self.set_value("")
                 await anyio.sleep(RELOAD_SECONDS)
             elif have_senders_reloaded(snapshot.standbys, "") and not await self.probe_commit_waits():

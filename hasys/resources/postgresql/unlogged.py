@@ -48,8 +48,8 @@ def hide_init_forks(cluster: PostgresCluster) -> None:
     if control is None or not control.was_primary:  # Forks that an interrupted start has hidden are still intact.
         return
     restore_init_forks(cluster)
-    if control.is_clean_shutdown and (forks := _find(cluster, "*_init")):
-        write_file(_marker(cluster), "", cluster.user)
+    if control.is_clean_shutdown and (forks := _glob_relation_files(cluster, "*_init")):
+        write_file(_marker_path(cluster), "", cluster.user)
         for fork in forks:
             fork.rename(fork.with_suffix(_SUFFIX))
         _sync_directories(forks)
@@ -59,18 +59,18 @@ def restore_init_forks(cluster: PostgresCluster) -> list[Path]:
     """Give hidden init forks their names back, and return them."""
     if not has_hidden_forks(cluster):
         return []
-    hidden, forks = _find(cluster, f"*_init{_SUFFIX}"), []
+    hidden, forks = _glob_relation_files(cluster, f"*_init{_SUFFIX}"), []
     for file in hidden:
         if file.with_name(file.stem.removesuffix("_init")).exists():
             forks.append(file.rename(file.with_suffix("")))
         else:  # A client dropped the relation right after the promotion.
             file.unlink()
     _sync_directories(hidden)
-    _marker(cluster).unlink()
+    _marker_path(cluster).unlink()
     return forks
 
 
-async def finish_promotion(server: PostgresServer) -> None:
+async def restore_unlogged_after_promotion(server: PostgresServer) -> None:
     """Restore the init forks of a server that was just promoted, and rebuild its unlogged GiST indexes.
 
     These indexes order their page splits by a counter that PostgreSQL resets in every recovery.
@@ -103,15 +103,15 @@ async def finish_promotion(server: PostgresServer) -> None:
 
 def has_hidden_forks(cluster: PostgresCluster) -> bool:
     """Return whether :func:`hide_init_forks` has hidden init forks that are not restored yet."""
-    return _marker(cluster).exists()
+    return _marker_path(cluster).exists()
 
 
 def has_unlogged_relations(cluster: PostgresCluster) -> bool:
     """Return whether the cluster has any unlogged relation."""
-    return bool(_find(cluster, "*_init"))
+    return bool(_glob_relation_files(cluster, "*_init"))
 
 
-def _find(cluster: PostgresCluster, pattern: str) -> list[Path]:
+def _glob_relation_files(cluster: PostgresCluster, pattern: str) -> list[Path]:
     tablespaces = ("base", f"pg_tblspc/*/PG_{cluster.version}_*")
     return [file for tablespace in tablespaces for file in cluster.data.glob(f"{tablespace}/*/{pattern}")]
 
@@ -125,5 +125,5 @@ def _sync_directories(files: Iterable[Path]) -> None:
         sync_directory(directory)
 
 
-def _marker(cluster: PostgresCluster) -> Path:
+def _marker_path(cluster: PostgresCluster) -> Path:
     return cluster.data.with_name(f"{cluster.data.name}.unlogged")

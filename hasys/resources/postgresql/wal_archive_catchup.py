@@ -16,9 +16,13 @@ from hasys.model.text import msg
 from hasys.resources.postgresql import control_data, divergence
 from hasys.resources.postgresql.atomic_file_io import write_file
 from hasys.resources.postgresql.interfaces import ReplicaState
-from hasys.resources.postgresql.local_instance_discovery import PostgresCluster, read_setting, start_setting_query
+from hasys.resources.postgresql.local_instance_discovery import (
+    PostgresCluster,
+    read_setting_query_result,
+    start_setting_query,
+)
+from hasys.resources.postgresql.primary_queries import UpstreamState
 from hasys.resources.postgresql.replica_context import ReplicaContext
-from hasys.resources.postgresql.upstream import Upstream
 
 COMMAND_TIMEOUT_SECONDS = 30.0
 """The time that ``archive_command`` may take for one file."""
@@ -37,7 +41,7 @@ Run your archive_command for each file in wal/, or take a new base backup. Then 
 """
 
 
-async def catch_up(context: ReplicaContext, upstream: Upstream) -> None:
+async def archive_pending_wal(context: ReplicaContext, upstream: UpstreamState) -> None:
     """Archive the pending files of a stopped former primary, and quarantine those that cannot be archived.
 
     Raise ``PermanentError`` if they do not fit into the quarantine.
@@ -78,7 +82,7 @@ async def catch_up(context: ReplicaContext, upstream: Upstream) -> None:
         await threads.run(_mark_done, context.cluster, remaining)
 
 
-def pending_files(cluster: PostgresCluster, upstream: Upstream) -> list[str]:
+def pending_files(cluster: PostgresCluster, upstream: UpstreamState) -> list[str]:
     """Return the unarchived files that belong to the upstream's history, with the timeline history files first.
 
     Diverged WAL is left out, because in the archive it could lead a restore onto the abandoned timeline. The segment in
@@ -115,7 +119,7 @@ def expand_placeholders(command: str, name: str) -> str:
     return re.sub("%[pf%]", lambda match: values[match[0]], command)
 
 
-def mark_inherited_done(cluster: PostgresCluster) -> None:
+def mark_inherited_wal_archived(cluster: PostgresCluster) -> None:
     """Mark the files as archived that ``pg_rewind`` copied from the queue of the primary, which archives them itself.
 
     After a promotion this replica would archive them again, and a command that refuses to overwrite would fail forever.
@@ -135,7 +139,7 @@ def _archive_command(cluster: PostgresCluster) -> str | None:
 
 
 def _get_setting(cluster: PostgresCluster, name: str) -> str:
-    return read_setting(cluster.config.parent, start_setting_query(cluster, name))
+    return read_setting_query_result(cluster.config.parent, start_setting_query(cluster, name))
 
 
 def _mark_done(cluster: PostgresCluster, names: Sequence[str]) -> None:

@@ -21,7 +21,7 @@ class WalSpace:
     """The free space plus the size of pg_wal. The sum does not shrink when WAL accumulates."""
 
 
-def measure(data: Path) -> WalSpace:
+def measure_wal_space(data: Path) -> WalSpace:
     """Measure the file system of pg_wal, which may differ from the data directory's. Raise ``OSError`` on failure."""
     wal = data / "pg_wal"
     usage = shutil.disk_usage(next(path for path in (wal, *wal.parents) if path.exists()))

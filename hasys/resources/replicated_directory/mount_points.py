@@ -24,21 +24,19 @@ MAX_SCANNED_ENTRIES = 200
 _INTERNAL_NAMES = frozenset({".hasys", "lost+found"})
 
 
-def describe_bypassers(paths: Sequence[str]) -> str:
+def describe_bypassing_writers(paths: Sequence[str]) -> str:
     """Describe the processes and containers that could write to ``paths`` without going through a worker, or return
     "".
     """
-    return bypass_detection.describe_openers(dict.fromkeys(paths, ()))
+    return bypass_detection.describe_writing_processes(dict.fromkeys(paths, ()))
 
 
-def describe_holders(paths: Sequence[str], kill: bool) -> str:
+def describe_or_kill_mount_users(paths: Sequence[str], kill: bool) -> str:
     """Describe the processes that use the file systems served at ``paths``, and kill them if ``kill`` is true."""
     table = bypass_detection.mount_table(Path(mount_table.MOUNTINFO_PATH))
     devices = frozenset(m.device for m in table if m.type == "fuse.hasys" and m.point in paths)
     criteria = HolderCriteria(devices=devices)
-    holders = (
-        process_holders.find_holders(criteria) or process_holders.find_mapping_holders(criteria) if devices else []
-    )
+    holders = process_holders.find_holders(criteria) or process_holders.find_mmap_holders(criteria) if devices else []
     if kill:
         spared = process_holders.protected_pids()
         for holder in holders:
@@ -47,7 +45,7 @@ def describe_holders(paths: Sequence[str], kill: bool) -> str:
     return bypass_detection.format_processes(holders)
 
 
-def abort(paths: Collection[str]) -> None:
+def abort_and_unmount(paths: Collection[str]) -> None:
     """Fail all requests and unmount the file systems. The underlying files are not changed."""
     for path in paths:
         for _ in range(4):
@@ -63,7 +61,7 @@ def disconnect(paths: Collection[str]) -> None:
             mount.abort_connection(path)
 
 
-def uncover(paths: Collection[str]) -> None:
+def revert_to_plain_directories(paths: Collection[str]) -> None:
     """Turn ``paths`` back into ordinary directories."""
     for path in paths:
         with suppress(OSError):
@@ -95,12 +93,12 @@ def owner_names(paths: Sequence[str]) -> Mapping[str, str]:
             for entry in (path, *(child.path for child in islice(os.scandir(path), MAX_SCANNED_ENTRIES))):
                 with suppress(OSError):
                     status = os.lstat(entry)
-                    names.setdefault(f"user {status.st_uid}", _name_of(pwd.getpwuid, status.st_uid))
-                    names.setdefault(f"group {status.st_gid}", _name_of(grp.getgrgid, status.st_gid))
+                    names.setdefault(f"user {status.st_uid}", _user_or_group_name(pwd.getpwuid, status.st_uid))
+                    names.setdefault(f"group {status.st_gid}", _user_or_group_name(grp.getgrgid, status.st_gid))
     return names
 
 
-def _name_of(lookup: Callable[[int], Sequence[object]], number: int) -> str:
+def _user_or_group_name(lookup: Callable[[int], Sequence[object]], number: int) -> str:
     try:
         return str(lookup(number)[0])
     except KeyError:

@@ -24,10 +24,10 @@ from pathlib import Path
 
 import anyio
 
-from hasys.api.schema.protobuf_conversion import seconds_of
+from hasys.api.schema.protobuf_conversion import duration_field_seconds
 from hasys.model.text import concat, join_texts, msg
 from hasys.resources.application.cgroup import Cgroup
-from hasys.resources.application.graceful_stop import DEFAULT_GRACE_SECONDS, terminate
+from hasys.resources.application.graceful_stop import DEFAULT_GRACE_SECONDS, signal_and_wait_for_exit
 from hasys.resources.application.service_interface import Service, ServiceExit, ServicePaths, ServiceStatus, StartFailed
 from hasys.resources.application.supervision import SupervisedDriver, command_fingerprint
 from hasys.resources.driver import DriverContext, PermanentError, TemporaryError
@@ -78,11 +78,11 @@ class SystemdService(Service):
         self._cgroup_root = cgroup_root
         self._systemctl = systemctl
         self._context = context
-        self._start_timeout = seconds_of(spec, "start_timeout")
-        self._stop_timeout = seconds_of(spec, "stop_timeout")
-        self._interval = seconds_of(spec, "check_interval")
+        self._start_timeout = duration_field_seconds(spec, "start_timeout")
+        self._stop_timeout = duration_field_seconds(spec, "stop_timeout")
+        self._interval = duration_field_seconds(spec, "check_interval")
         self._timeouts = [
-            (name, seconds_of(spec, field) + TIMEOUT_MARGIN_SECONDS)
+            (name, duration_field_seconds(spec, field) + TIMEOUT_MARGIN_SECONDS)
             for name, field in (("TimeoutStartSec", "start_timeout"), ("TimeoutStopSec", "stop_timeout"))
             if spec.HasField(field)  # type: ignore[arg-type]  # Both are fields of the spec.
         ]
@@ -123,9 +123,9 @@ class SystemdService(Service):
         await self._context.wait_for_permit()  # The guard now knows the unit's cgroup.
         self._triggers = await self._triggers_of(status)
         enabled_triggers = [trigger["Id"] for trigger in self._triggers if unit_checks_and_drop_in.is_enabled(trigger)]
-        self._save_record(status)
+        self._save_unit_record(status)
         if status.is_exiting:
-            await self._expedite_exit()
+            await self._kill_leftover_processes()
         await self._systemctl.call("reset-failed", "--", self._unit)
         code, output = 1, ""
         with anyio.move_on_after(self._start_timeout):
@@ -148,11 +148,11 @@ class SystemdService(Service):
                 )
             )
         await self._update_cgroup(status)
-        if error := await self._check_cgroup(status):
+        if error := await self._unfenceable_reason(status):
             await self.stop_gracefully()
             raise PermanentError(error)
 
-    async def _check_cgroup(self, status: UnitStatus) -> str:
+    async def _unfenceable_reason(self, status: UnitStatus) -> str:
         """Return why a fence could not kill the running unit, or an empty string if it could."""
         if status["SubState"] != "running" or self.paths.cgroup.path.is_dir():
             return ""
@@ -167,7 +167,7 @@ class SystemdService(Service):
             path=self._cgroup_root,
         )
 
-    async def _expedite_exit(self) -> None:
+    async def _kill_leftover_processes(self) -> None:
         """Wait briefly for the remains of a dead service to exit, then kill them.
 
         Otherwise the next start would have to wait for the unit's full stop timeout.
@@ -214,10 +214,10 @@ class SystemdService(Service):
         if cgroup.path != self.paths.cgroup.path:
             self.paths = replace(self.paths, cgroup=cgroup)
             if self.paths.load_record():
-                self._save_record(status)
+                self._save_unit_record(status)
             self._context.on_change()
 
-    def _save_record(self, status: UnitStatus) -> None:
+    def _save_unit_record(self, status: UnitStatus) -> None:
         unit = status["Id"] or self._unit
         self.paths.save_record(unit=unit, cgroup=str(self.paths.cgroup.path), triggers=status.get_list("TriggeredBy"))
 
@@ -227,14 +227,14 @@ class SystemdService(Service):
         self._set_start_link(self._systemctl.agent_sentinel)
         try:
             while True:
-                result = await self._check_unit()
+                result = await self._poll_unit_exit()
                 if result is not None:
                     return result
                 await anyio.sleep(self._interval)
         finally:  # An agent that stops gracefully, perhaps for a downgrade, must leave the unit startable.
             self._allow_start()
 
-    async def _check_unit(self) -> ServiceExit | None:
+    async def _poll_unit_exit(self) -> ServiceExit | None:
         """Check the unit once. Return its exit if it has stopped, or None otherwise."""
         try:
             status = await self._query_unit()
@@ -248,7 +248,7 @@ class SystemdService(Service):
                         error=e,
                     )
                 )
-            self._set_message(str(e))
+            self._set_warning(str(e))
             return None
         if status.is_restarting or status.is_exiting or not status.is_active_or_pending:
             exit_status = status["ExecMainStatus"]
@@ -267,7 +267,7 @@ class SystemdService(Service):
         try:
             await self._reconcile_unit(status)
         except (PermanentError, TemporaryError) as e:  # The unit still serves, so report and retry.
-            self._set_message(str(e))
+            self._set_warning(str(e))
         return None
 
     async def _capture_journal(self) -> None:
@@ -287,15 +287,16 @@ class SystemdService(Service):
         risks = join_texts(
             "; ",
             filter(
-                None, (await self._check_cgroup(status), *unit_checks_and_drop_in.find_risks(status, self._triggers))
+                None,
+                (await self._unfenceable_reason(status), *unit_checks_and_drop_in.find_risks(status, self._triggers)),
             ),
         )
-        self._set_message(risks)
+        self._set_warning(risks)
         if risks not in ("", self._risks):
             self._risks = risks
             self._context.record_event("RiskFound", risks)
 
-    def _set_message(self, message: str) -> None:
+    def _set_warning(self, message: str) -> None:
         """Set the warning that is shown while the unit runs."""
         status = ServiceStatus(message=message)
         if status != self.status:
@@ -353,7 +354,7 @@ class SystemdService(Service):
         except TemporaryError as e:
             error = str(e)
             if not force:
-                await terminate(self.paths.cgroup, signal.SIGTERM, self._stop_timeout)
+                await signal_and_wait_for_exit(self.paths.cgroup, signal.SIGTERM, self._stop_timeout)
         if self.paths.cgroup.is_populated():
             self.paths.cgroup.kill()
             raise TemporaryError(

@@ -13,7 +13,7 @@ from hasys.resources.systemd_unit.driver import create_systemd_unit_driver, pref
 from hasys.v1 import objects_pb2 as pb
 
 
-async def _check_unit(resource: pb.SystemdUnit, context: PreflightContext) -> str:
+async def _preflight_unit(resource: pb.SystemdUnit, context: PreflightContext) -> str:
     try:
         return await preflight_error(resource.spec.unit, context.host.systemctl)
     except TemporaryError:
@@ -25,7 +25,7 @@ SYSTEMD_UNIT = Implementation(
     create_driver=lambda resource, context, factory: create_systemd_unit_driver(
         context, resource.spec, factory.service_paths(context), factory.base.path.parent, factory.systemctl
     ),
-    preflight=_check_unit,
+    preflight=_preflight_unit,
     may_provide=True,
     create_drill_driver=lambda resource, context, sandbox: create_systemd_unit_driver(
         context, resource.spec, sandbox.paths, find_mount(), sandbox.systemctl

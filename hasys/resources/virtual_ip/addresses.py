@@ -29,7 +29,7 @@ from hasys.model.text import msg
 from hasys.resources.driver import PermanentError, TemporaryError
 from hasys.resources.virtual_ip import source_address_avoidance, tcp_reset
 from hasys.resources.virtual_ip.netlink_listener import POLL_SECONDS, POLLS_PER_WAIT, NetlinkListener
-from hasys.resources.virtual_ip.network_interfaces import list_interfaces, preload
+from hasys.resources.virtual_ip.network_interfaces import list_interfaces, preload_pyroute2
 from hasys.resources.virtual_ip.route_restoration import RouteTracker
 
 MAX_REFRESH_DELAY_SECONDS = 0.3
@@ -120,7 +120,7 @@ class AddressTable:
         """Return the assignments of ``address``. Normally there is at most one."""
         return self._by_address.get(address, ())
 
-    def native_assignment(self, address: str) -> tuple[str, float] | None:
+    def unmanaged_assignment(self, address: str) -> tuple[str, float] | None:
         """Return the interface and wall-clock creation time of an address that hasys did not add, or None."""
         return self._native.get(address)
 
@@ -132,7 +132,7 @@ class AddressTable:
             if not ipaddress.ip_address(address).is_link_local
         }
 
-    async def wait_for_native_change(self) -> None:
+    async def wait_for_unmanaged_change(self) -> None:
         """Wait until the set of addresses that hasys did not add changes."""
         await self._native_changed.wait()
 
@@ -179,7 +179,7 @@ class AddressTable:
         """Queue a write, wait until it has been applied, and raise its error if it failed."""
         self._queue.append(write)
         try:
-            async with self._track_writer(), self._netlink_lock:
+            async with self._track_pending_write(), self._netlink_lock:
                 if write in self._queue:  # Otherwise another task's batch included it.
                     await self._flush()
         finally:
@@ -250,7 +250,7 @@ class AddressTable:
         if to_reset := {write.assigned.address for write in batch if write.reset_connections}:
             with suppress(OSError):  # Not every kernel supports this.
                 tcp_reset.reset_connections(to_reset)
-        codes = rtnetlink.change([*netlink.promote_requests(removed - {0}), *requests])[-len(batch) :]
+        codes = rtnetlink.change([*netlink.promote_secondaries_requests(removed - {0}), *requests])[-len(batch) :]
         self._managed = (self._managed | {write.assigned for write in batch if write.present}) - {
             write.assigned for write in batch if not write.present
         }
@@ -262,7 +262,7 @@ class AddressTable:
         return codes
 
     @asynccontextmanager
-    async def _track_writer(self) -> AsyncIterator[None]:
+    async def _track_pending_write(self) -> AsyncIterator[None]:
         self._writers += 1
         try:
             yield
@@ -284,7 +284,7 @@ class AddressTable:
         """Take a full dump of the addresses, and of the interfaces if ``links`` is true."""
         async with self._netlink_lock:
             if links:
-                await to_thread.run_sync(preload)
+                await to_thread.run_sync(preload_pyroute2)
                 self._update_links(
                     {
                         link.name: link
@@ -304,7 +304,7 @@ class AddressTable:
             }
             self._managed |= {assigned for assigned, entry in current.items() if entry.added_by_hasys}
             boot_time = time.time() - time.monotonic()
-            self._update_native(
+            self._update_unmanaged_addresses(
                 {
                     assigned.address: (assigned.interface, boot_time + entry.created)
                     for assigned, entry in current.items()
@@ -314,7 +314,7 @@ class AddressTable:
             self._native_ipv6_links = source_address_avoidance.links_with_native_ipv6(dump)
             self._update_addresses(frozenset(current))
 
-    def _update_native(self, native: dict[str, tuple[str, float]]) -> None:
+    def _update_unmanaged_addresses(self, native: dict[str, tuple[str, float]]) -> None:
         changed, self._native = native.keys() != self._native.keys(), native
         if changed:
             event, self._native_changed = self._native_changed, anyio.Event()
@@ -348,12 +348,12 @@ class AddressTable:
         async with self._close_on_exit():
             await self.refresh_with_retry()
             while True:
-                links = await self._wait_for_hint()
+                links = await self._wait_for_possible_change()
                 if links is not None:
                     await self._wait_for_writes()
                     await self.refresh_with_retry(links=links)
 
-    async def _wait_for_hint(self) -> bool | None:
+    async def _wait_for_possible_change(self) -> bool | None:
         """Wait until the addresses may have changed.
 
         Return True if the interfaces may have changed too or nothing is known, False if only the addresses may have
@@ -385,15 +385,15 @@ class AddressTable:
         for entry in sorted(entry for entry in assigned if entry.address in changed):
             self._by_address[entry.address] = (*self._by_address.get(entry.address, ()), entry)
         self._assigned = assigned
-        self._notify(changed)
+        self._wake_waiters(changed)
         self._on_change(changed)
 
     def _update_links(self, links: dict[str, Link]) -> None:
         if links != self._links:
             self._links = links
-            self._notify(frozenset({""}))
+            self._wake_waiters(frozenset({""}))
 
-    def _notify(self, changed: frozenset[str]) -> None:
+    def _wake_waiters(self, changed: frozenset[str]) -> None:
         """Wake only the tasks that wait for one of the ``changed`` keys.
 
         There may be hundreds of addresses, and a change usually concerns just one of them.

@@ -17,7 +17,7 @@ from contextlib import AbstractContextManager, nullcontext, suppress
 
 import anyio
 
-from hasys.api.schema.protobuf_conversion import seconds_of
+from hasys.api.schema.protobuf_conversion import duration_field_seconds
 from hasys.api.schema.virtual_ip_interfaces import interface_on
 from hasys.linux.netlink import INFINIBAND, Link
 from hasys.model.text import msg
@@ -122,7 +122,7 @@ class VirtualIPDriver(Driver):
         self.desired = AssignedAddress(interface, str(parsed.ip), parsed.network.prefixlen)
         self._addresses = addresses
         self._send = send or announce.Announcer().send
-        self._schedule = announce.AnnouncementSchedule(seconds_of(spec, "announce_interval"))
+        self._schedule = announce.AnnouncementSchedule(duration_field_seconds(spec, "announce_interval"))
         self._announced_mac = b""
         """The MAC address that was last announced. It can change on a bond, or when a virtual machine migrates."""
         self._link_checker = LinkChecker(addresses, interface)
@@ -171,7 +171,7 @@ class VirtualIPDriver(Driver):
             return
         if self.condition.state is not State.RUNNING:
             self.set_state(State.STARTING)
-        with self._watch_claims(self.desired.interface, self.desired.address, self._on_foreign_claim) as probe:
+        with self._watch_claims(self.desired.interface, self.desired.address, self._on_address_conflict) as probe:
             if self._first_start and probe is not None:
                 await probe()
             self._first_start = False
@@ -276,7 +276,7 @@ class VirtualIPDriver(Driver):
         except OSError:
             return  # The link is gone. A link event follows, and the schedule repeats.
 
-    def _on_foreign_claim(self, mac: str) -> None:
+    def _on_address_conflict(self, mac: str) -> None:
         """Defend the address against another machine by announcing it at once, and record an event for the operator."""
         now, started_at = anyio.current_time(), self._schedule.started_at
         established = (

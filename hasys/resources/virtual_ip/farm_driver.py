@@ -54,7 +54,7 @@ class FarmSettings:
 
 def is_sending_probes(status: pb.ResourceStatus) -> bool:
     """Return whether a live node sends probes, judging by the status that its :class:`FarmInstanceIP` reports."""
-    return status.state == State.RUNNING.value or status.probing or compat.is_probing(status.message)
+    return status.state == State.RUNNING.value or status.probing or compat.parse_probing_flag(status.message)
 
 
 def belongs_to_group(assigned: AssignedAddress, group: str, *, farm: bool) -> bool:
@@ -199,7 +199,7 @@ class FarmInstanceIP(Driver):
                     interface=link.name,
                 ),
             )
-        elif (silent_nodes := self._silent_nodes(link, now)) is None:
+        elif (silent_nodes := self._probe_and_list_unreachable_nodes(link, now)) is None:
             self.set_state(State.RUNNING, link_warning(link) or _conntrack_warning())
         elif silent_nodes:
             mac = multicast_mac(self.desired.address).hex(":")
@@ -220,7 +220,7 @@ class FarmInstanceIP(Driver):
             message = msg("virtual_ip.no_multicast", "{en_phrase}{cause}", en_phrase=compat.NO_MULTICAST, cause=cause)
             self.set_state(State.STARTING, message, probing=True)
 
-    def _silent_nodes(self, link: Link, now: float) -> str | None:
+    def _probe_and_list_unreachable_nodes(self, link: Link, now: float) -> str | None:
         """Exchange probes and return the names of the other nodes if none has been received for too long.
 
         Return "" if it is too early to tell, and None if there is no problem.

@@ -43,7 +43,7 @@ def _create_driver(resource: pb.VirtualIP, context: DriverContext, factory: Driv
     )
 
 
-async def _check_address(resource: pb.VirtualIP, context: PreflightContext) -> str:
+async def _preflight_address(resource: pb.VirtualIP, context: PreflightContext) -> str:
     host = context.host
     if not applies_to_node(resource.spec, host.node):
         return ""
@@ -54,6 +54,6 @@ async def _check_address(resource: pb.VirtualIP, context: PreflightContext) -> s
 VIRTUAL_IP = Implementation(
     kind=virtual_ip.KIND,
     create_driver=_create_driver,
-    preflight=_check_address,
+    preflight=_preflight_address,
     create_drill_driver=lambda resource, context, sandbox: PreprovisionedDriver(context),
 )

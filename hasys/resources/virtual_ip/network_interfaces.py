@@ -16,7 +16,7 @@ from hasys.model.text import msg
 MASTER_KINDS = ("bridge", "bond", "team")
 
 
-def preload() -> None:
+def preload_pyroute2() -> None:
     """Import pyroute2 in advance. On a slow disk the import takes longer than the timeout of a netlink call."""
     import pyroute2  # noqa: F401
 

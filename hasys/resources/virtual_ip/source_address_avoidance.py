@@ -17,7 +17,7 @@ from hasys.linux.netlink import (
     Request,
     add_address_request,
     delete_address_request,
-    promote_requests,
+    promote_secondaries_requests,
 )
 
 
@@ -50,5 +50,5 @@ def reordering_requests(addresses: Sequence[InterfaceAddress]) -> list[Request]:
                 delete_address_request(a.index, a.address, a.prefix),
                 add_address_request(a.index, a.address, a.prefix),
             )
-            requests += [*promote_requests([a.index]), *readd]  # It becomes the last address of the subnet.
+            requests += [*promote_secondaries_requests([a.index]), *readd]  # It becomes the last address of the subnet.
     return requests

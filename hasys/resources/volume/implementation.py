@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from hasys.resources.registry import DriverFactory
 
 
-async def _check_device(resource: pb.SharedDisk, context: PreflightContext) -> str:
+async def _preflight_block_device(resource: pb.SharedDisk, context: PreflightContext) -> str:
     if context.independent and not context.host.mounts.disk(resource.spec.device).number:
         return msg(
             "shared_disk.not_block_device",
@@ -52,7 +52,7 @@ SHARED_DISK = Implementation(
     create_driver=lambda resource, context, factory: SharedDiskDriver(
         context, resource.spec, factory.service_paths(context), factory.mounts
     ),
-    preflight=_check_device,
+    preflight=_preflight_block_device,
     drill_obstacle=_drill_obstacle,
 )
 

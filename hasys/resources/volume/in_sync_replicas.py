@@ -24,7 +24,7 @@ RETRY_SECONDS = 0.1
 """The delay before a request to the store is retried."""
 
 
-class VolumeRecord(Protocol):
+class VolumeRecordStore(Protocol):
     """Access to the store's replica record for one volume."""
 
     def record_store(self, epoch: int) -> ReplicaRecordStore: ...
@@ -35,7 +35,7 @@ class VolumeRecord(Protocol):
 class InSyncRecorder:
     """The writer of a volume's replica record, used by the node on which the volume is Primary."""
 
-    def __init__(self, instance: ResourceInstance, uid: str, volume_record: VolumeRecord) -> None:
+    def __init__(self, instance: ResourceInstance, uid: str, volume_record: VolumeRecordStore) -> None:
         """Create the recorder. The resource's ``uid`` gives a resource that is recreated under an old name a new
         history.
         """

@@ -69,19 +69,21 @@ class MountManager:
 
     async def is_in_use(self, disk: Disk) -> bool:
         """Return whether anything on this machine uses the disk: a mount in any namespace, a volume on it, or swap."""
-        if not disk.current_number or disk.is_replaced:
+        if not disk.current_device_number or disk.is_replaced:
             return False
         path = (
-            disk.path if devices.number_of(disk.path) == disk.current_number else devices.node_path(disk.current_number)
+            disk.path
+            if devices.number_of(disk.path) == disk.current_device_number
+            else devices.node_path(disk.current_device_number)
         )
-        aliases = map(devices.node_path, devices.aliases(disk.current_number))
+        aliases = map(devices.node_path, devices.aliases(disk.current_device_number))
         return any(self._mounts_of(disk)) or await self._is_any_used({path, *aliases})
 
     def _mounts_of(self, disk: Disk) -> Iterator[Mount]:
         """Yield the mounts of the disk in this namespace, the most recent first."""
         if disk.is_replaced:
             return iter(())
-        return (m for m in reversed(self.table()) if is_mount_of(m, {disk.current_number}, devices.number_of))
+        return (m for m in reversed(self.table()) if is_mount_of(m, {disk.current_device_number}, devices.number_of))
 
     async def describe_claim(self, device: str) -> str:
         """Describe the claim that keeps the device from being mounted, or return "" if there is none."""
@@ -181,20 +183,20 @@ class MountManager:
         """Return the obstacles to an unmount that killing processes cannot remove: loop devices and swap files."""
         points = [m.point for m in self._mounts_of(disk)] or [point]
         return [
-            *non_process_holders.loop_devices(disk.current_number, points),
-            *non_process_holders.swap_files(disk.current_number, points),
+            *non_process_holders.describe_loop_devices(disk.current_device_number, points),
+            *non_process_holders.describe_swap_files(disk.current_device_number, points),
         ]
 
     def mounted_by_others(self, disk: Disk, point: str) -> Collection[str]:
         """Describe everything else on this machine that mounts the disk automatically."""
-        return list(non_process_holders.automatic_mounts(disk.current_number, point, self.table()))
+        return list(non_process_holders.describe_automatic_mounts(disk.current_device_number, point, self.table()))
 
     def rename_warning(self, disk: Disk) -> str:
         """Return a warning if the path of a mounted disk now refers to another disk, which the next start would use."""
         current = devices.number_of(disk.path)
-        if current in ("", disk.current_number, *devices.aliases(disk.current_number)):
+        if current in ("", disk.current_device_number, *devices.aliases(disk.current_device_number)):
             return ""
-        mounted = devices.node_path(disk.current_number)
+        mounted = devices.node_path(disk.current_device_number)
         return msg(
             "shared_disk.path_renamed",
             "{path} now refers to another disk, {current}, but {mounted} is mounted; make the path refer "
@@ -220,4 +222,7 @@ def _has_ext4_errors(mount: Mount) -> bool:
 
     Before Linux 6.15 it stops writing without updating the mount table.
     """
-    return procfs.read_value(Path("/sys/fs/ext4", devices.name_of(mount.device), "errors_count")) not in ("", "0")
+    return procfs.read_value(Path("/sys/fs/ext4", devices.kernel_device_name(mount.device), "errors_count")) not in (
+        "",
+        "0",
+    )

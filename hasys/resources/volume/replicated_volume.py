@@ -19,7 +19,7 @@ from collections.abc import Callable
 
 import anyio
 
-from hasys.api.schema.protobuf_conversion import seconds_of
+from hasys.api.schema.protobuf_conversion import duration_field_seconds
 from hasys.linux.drbd import VolumeDown
 from hasys.model.drbd_status import FAILED_DISK_STATES, Volume
 from hasys.model.errors import HasysError
@@ -48,7 +48,7 @@ class DrbdReplica:
         self._drbd = drbd
         self._recorder = recorder
         self.resource, self._device = spec.drbd_resource, spec.device
-        self._timeout = seconds_of(spec, "promote_timeout")
+        self._timeout = duration_field_seconds(spec, "promote_timeout")
 
     async def demote(self) -> None:
         """Make the volume Secondary unless it is down. Raise :class:`TemporaryError` on failure."""
@@ -139,12 +139,12 @@ class DrbdReplica:
             volume = await self._drbd.status(self.resource, self._device)
             problem = volume.replication_problems()
             if self._recorder is not None:
-                await self._record_replicas(self._recorder, volume, problem)
+                await self._record_in_sync_replicas(self._recorder, volume, problem)
         except HasysError as e:
             return str(e)
         return problem
 
-    async def _record_replicas(self, recorder: InSyncRecorder, volume: Volume, problem: str) -> None:
+    async def _record_in_sync_replicas(self, recorder: InSyncRecorder, volume: Volume, problem: str) -> None:
         before = recorder.in_sync_peer
         await recorder.update(volume)
         if before and not recorder.in_sync_peer:

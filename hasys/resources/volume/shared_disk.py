@@ -14,7 +14,7 @@ from functools import partial
 import anyio
 from anyio import to_thread
 
-from hasys.api.schema.protobuf_conversion import seconds_of
+from hasys.api.schema.protobuf_conversion import duration_field_seconds
 from hasys.linux.disks.device import Disk, is_removed, number_of
 from hasys.linux.disks.related_mounts import is_mount_of
 from hasys.model import compat
@@ -81,7 +81,7 @@ class SharedDiskDriver(Driver):
         self._real_point = self._point
         """The mount point with symbolic links resolved, as it appears in the mount table."""
         self._fs_type = spec_defaults.text(spec, "fs_type")
-        self._kill_after = seconds_of(spec, "kill_after")
+        self._kill_after = duration_field_seconds(spec, "kill_after")
         self._busy_since: float | None = None
         self._disk: Disk | None = None
         """The disk that is mounted or about to be, or None if the device path decides.
@@ -145,7 +145,7 @@ class SharedDiskDriver(Driver):
             if self._find_mount() is None:
                 self.set_state(State.STARTING)
                 try:
-                    await self._check_and_mount()
+                    await self._fsck_and_mount()
                 except PermanentError as e:
                     if await self._rescan_size():
                         continue
@@ -170,7 +170,7 @@ class SharedDiskDriver(Driver):
 
     async def _rescan_size(self) -> bool:
         """Rescan the disk, which may have grown while another node had it. Return whether its size changed."""
-        size = await self._mounts.rescan_size(self._device, seconds_of(self._spec, "mount_timeout"))
+        size = await self._mounts.rescan_size(self._device, duration_field_seconds(self._spec, "mount_timeout"))
         if size:
             self.context.record_event(
                 "DriftRepaired",
@@ -223,7 +223,7 @@ class SharedDiskDriver(Driver):
                 return False
         return True
 
-    async def _check_and_mount(self) -> None:
+    async def _fsck_and_mount(self) -> None:
         """Check the file system and mount it. Raise :class:`PermanentError` on failure."""
         await self.context.wait_for_permit()
         if self._replica is not None:
@@ -326,7 +326,7 @@ class SharedDiskDriver(Driver):
     async def _wait_until_unclaimed(self) -> None:
         """Wait until nothing on this machine claims the device."""
         claim = ""
-        with anyio.move_on_after(seconds_of(self._spec, "mount_timeout")):
+        with anyio.move_on_after(duration_field_seconds(self._spec, "mount_timeout")):
             while claim := await self._mounts.describe_claim(self._device):
                 self.set_state(
                     State.STARTING,
@@ -379,7 +379,7 @@ class SharedDiskDriver(Driver):
     async def _run_tool(self, argv: tuple[str, ...], timeout_field: str, ok_codes: tuple[int, ...]) -> None:
         """Run a tool. Raise :class:`PermanentError` with its last line of output if it fails."""
         file = self._paths.output_file()
-        timeout = seconds_of(self._spec, timeout_field)
+        timeout = duration_field_seconds(self._spec, timeout_field)
         result = await script_runner.run(
             CommandSpec(argv), self._paths.helper_cgroup, output_files.pipe_path(file), timeout
         )
@@ -405,7 +405,7 @@ class SharedDiskDriver(Driver):
         mount(8) reports "busy" both when a process is probing the device and when another node has it mounted. The
         second case takes longer, because of ext4's multi-mount protection.
         """
-        deadline = anyio.current_time() + seconds_of(self._spec, "mount_timeout")
+        deadline = anyio.current_time() + duration_field_seconds(self._spec, "mount_timeout")
         while True:
             started_at = anyio.current_time()
             try:
@@ -425,7 +425,7 @@ class SharedDiskDriver(Driver):
         polls = 0
         while self._find_mount() == mount:
             if polls % POLLS_PER_RISK_CHECK == 0:
-                self._check_risks()
+                self._report_failover_risks()
             if polls % POLLS_PER_PROBE == 0 and await self._mounts.has_failed(mount):
                 return
             self._set_running(await self._replica.check_replication() if self._replica is not None else "")
@@ -449,7 +449,7 @@ class SharedDiskDriver(Driver):
         message = join_texts("; ", filter(None, [replication, warning]))
         self.set_state(State.RUNNING, message, move_blocker=findings if is_blocked else "")
 
-    def _check_risks(self) -> None:
+    def _report_failover_risks(self) -> None:
         """Report in advance anything that would make the next move fail."""
         risks = {
             "CannotLetGo": join_texts("; ", self._mounts.unmount_blockers(self._current_disk, self._real_point)),
@@ -523,6 +523,6 @@ class SharedDiskDriver(Driver):
 
     def _find_mount(self) -> Mount | None:
         """Return the mount of our disk at the mount point, or None if there is none."""
-        number = self._current_disk.current_number
+        number = self._current_disk.current_device_number
         at_point = (m for m in reversed(self._mounts.table()) if m.point in (self._real_point, self._point))
         return next((m for m in at_point if is_mount_of(m, {number}, number_of)), None)

@@ -101,7 +101,7 @@ class Appender:
                     response = await self._log.txn(txn, timeout=self._leadership.timing.leader_fallback)
             except HasysError as e:
                 if not maybe_written and isinstance(e, QuotaExceeded):
-                    await self._settle_at_quota(pending, final, e)
+                    await self._handle_quota_exceeded(pending, final, e)
                     return
                 if not maybe_written and not isinstance(e, Unknown):
                     self._fail(pending, ProposalFailure.NOT_ACCEPTED if isinstance(e, Unavailable) else e)
@@ -114,7 +114,7 @@ class Appender:
                     self._fail(pending, ProposalFailure.NOT_ACCEPTED)
                 await pending.settled.wait()
 
-    async def _settle_at_quota(self, pending: PendingEntry, write: pb.TxnRequest, error: QuotaExceeded) -> None:
+    async def _handle_quota_exceeded(self, pending: PendingEntry, write: pb.TxnRequest, error: QuotaExceeded) -> None:
         """Handle a write that etcd refused because it has reached its quota.
 
         The refusal is reported only if a read proves that the entry is absent. Otherwise, wait until the entry is

@@ -148,15 +148,15 @@ class EtcdClient:
                 self.current_endpoint = self.next_endpoint()
             error = _translate_error(e, endpoint, timeout)
             if not isinstance(error, QuotaExceeded):
-                self._record_error(endpoint, str(error))
+                self._record_endpoint_result(endpoint, str(error))
             raise error from None
         finally:
             self.in_flight[endpoint].remove(sent_at)
-        self._record_error(endpoint, "")
+        self._record_endpoint_result(endpoint, "")
         self.current_endpoint = endpoint
         return response
 
-    def _record_error(self, endpoint: str, error: str) -> None:
+    def _record_endpoint_result(self, endpoint: str, error: str) -> None:
         """Record an endpoint's error ("" after a success), and log only when it starts failing or recovers."""
         previous = self.errors.pop(endpoint, "")
         if error:
@@ -212,7 +212,7 @@ class EtcdClient:
             raise _translate_error(e, endpoint, timeout) from None
         return response.version
 
-    def _reconnect_if_renewed(self) -> None:
+    def _reconnect_if_cert_renewed(self) -> None:
         """Drop all channels if the certificate was renewed.
 
         A channel keeps presenting the old certificate, even after it reconnects.
@@ -231,7 +231,7 @@ class EtcdClient:
                     closing.add_done_callback(self._closing.discard)
 
     def _get_channel(self, endpoint: str) -> grpc.aio.Channel:
-        self._reconnect_if_renewed()
+        self._reconnect_if_cert_renewed()
         if endpoint not in self._channels:
             if self._tls is None:
                 self._channels[endpoint] = grpc.aio.insecure_channel(endpoint, _CHANNEL_OPTIONS)

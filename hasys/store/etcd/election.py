@@ -186,8 +186,8 @@ class Election:
         if self.revision < 0 or now < self._next_txn_at:
             return []
         if self._own_record is not None:
-            return self._renew_proof(now, self._own_record)
-        return self._campaign(now)
+            return self._due_leader_txns(now, self._own_record)
+        return self._due_follower_txns(now)
 
     def next_deadline(self, now: float) -> float:
         """Return when :meth:`due_txns` must be called again, unless a change is observed first."""
@@ -195,7 +195,7 @@ class Election:
             return max(self._next_txn_at, now)
         return max(self._next_txn_at, self._election_deadline() - 3 * self.timing.heartbeat)
 
-    def _renew_proof(self, now: float, record: LeaderRecord) -> list[ElectionTxn]:
+    def _due_leader_txns(self, now: float, record: LeaderRecord) -> list[ElectionTxn]:
         """Return the leader's next transactions: a write of the key, or reads while etcd is full."""
         self._next_txn_at = now + self.timing.heartbeat
         if self._unwatched_writes and now - self._unwatched_writes[0][1] > self.timing.leader_fallback:
@@ -217,7 +217,7 @@ class Election:
             return float("-inf")
         return self.seen_at + (self.timing.election_max if self.is_low_priority() else self.timing.election_min)
 
-    def _campaign(self, now: float) -> list[ElectionTxn]:
+    def _due_follower_txns(self, now: float) -> list[ElectionTxn]:
         """Return a follower's next transactions: a poll, or a claim once the leader is overdue.
 
         The leader's silence counts only while etcd responds. After an etcd outage, a live leader gets a chance to write
@@ -290,9 +290,9 @@ class Election:
                 self.on_leader_key(now, revision, txn.leader)
                 if revision > self._watched_revision:
                     self._unwatched_writes.append((revision, now))
-                self._extend_proof(txn)
+                self._extend_leadership_proof(txn)
             case TxnKind.READ:
-                self._extend_proof(txn)
+                self._extend_leadership_proof(txn)
             case TxnKind.RESIGN:
                 self.on_leader_key(now, revision, txn.leader)
             case TxnKind.UNMARK:
@@ -311,6 +311,6 @@ class Election:
         self._next_txn_at, self._retry_write_at = claim.sent_at, float("-inf")
         self._unwatched_writes.clear()
 
-    def _extend_proof(self, txn: ElectionTxn) -> None:
+    def _extend_leadership_proof(self, txn: ElectionTxn) -> None:
         if self._own_record is not None and txn.leader == self._own_record:
             self.t_q = max(self.t_q, txn.sent_at)

@@ -204,7 +204,7 @@ class EtcdEngine:
         self._on_applied.add(callback)
 
     def members(self) -> tuple[Member, ...] | None:
-        return self.membership.explicit_members
+        return self.membership.members_stored_in_etcd
 
     def on_members_change(self, callback: Callable[[], None]) -> None:
         self._on_members.add(callback)
@@ -299,7 +299,7 @@ class EtcdEngine:
         self._election.set_timing(asyncio.get_running_loop().time(), timing)
         self._election_wakeup.set()
 
-    async def load_once(self) -> int:
+    async def load_state_without_election(self) -> int:
         """Load the state without joining the election, and return the last leader's term. Raises ``HasysError``."""
         try:
             await self._log.load()
@@ -348,7 +348,7 @@ class EtcdEngine:
         That is the case if the leader is cut off from a majority of the members, or if it has lost a network link and
         no other member is on its side.
         """
-        partition = self._peers.partition_without(leader, self._election.timing.election_min)
+        partition = self._peers.members_cut_off_from_leader(leader, self._election.timing.election_min)
         all_members = {member.name for member in self.membership.current.members}
         if not partition or self._election.is_low_priority():
             return False

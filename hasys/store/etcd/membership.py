@@ -28,7 +28,7 @@ class EtcdMembership:
         self.current = Membership(seed)
 
     @property
-    def explicit_members(self) -> tuple[Member, ...] | None:
+    def members_stored_in_etcd(self) -> tuple[Member, ...] | None:
         """The members that the key lists, or None while node.yaml still defines them."""
         return self.current.members if self.revision else None
 
@@ -58,7 +58,7 @@ class EtcdMembership:
             return None
         if existing is None:
             return replace(self.current, members=(*self.current.members, member))
-        existing.check_update(member)
+        existing.check_role_and_site_unchanged(member)
         return self.current.with_addresses(member)
 
     def without(self, name: str, live: Collection[str]) -> Membership:

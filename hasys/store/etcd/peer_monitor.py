@@ -130,7 +130,7 @@ class PeerMonitor:
         cutoff = _now_ms() - 1000 * within
         return frozenset(name for name, echoed in self._echoed_rounds.items() if echoed >= cutoff)
 
-    def partition_without(self, leader: str, within: float) -> frozenset[str]:
+    def members_cut_off_from_leader(self, leader: str, within: float) -> frozenset[str]:
         """Return this member and its responsive peers if none of them reaches ``leader``, else an empty set."""
         responsive = self.responsive_peers(within)
         if self._started_ms > _now_ms() - 1000 * within:

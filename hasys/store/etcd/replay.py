@@ -82,9 +82,9 @@ class LogReplayer:
             )
         position = snapshot.count
         for kv in entries:
-            self._retain(kv)
+            self._track_key_for_compaction(kv)
             if not kv.key.startswith(self._keys.entry):
-                self._add_part(kv)
+                self._buffer_entry_part(kv)
             elif kv.mod_revision > snapshot.revision:
                 position += 1
                 if position > self.entry_count:
@@ -117,12 +117,12 @@ class LogReplayer:
                         previous=self.entry_count,
                     )
                 )
-            self._retain(self._pending_entry)
+            self._track_key_for_compaction(self._pending_entry)
             result = self._apply(self._pending_entry, kv.version)
             self._pending_entry = None
         elif kv.key.startswith(keys.part):
-            self._retain(kv)
-            self._add_part(kv)
+            self._track_key_for_compaction(kv)
+            self._buffer_entry_part(kv)
         elif kv.key == keys.snapshot:
             self.discard_through(SnapshotManifest.decode(kv.value).revision)
         self.revision = kv.mod_revision
@@ -133,11 +133,11 @@ class LogReplayer:
         self.retained = [item for item in self.retained if item[0] > revision]
         self.retained_bytes = sum(size for *_, size in self.retained)
 
-    def _retain(self, kv: pb.KeyValue) -> None:
+    def _track_key_for_compaction(self, kv: pb.KeyValue) -> None:
         self.retained.append((kv.mod_revision, kv.key, len(kv.value)))
         self.retained_bytes += len(kv.value)
 
-    def _add_part(self, kv: pb.KeyValue) -> None:
+    def _buffer_entry_part(self, kv: pb.KeyValue) -> None:
         name, _, number = kv.key[len(self._keys.part) :].partition(b"/")
         self._parts.setdefault(name, {})[number] = kv.value
 

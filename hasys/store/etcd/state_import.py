@@ -11,7 +11,7 @@ from hasys.config import EtcdConfig, NodeConfig
 from hasys.model.errors import HasysError, Refused
 from hasys.model.placement_records import RECOVERY_JUMP
 from hasys.model.text import msg
-from hasys.store.backup_restore import Backup, check_all_stopped, prepare_state, store_members
+from hasys.store.backup_restore import Backup, check_all_stopped, prepare_restored_state, store_members
 from hasys.store.etcd.client import EtcdClient, TlsFiles
 from hasys.store.etcd.election import LeaderRecord
 from hasys.store.etcd.engine import EtcdEngine
@@ -71,8 +71,8 @@ async def initialize_log(
 async def read_last_state(config: NodeConfig) -> Backup:
     """Read the state from etcd as a backup, while no store is running. Raises ``HasysError``."""
     machine = ClusterStateMachine()
-    engine = EtcdEngine(config, config.seed_timing(), machine)
-    term = await engine.load_once()
+    engine = EtcdEngine(config, config.initial_cluster_timing(), machine)
+    term = await engine.load_state_without_election()
     state = store_pb2.Snapshot.FromString(machine.snapshot())
     return build_backup(config, f"{ETCD_PREFIX}{config.name}", term, 0, state)
 
@@ -83,13 +83,15 @@ def restore(config: NodeConfig, backup: Backup) -> None:
     Raises ``Refused`` and the errors of :func:`initialize_log`.
     """
     assert config.etcd is not None, "node.yaml must configure etcd"
-    state = prepare_state(backup, config)
+    state = prepare_restored_state(backup, config)
     members = store_members(state, config)
     check_all_stopped(members, config.name)
-    asyncio.run(_restore(config.etcd, state, backup.header.term + RECOVERY_JUMP, Membership(members)))
+    asyncio.run(_restore_into_empty_etcd(config.etcd, state, backup.header.term + RECOVERY_JUMP, Membership(members)))
 
 
-async def _restore(settings: EtcdConfig, state: store_pb2.Snapshot, term: int, members: Membership) -> None:
+async def _restore_into_empty_etcd(
+    settings: EtcdConfig, state: store_pb2.Snapshot, term: int, members: Membership
+) -> None:
     etcd, keys = create_client(settings), KeyLayout(settings.space)
     try:
         read = pb.TxnRequest(success=[get(keys.snapshot, keys_only=True), get(keys.last, keys_only=True)])

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import cast
 
 from hasys.api.schema import kinds
-from hasys.api.schema.farm_expansion import runs_directly
+from hasys.api.schema.farm_expansion import is_run_by_group_itself
 from hasys.api.schema.kinds import Ref
 from hasys.api.schema.post_lease_stop_time import TIMED_KINDS, can_outlive_lease, unmount_deadline, watchdog_deadline
 from hasys.api.schema.protobuf_conversion import seconds, timing_of
@@ -20,7 +20,7 @@ from hasys.v1.api_pb2 import WatchResponse
 
 
 @dataclass(frozen=True, slots=True)
-class LeaseOverrun:
+class PostLeaseActivity:
     """How a group's resources can stay active on a lost node; see hasys/api/schema/post_lease_stop_time.py."""
 
     unmounted_after: float | None
@@ -49,7 +49,7 @@ class AssignmentCache:
         self._assignments = Assignments({})
         self._stale: set[str] | None = None
         """The groups that must be read again. None means all groups."""
-        self._overruns: dict[str, LeaseOverrun] = {}
+        self._overruns: dict[str, PostLeaseActivity] = {}
         """The lease overrun of each group, cached until the group's resources or monitors change."""
         self._node_inputs: dict[str, object] = {}
         """For each node, the fields that assignments depend on."""
@@ -62,14 +62,14 @@ class AssignmentCache:
         if self._stale is None:
             self._rebuild_all()
         elif self._stale:
-            self._rebuild_groups(self._stale)
+            self._rebuild_stale_groups(self._stale)
         return self._assignments
 
     def invalidate(self) -> None:
         """Force a full rebuild, because a watchdog was armed or disarmed."""
         self._stale = None
 
-    def check_awaited_members(self) -> None:
+    def invalidate_if_awaited_changed(self) -> None:
         """Force a full rebuild if the set of awaited members at other sites has changed."""
         if self._get_awaited() != self._awaited:
             self._stale = None
@@ -119,7 +119,7 @@ class AssignmentCache:
             {name: assignment for name in groups if (assignment := self._read_assignment(name)) is not None}, fenced
         )
 
-    def _rebuild_groups(self, stale: Collection[str]) -> None:
+    def _rebuild_stale_groups(self, stale: Collection[str]) -> None:
         """Read only the stale groups. With 5,000 groups, the leader cannot afford to read all after each change."""
         self._stale = set()
         groups = dict(self._assignments.groups)
@@ -154,8 +154,8 @@ class AssignmentCache:
             previous_node=assignment.previous_node,
             previous_epoch=assignment.previous_epoch,
             revoked=assignment.revoked,
-            overrun=self._unmount_overrun(group.metadata.name),
-            node_overruns=self._linger_by_node(group),
+            overrun=self._max_mount_time_after_proof(group.metadata.name),
+            node_overruns=self._post_lease_time_by_node(group),
             earlier=tuple((holder.node, holder.epoch) for holder in assignment.earlier),
             carried=assignment.carried,
             candidates=_override_candidates(group),
@@ -170,22 +170,22 @@ class AssignmentCache:
         node = instance.spec.nodes[0].name
         return from_hex(shares[node]) if node in shares else 0
 
-    def _unmount_overrun(self, group: str) -> float:
+    def _max_mount_time_after_proof(self, group: str) -> float:
         """Return how long a mount of the group can last after the last leadership proof, or 0 without mounts.
 
         The kernel blocks addresses in time, but a mount remains until the guard has unmounted it.
         """
-        unmounted_after = self._get_overrun(group).unmounted_after
+        unmounted_after = self._get_post_lease_activity(group).unmounted_after
         return 0.0 if unmounted_after is None else self._max_ttl() + unmounted_after
 
-    def _linger_by_node(self, group: pb.Group) -> dict[str, float]:
+    def _post_lease_time_by_node(self, group: pb.Group) -> dict[str, float]:
         """Return, for each node, how long the group's resources can stay active there after the node is lost.
 
         Resources other than addresses can stay active until a watchdog resets the machine, and an external fence is
         waited for. The result covers every node that is recorded as a current or previous holder, and every node that
         could hold the group through a quorum override.
         """
-        overrun = self._get_overrun(group.metadata.name)
+        overrun = self._get_post_lease_activity(group.metadata.name)
         if not overrun.outlives_lease:
             return {}
         assignment = group.status.assignment
@@ -195,27 +195,27 @@ class AssignmentCache:
             *(holder.node for holder in assignment.earlier),
             *(node.name for node in group.spec.nodes),
         }
-        linger_times = {node: linger for node in sorted(nodes - {""}) if (linger := self._linger_time(node))}
+        linger_times = {node: linger for node in sorted(nodes - {""}) if (linger := self._time_until_fenced(node))}
         if overrun.unmounted_after is not None:
-            linger_times |= {node: math.inf for node in nodes - {""} if self._stays_up(node)}
+            linger_times |= {node: math.inf for node in nodes - {""} if self._cannot_self_fence(node)}
         return linger_times
 
-    def _get_overrun(self, group: str) -> LeaseOverrun:
+    def _get_post_lease_activity(self, group: str) -> PostLeaseActivity:
         if (overrun := self._overruns.get(group)) is None:
             stored_group = self._machine.group(group)
             members = [
                 cast("kinds.Resource | pb.Monitor", kinds.unwrap(obj))
                 for obj in self._machine.members_of(group).values()
-                if runs_directly(stored_group, obj)
+                if is_run_by_group_itself(stored_group, obj)
             ]
-            overrun = self._overruns[group] = LeaseOverrun(unmount_deadline(members), can_outlive_lease(members))
+            overrun = self._overruns[group] = PostLeaseActivity(unmount_deadline(members), can_outlive_lease(members))
         return overrun
 
-    def _linger_time(self, node: str) -> float:
+    def _time_until_fenced(self, node: str) -> float:
         """Return the seconds until the node's watchdog or external fence has stopped it, whichever is longer."""
         if (linger := self._linger_times.get(node)) is None:
             linger = self._linger_times[node] = max(
-                watchdog_deadline(self._watchdog_timeout(node)), self._fence_wait(node)
+                watchdog_deadline(self._watchdog_timeout(node)), self._external_fence_wait_time(node)
             )
         return linger
 
@@ -227,12 +227,12 @@ class AssignmentCache:
         obj = self._machine.get(Ref("Node", "", node))
         return max(self._get_watchdog(node), seconds(obj.node.status.watchdog) if obj is not None else 0.0)
 
-    def _stays_up(self, node: str) -> bool:
+    def _cannot_self_fence(self, node: str) -> bool:
         """Return whether the node has no way to stop itself, so that only an operator can declare its disks free."""
         obj = self._machine.get(Ref("Node", "", node))
         return obj is not None and obj.node.status.stays_up
 
-    def _fence_wait(self, node: str) -> float:
+    def _external_fence_wait_time(self, node: str) -> float:
         """Return the seconds to wait for an external fence of the node."""
         obj = self._machine.get(Ref("Fencing", "", node))
         return seconds(obj.fencing.spec.wait) if obj is not None else 0.0

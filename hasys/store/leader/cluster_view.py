@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 
 from hasys.api.schema.kinds import Ref
 from hasys.api.schema.prose_fields import get_prose
-from hasys.config.member_conversion import member_from
+from hasys.config.member_conversion import member_from_proto
 from hasys.lease.leader_view_of_guards import NodeFacts
 from hasys.model import cluster_view as model
 from hasys.model.timing import Timing
@@ -159,7 +159,7 @@ class ViewBuilder:
                 name = obj.node.metadata.name
                 fencing = self._machine.get(Ref("Fencing", "", name))
                 node = node_of(obj.node, fencing.fencing if fencing is not None else None)
-                self._node_cache.append(_StoredNode(node, member_from(name, obj.node.spec).has_store))
+                self._node_cache.append(_StoredNode(node, member_from_proto(name, obj.node.spec).has_store))
         return self._node_cache
 
     # ------------------------------------------------------------ groups
@@ -200,10 +200,10 @@ class ViewBuilder:
             for obj in self._machine.list("Operation"):
                 self._track_operation(obj.operation.metadata.name, obj.operation)
         while self._dirty:
-            self._read_group(self._dirty.pop())
+            self._refresh_cached_group(self._dirty.pop())
             yield
 
-    def _read_group(self, name: str) -> None:
+    def _refresh_cached_group(self, name: str) -> None:
         group = self._machine.group(name)
         if group is None:
             self._groups.pop(name, None)

@@ -17,10 +17,10 @@ from hasys.config import TAKEOVER_POLICIES, NodeConfig
 from hasys.model import cluster_level, event_catalog
 from hasys.model.cluster_view import ClusterView
 from hasys.model.errors import HasysError
-from hasys.placement.decide import evaluate_in_steps
+from hasys.placement.decide import evaluate_placement_in_steps
 from hasys.placement.decision import Change, Decision, Event
 from hasys.placement.decision_builder import DecisionBuilder
-from hasys.placement.failover_timing_breakdown import explain_handover
+from hasys.placement.failover_timing_breakdown import explain_takeover_allowed
 from hasys.store import cluster_object_sync
 from hasys.store.interfaces import ConsensusEngine, LeadershipProof
 from hasys.store.leader.cluster_view import EMPTY_METRICS, LeaderTerm, MetricsSource, ViewBuilder
@@ -61,7 +61,7 @@ STALL_SECONDS = 0.1
 
 
 @dataclass(frozen=True, slots=True)
-class _NextPass:
+class _NextReconcilePass:
     """When the next pass is due, and whether a write changed the view so that another pass must run at once."""
 
     at: float
@@ -134,7 +134,7 @@ class Controllers:
             )
             if lateness > STALL_SECONDS:
                 timing, ttl_max = cluster_object_sync.current_timing(self._config, self._machine)
-                self._suspended_until = loop.time() + 2 * timing.relaxed_for(ttl_max).keepalive
+                self._suspended_until = loop.time() + 2 * timing.relaxed_for_max_ttl(ttl_max).keepalive
                 log.warning("reconcile loop stalled for %.3f s; briefly suspending failure detection", lateness)
 
     async def _wait_for_change(self, deadline: float) -> float:
@@ -175,7 +175,7 @@ class Controllers:
         if proof is None:
             return None
         timing, ttl_max = cluster_object_sync.current_timing(self._config, self._machine)
-        view = self._view_builder.build(now, self._track_term(proof, now), timing.relaxed_for(ttl_max))
+        view = self._view_builder.build(now, self._track_term(proof, now), timing.relaxed_for_max_ttl(ttl_max))
         policy = self._config.policy
         supports_farms = self._machine.level >= cluster_level.FARMS
         return replace(
@@ -199,7 +199,7 @@ class Controllers:
             log.info("became leader in term %d%s", proof.term, " after a cold start" if cold else "")
         return self._leader_term
 
-    async def _reconcile(self) -> _NextPass:
+    async def _reconcile(self) -> _NextReconcilePass:
         """Run one pass: refresh the view, decide, write the result, and return when the next pass is due."""
         loop = asyncio.get_running_loop()
         started = loop.time()
@@ -207,36 +207,36 @@ class Controllers:
         now = loop.time()
         proof = self._engine.leadership_proof()
         if proof is not None and self._machine.successor:
-            return _NextPass(now + RESYNC_SECONDS)  # another site has taken over the decisions
+            return _NextReconcilePass(now + RESYNC_SECONDS)  # another site has taken over the decisions
         if proof is None:
             leader = self._engine.status().leader
             self._has_seen_leader |= leader is not None and leader != self._config.name
             self._leader_term = None
-            return _NextPass(now + RESYNC_SECONDS, debounce=FOLLOWER_DEBOUNCE_SECONDS)
-        housekeeping = self._next_housekeeping(now)
+            return _NextReconcilePass(now + RESYNC_SECONDS, debounce=FOLLOWER_DEBOUNCE_SECONDS)
+        housekeeping = self._next_cluster_sync_command(now)
         if housekeeping is not None:
-            return _NextPass(now + RETRY_SECONDS, wrote=await self._propose(housekeeping))
+            return _NextReconcilePass(now + RETRY_SECONDS, wrote=await self._propose(housekeeping))
         view = self.view(now)
         if view is None or now < self._suspended_until:
-            return _NextPass(self._suspended_until)
+            return _NextReconcilePass(self._suspended_until)
         revision, builder = self._machine.revision, DecisionBuilder(view)
-        for _ in evaluate_in_steps(builder):
+        for _ in evaluate_placement_in_steps(builder):
             await asyncio.sleep(STEP_PAUSE_SECONDS if loop.time() > now + SLOW_DECISION_SECONDS else 0)
         decision = builder.build()
-        grant_events = self._grant_events(view)
+        grant_events = self._build_grant_events_command(view)
         if decision.changes or grant_events is not None:
             self._rebalancing = rebalanced_farms(decision)
             written = await self._write_changes(decision.changes, grant_events, revision, proof.term)
             rebalanced, self._rebalancing = bool(self._rebalancing), frozenset()
-            return _NextPass(now + RETRY_SECONDS, wrote=written and not rebalanced)
+            return _NextReconcilePass(now + RETRY_SECONDS, wrote=written and not rebalanced)
         next_at = min(now + RESYNC_SECONDS, decision.next_check or now + RESYNC_SECONDS)
         if self._machine.revision != revision:  # farm updates need a view that matches the state
-            return _NextPass(min(next_at, loop.time() + MAX_DEBOUNCE_SECONDS), debounce=MAX_DEBOUNCE_SECONDS)
+            return _NextReconcilePass(min(next_at, loop.time() + MAX_DEBOUNCE_SECONDS), debounce=MAX_DEBOUNCE_SECONDS)
         farm_command = self._farms.next_command(view)
         if farm_command is None and self._farms.restarting_instances != view.changing_instances:
-            return _NextPass(now, wrote=True)
+            return _NextReconcilePass(now, wrote=True)
         debounce = min(20 * (loop.time() - started), MAX_DEBOUNCE_SECONDS)
-        return _NextPass(
+        return _NextReconcilePass(
             min(next_at, self._farms.next_check_at),
             farm_command is not None and await self._propose(farm_command),
             debounce,
@@ -263,29 +263,29 @@ class Controllers:
             extra_command = None
         return True
 
-    def _grant_events(self, view: ClusterView) -> store_pb2.Command | None:
+    def _build_grant_events_command(self, view: ClusterView) -> store_pb2.Command | None:
         """Return a command that records when each new holder was granted its group, and why not sooner."""
         records, now = [], asyncio.get_running_loop().time()
         for name, node, epoch, granted_at in self._leases.take_new_grants():
             group = view.groups.get(name)
             if group is not None and group.assignment.epoch == epoch and group.assignment.node == node:
-                cause = explain_handover(group.assignment, view.nodes.get(group.assignment.previous_node), name)
+                cause = explain_takeover_allowed(group.assignment, view.nodes.get(group.assignment.previous_node), name)
                 message = event_catalog.format_message("GroupGranted", group=name, node=node, cause=cause)
                 records.append((Event("GroupGranted", message, name, node, epoch, cause=cause), now - granted_at))
         return build_events_command(records, self._config.name) if records else None
 
-    def _next_housekeeping(self, now: float) -> store_pb2.Command | None:
+    def _next_cluster_sync_command(self, now: float) -> store_pb2.Command | None:
         """Return the next write that keeps the Cluster and Node objects up to date, or None if none is needed."""
         config, machine, members = self._config, self._machine, self._engine.members()
         status = self._engine.status()
         command = (
-            cluster_object_sync.sync_objects(config, machine, members, status.levels)
-            or cluster_object_sync.record_cluster_id(config, machine)
-            or cluster_object_sync.raise_level(config, machine, members, status.levels)
-            or cluster_object_sync.record_generation_gap(machine, status.generations_behind)
+            cluster_object_sync.build_object_sync_command(config, machine, members, status.levels)
+            or cluster_object_sync.build_cluster_id_command(config, machine)
+            or cluster_object_sync.build_raise_level_command(config, machine, members, status.levels)
+            or cluster_object_sync.build_generation_gap_command(machine, status.generations_behind)
         )
         if command is None and self._leases.grantor.is_timing_settled(now):
-            return cluster_object_sync.lower_ttl_max(self._machine)
+            return cluster_object_sync.build_lower_ttl_max_command(self._machine)
         return command
 
     async def _propose(self, command: store_pb2.Command) -> bool:

@@ -13,7 +13,7 @@ from hasys.api.schema.protobuf_conversion import duration, event_time
 from hasys.model import event_catalog
 from hasys.model.placement_records import FencingRecord, Record
 from hasys.placement.decision import Change, Event, FenceRequest, RecordWrite
-from hasys.store.limits import set_event_codes
+from hasys.store.limits import set_message_codes_if_they_fit
 from hasys.store.record_conversion import write_record
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
@@ -115,7 +115,7 @@ def build_event(event: Event, time: Timestamp, clock: str = "") -> pb.Event:
         cause=event.cause,
         duration=duration(round(max(0.0, elapsed), 3)) if elapsed is not None else None,
     )
-    set_event_codes(result, event.message, event.cause)
+    set_message_codes_if_they_fit(result, event.message, event.cause)
     return result
 
 

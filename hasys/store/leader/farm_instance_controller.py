@@ -12,7 +12,7 @@ import secrets
 from collections.abc import Iterator, Mapping, Sequence
 
 from hasys.api.schema.farm_expansion import has_same_config, instance_objects, interrupts_clients
-from hasys.api.schema.kinds import Ref, copy_object, resource_in, unwrap
+from hasys.api.schema.kinds import Ref, copy_object, unwrap, unwrap_resource
 from hasys.api.schema.protobuf_conversion import now
 from hasys.api.schema.resource_claims import find_replaced
 from hasys.model.cluster_view import ClusterView
@@ -60,7 +60,7 @@ class FarmReconciler:
         command = store_pb2.Command(id=secrets.token_hex(8), actor="controller", time=now())
         for name, group in view.groups.items():
             if group.owner:
-                _remove_orphan(command, machine, view, name)
+                _remove_orphaned_instance(command, machine, view, name)
             elif group.farm and not group.deleting and name not in self._up_to_date:
                 farm = machine.group(name)
                 if farm is not None and not self._reconcile_farm(command, view, farm):
@@ -87,29 +87,31 @@ class FarmReconciler:
             instance for instance, objects in desired.items() if any(_pending_mutations(machine, instance, objects))
         ]
         restarting = self._restarting.pop(name, "")
-        if restarting in desired and restarting not in outdated and _must_serve_first(machine, view, restarting):
+        if restarting in desired and restarting not in outdated and _must_rollout_wait_for(machine, view, restarting):
             self._restarting[name] = restarting
         idle = [instance for instance in outdated if not farms.is_serving(view.groups[instance], view)]
         if idle or not any(
-            _must_serve_first(machine, view, instance) for instance in desired if instance not in outdated
+            _must_rollout_wait_for(machine, view, instance) for instance in desired if instance not in outdated
         ):
             for instance in idle or sorted(outdated, key=lambda instance: _rollout_order(view, farm, instance))[:1]:
                 if instance not in idle and _is_disruptive(machine, instance, desired[instance]):
                     self._restarting[name] = instance
-                    if not farms.is_drained(view.groups[instance], view):
+                    if not farms.has_drain_time_elapsed(view.groups[instance], view):
                         self.next_check_at = min(self.next_check_at, farms.drain_deadline(view.groups[instance], view))
                         continue
                 command.mutations.extend(_pending_mutations(machine, instance, desired[instance]))
         return bool(outdated) or name in self._restarting
 
 
-def _remove_orphan(command: store_pb2.Command, machine: ClusterStateMachine, view: ClusterView, name: str) -> None:
+def _remove_orphaned_instance(
+    command: store_pb2.Command, machine: ClusterStateMachine, view: ClusterView, name: str
+) -> None:
     """Delete an instance whose farm is gone, or whose node has left the farm and has been drained of clients."""
     group, farm = view.groups[name], view.groups.get(farm_of(name))
     node = group.candidates[0].node
     if group.deleting or (farm is not None and farm.farm and not farm.deleting and farm.candidate(node)):
         return
-    if farm is None or not farm.farm or farm.deleting or farms.is_drained(group, view):
+    if farm is None or not farm.farm or farm.deleting or farms.has_drain_time_elapsed(group, view):
         stored = machine.group(name)
         if stored is not None:
             command.mutations.add(delete=Ref("Group", "", name).key())
@@ -134,24 +136,24 @@ def _is_disruptive(machine: ClusterStateMachine, name: str, desired: GroupObject
     return any(interrupts_clients(obj, desired.get(ref)) for ref, obj in machine.members_of(name).items())
 
 
-def _must_serve_first(machine: ClusterStateMachine, view: ClusterView, name: str) -> bool:
+def _must_rollout_wait_for(machine: ClusterStateMachine, view: ClusterView, name: str) -> bool:
     """Return whether the rollout must wait for this instance to serve with its current spec.
 
     It does not wait if the node or an operator is the reason why the instance does not serve.
     """
     group = view.groups[name]
-    if farms.is_excused(group, view):
+    if farms.is_expected_not_to_serve(group, view):
         return False
     return not farms.is_serving(group, view) or any(_has_stale_status(obj) for obj in machine.members_of(name).values())
 
 
 def _has_stale_status(obj: pb.Object) -> bool:
     """Return whether a resource's status refers to an earlier spec."""
-    reported = resource_in(obj)
+    reported = unwrap_resource(obj)
     return reported is not None and reported.status.observed_generation < reported.metadata.generation
 
 
-def blocking_instance(machine: ClusterStateMachine, view: ClusterView, farm: pb.Group) -> str:
+def instance_blocking_rollout(machine: ClusterStateMachine, view: ClusterView, farm: pb.Group) -> str:
     """Return the instance that holds up the rollout of a change to the others, or ""."""
     members, name = machine.members_of(farm.metadata.name), farm.metadata.name
     desired = {instance_name(name, node.name): instance_objects(farm, members, node.name) for node in farm.spec.nodes}
@@ -161,7 +163,7 @@ def blocking_instance(machine: ClusterStateMachine, view: ClusterView, farm: pb.
         instance for instance, objects in desired.items() if any(_pending_mutations(machine, instance, objects))
     }
     blocking = (
-        instance for instance in desired if instance not in outdated and _must_serve_first(machine, view, instance)
+        instance for instance in desired if instance not in outdated and _must_rollout_wait_for(machine, view, instance)
     )
     return next(blocking, "") if outdated else ""
 

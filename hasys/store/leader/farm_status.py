@@ -7,11 +7,11 @@ from collections.abc import Mapping
 from hasys.api.schema.prose_fields import get_prose, set_prose
 from hasys.model.cluster_view import ClusterView, Group
 from hasys.model.text import encode_codes, join_texts, msg
-from hasys.placement.farms import explain_no_clients, instances_by_node, to_percent
+from hasys.placement.farms import bucket_mask_to_percent, explain_no_clients, instances_by_node
 from hasys.v1 import api_pb2 as api
 
 
-def add_instances(
+def add_instance_statuses(
     result: api.GroupView, farm: Group, view: ClusterView, instance_views: Mapping[str, api.GroupView]
 ) -> None:
     """Add the instances to a farm's status. ``instance_views`` maps each node to the status of its instance."""
@@ -28,7 +28,7 @@ def add_instances(
         result.seats.add(
             node=node,
             phase=status.phase,
-            percent=to_percent(farm.record.shares.get(node, 0)),
+            percent=bucket_mask_to_percent(farm.record.shares.get(node, 0)),
             weight=candidate.weight,
             why=why,
             codes=encode_codes(why),
@@ -39,7 +39,7 @@ def add_instances(
     farm_resources = {resource.key for resource in farm.resources}
     for resource in result.resources:
         if f"{resource.kind}/{resource.name}" not in farm_resources:
-            _aggregate_resource(resource, instance_views)
+            _aggregate_resource_state(resource, instance_views)
     del result.monitors[:]
     for node, status in sorted(instance_views.items()):
         for monitor in status.monitors:
@@ -47,7 +47,7 @@ def add_instances(
             result.monitors[-1].node = monitor.node or node
 
 
-def _aggregate_resource(resource: api.ResourceView, instance_views: Mapping[str, api.GroupView]) -> None:
+def _aggregate_resource_state(resource: api.ResourceView, instance_views: Mapping[str, api.GroupView]) -> None:
     """Set one state for a resource across all nodes.
 
     The resource counts as running if it runs on any node. The message lists the nodes that are in another state.
@@ -69,7 +69,7 @@ def _aggregate_resource(resource: api.ResourceView, instance_views: Mapping[str,
     set_prose(resource, message=join_texts("; ", exceptions))
 
 
-def dependent_instances(name: str, view: ClusterView | None) -> tuple[Group, ...]:
+def instances_affecting_status(name: str, view: ClusterView | None) -> tuple[Group, ...]:
     """Return the instances on which a farm's status depends, or an empty tuple for any other group."""
     farm = view.groups.get(name) if view is not None else None
     return tuple(instances_by_node(farm, view).values()) if farm is not None and view is not None and farm.farm else ()

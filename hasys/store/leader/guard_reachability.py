@@ -115,7 +115,7 @@ def find_path_faults(
     live = {leader, *(status.responsive or ())}
     faults: dict[str, frozenset[str]] = {}
     for large in (False, True):
-        for name, networks in _attribute_faults(reports, members, status, live, large=large).items():
+        for name, networks in _attribute_probe_loss_to_members(reports, members, status, live, large=large).items():
             lost, usable = sorted(networks), _usable_networks(members[name], status)
             if large and set(lost) >= usable:
                 descriptions = {LARGE_PACKETS_LOST}
@@ -141,7 +141,7 @@ def _usable_networks(member: Member, status: EngineStatus) -> set[int]:
     return {network for network, address in enumerate(member.addresses) if address not in unreachable}
 
 
-def _attribute_faults(
+def _attribute_probe_loss_to_members(
     reports: PathReports, members: Mapping[str, Member], status: EngineStatus, live: Set[str], *, large: bool
 ) -> dict[str, set[int]]:
     """Return, for each member, the networks on which it is the likely cause of lost probes.
@@ -166,7 +166,7 @@ def _attribute_faults(
     return faulty
 
 
-class ProbeTracker:
+class PathReportTracker:
     """The path reports that guards have sent to this store."""
 
     def __init__(self) -> None:
@@ -261,7 +261,7 @@ class ReachabilityMonitor:
         self,
         name: str,
         engine: ReconfigurableEngine,
-        probes: ProbeTracker,
+        probes: PathReportTracker,
         get_members: Callable[[], Iterable[Member]],
         *,
         may_transfer: bool,

@@ -24,7 +24,7 @@ from hasys.lease.leader_view_of_guards import NodeFacts
 from hasys.model.timing import Timing
 from hasys.store.interfaces import ConsensusEngine
 from hasys.store.leader.duplicate_members import DuplicateDetector
-from hasys.store.leader.guard_reachability import ProbeTracker
+from hasys.store.leader.guard_reachability import PathReportTracker
 from hasys.store.leader.lease_sockets import DatagramSockets, Route
 
 log = logging.getLogger(__name__)
@@ -82,9 +82,9 @@ class LeaseServer:
             timing,
             ttl_max,
             policy=config.policy,
-            seed_ttl=config.seed_timing().ttl,
+            seed_ttl=config.initial_cluster_timing().ttl,
         )
-        self.probes = ProbeTracker()
+        self.probes = PathReportTracker()
         self._engine = engine
         self._assignments = assignments
         self._last_assignments: Assignments | None = None
@@ -97,7 +97,7 @@ class LeaseServer:
         self._members: dict[str, Member] = {}
         self.set_members(config.members)
         self._sockets = DatagramSockets(config.me.addresses, config.me.lease_port, self._on_datagram, self.refused)
-        self._sockets.set_heartbeat(timing.heartbeat)
+        self._sockets.scale_read_limit_to_heartbeat(timing.heartbeat)
         self._callbacks: list[Callable[[], None]] = []
         self._suspected: frozenset[str] = frozenset()
         self._duplicates, self._duplicated = DuplicateDetector(config.name), frozenset[str]()
@@ -114,7 +114,7 @@ class LeaseServer:
         self._suspicion_timer: asyncio.TimerHandle | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
         engine.on_change(self._on_leadership_change)
-        engine.on_applied(lambda _: self.check_assignments())
+        engine.on_applied(lambda _: self.push_assignment_changes())
 
     # ------------------------------------------------------------------ interface for the controllers and status
     def facts(self, now: float) -> Mapping[str, NodeFacts]:
@@ -129,9 +129,9 @@ class LeaseServer:
 
     def set_timing(self, timing: Timing, ttl_max: float) -> None:
         self.grantor.set_timing(timing, ttl_max)
-        self._sockets.set_heartbeat(timing.heartbeat)
+        self._sockets.scale_read_limit_to_heartbeat(timing.heartbeat)
         if self._loop is not None:
-            self._check_suspicion()
+            self._check_suspicion_timeouts()
 
     def set_members(self, members: Iterable[Member]) -> None:
         """Replace the members whose guards are served and to whose stores datagrams are relayed."""
@@ -156,7 +156,7 @@ class LeaseServer:
         """
         self._callbacks.append(callback)
 
-    def check_assignments(self) -> None:
+    def push_assignment_changes(self) -> None:
         """Push the grants and revocations that follow from changed assignments. This is cheap if nothing changed."""
         assignments = self._assignments()
         if assignments is not self._last_assignments:
@@ -193,7 +193,7 @@ class LeaseServer:
         """Handle a duplicate, a probe, a grant to relay or a new keep-alive. Raises ``DatagramRefused``."""
         if (sender := self._by_datagram.get(datagram)) is not None:
             if sender.last_datagram == datagram:
-                self._on_duplicate(sender, route, address)
+                self._on_duplicate_keepalive(sender, route, address)
             return
         if datagram[:4] == connectivity_probe.MAGIC:
             self._on_probe(datagram, route, address)
@@ -232,7 +232,7 @@ class LeaseServer:
         self._reply(peer, route, wire.encode(grant, peer.key))
         if grant.withheld and not grant.probe:
             self._schedule_push(self.grantor.next_due(self._now(), assignments, message.node), only_if_sooner=True)
-        if self.grantor.take_facts_changed():
+        if self.grantor.pop_facts_changed():
             self._notify_pending = True
             self._broadcast()
         if freed := self.grantor.take_freed():
@@ -249,7 +249,7 @@ class LeaseServer:
         reply = connectivity_probe.ProbeReply(message.node, message.number, message.path)
         self._sockets.send(route, connectivity_probe.encode(reply, self.config.cluster_id, peer.key, len(datagram)))
 
-    def _on_duplicate(self, peer: _GuardPeer, route: Route, address: str) -> None:
+    def _on_duplicate_keepalive(self, peer: _GuardPeer, route: Route, address: str) -> None:
         """Handle a keep-alive that already arrived on another network, by sending the same reply on this route too."""
         if address in peer.member.addresses and peer.routes.get(route[0].fileno()) != route:
             peer.routes[route[0].fileno()] = route
@@ -305,10 +305,10 @@ class LeaseServer:
         if started < self._next_broadcast_at:
             self._broadcast_timer = self._loop.call_at(self._next_broadcast_at, self._on_broadcast_timer)
             return
-        self._push_all()
+        self._push_due_grants()
         if self._notify_pending:
             self._notify_pending = False
-            self._notify()
+            self._notify_listeners()
         ended = self._now()
         self._next_broadcast_at = ended + _IDLE_FACTOR * (ended - started)
 
@@ -326,20 +326,20 @@ class LeaseServer:
             )
             return
         receivers, self._bucket_receivers, self._last_bucket_push = self._bucket_receivers, set(), self._now()
-        self._push_to(receivers)
+        self._push_grants_to_nodes(receivers)
 
     def _on_bucket_timer(self) -> None:
         self._bucket_timer = None
         self._push_buckets()
 
-    def _push_all(self) -> None:
+    def _push_due_grants(self) -> None:
         """Send all grants and revocations that are due, and set the timer for the next ones."""
         if self._loop is None:
             return
-        self._push_to(None)
+        self._push_grants_to_nodes(None)
         self._schedule_push(self.grantor.next_due(self._now(), self._assignments()))
 
-    def _push_to(self, nodes: Collection[str] | None) -> None:
+    def _push_grants_to_nodes(self, nodes: Collection[str] | None) -> None:
         for grant in self.grantor.due_grants(self._now(), self._engine.leadership_proof(), self._assignments(), nodes):
             if peer := self._peers.get(grant.node):  # otherwise the node was removed from the cluster
                 peer.last_reply = wire.encode(grant, peer.key)
@@ -361,7 +361,7 @@ class LeaseServer:
             self._push_timer.cancel()
             self._push_timer = None
         if due is not None:
-            self._push_timer = self._loop.call_at(due, self._push_all)
+            self._push_timer = self._loop.call_at(due, self._push_due_grants)
 
     def _on_leadership_change(self) -> None:
         self._leader = self._engine.status().leader or ""
@@ -373,12 +373,12 @@ class LeaseServer:
             self.grantor.step_down()
             self._duplicates = DuplicateDetector(self.config.name)
         else:
-            self._push_all()
-            self._check_suspicion()
-        self.grantor.take_facts_changed()
-        self._notify()
+            self._push_due_grants()
+            self._check_suspicion_timeouts()
+        self.grantor.pop_facts_changed()
+        self._notify_listeners()
 
-    def _check_suspicion(self) -> None:
+    def _check_suspicion_timeouts(self) -> None:
         """Notify the callbacks as soon as a guard exceeds the suspicion timeout, and schedule the next check."""
         assert self._loop is not None
         if self._suspicion_timer is not None:
@@ -395,10 +395,10 @@ class LeaseServer:
         delay = min(
             (suspicion - silence for name, silence in silences.items() if name not in suspected), default=suspicion
         )
-        self._suspicion_timer = self._loop.call_later(max(delay, 0.001), self._check_suspicion)
+        self._suspicion_timer = self._loop.call_later(max(delay, 0.001), self._check_suspicion_timeouts)
         if changed:
-            self._notify()
+            self._notify_listeners()
 
-    def _notify(self) -> None:
+    def _notify_listeners(self) -> None:
         for callback in self._callbacks:
             callback()

@@ -48,7 +48,7 @@ class DatagramSockets:
         self._last_read_at = 0.0
         self._max_read_seconds = _MAX_READ_SECONDS
 
-    def set_heartbeat(self, heartbeat: float) -> None:
+    def scale_read_limit_to_heartbeat(self, heartbeat: float) -> None:
         """Scale the read time limit to the heartbeat interval, given in seconds."""
         self._max_read_seconds = max(_MAX_READ_SECONDS, heartbeat * _HEARTBEAT_FRACTION)
 

@@ -10,7 +10,9 @@ from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
 
 
-def is_stranded(machine: ClusterStateMachine, leader: str, local: str, unreachable: Iterable[str]) -> bool:
+def is_isolated_by_own_link_failure(
+    machine: ClusterStateMachine, leader: str, local: str, unreachable: Iterable[str]
+) -> bool:
     """Return whether the leader is cut off by its own link failure, according to what it has recorded itself.
 
     That is the case if it has lost a link that its groups need, member ``local`` has not, and none of the

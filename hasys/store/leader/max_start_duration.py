@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from hasys.api.schema.kinds import Ref, resource_in, resource_kind
+from hasys.api.schema.kinds import Ref, resource_kind, unwrap_resource
 from hasys.v1 import objects_pb2 as pb
 
 
@@ -13,7 +13,7 @@ def max_start_duration(members: Mapping[Ref, pb.Object]) -> float:
     durations: dict[str, float] = {}
     after: dict[str, list[str]] = {}
     for ref, obj in members.items():
-        member = resource_in(obj)
+        member = unwrap_resource(obj)
         if member is not None:
             durations[ref.name] = resource_kind(member).start_duration(member)
             after[ref.name] = list(member.spec.after)

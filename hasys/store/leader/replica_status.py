@@ -74,7 +74,7 @@ def replica_views(
         if progress is not None and node != record.writer:
             healthy = replica.state in ("InStep", "Following")
             why = why or ("" if healthy else get_prose(progress, "why")) or _owner_mismatch(primary, report)
-            _add_progress(replica, progress, primary.directory.listed if primary is not None else 0)
+            _add_resync_progress(replica, progress, primary.directory.listed if primary is not None else 0)
         replica.why, replica.codes = why, encode_codes(why)
         yield replica
 
@@ -104,29 +104,32 @@ def _owner_mismatch(primary: pb.CopyStatus | None, replica: pb.CopyStatus | None
     return ""
 
 
-def next_age_change(group: api.GroupView) -> float:
+def next_displayed_age_change(group: api.GroupView) -> float:
     """Return the Unix time at which the displayed age of one of the group's replicas next changes."""
     dated = (replica for resource in group.resources for replica in resource.copies if replica.HasField("until"))
     return min(
-        (replica.until.seconds + replica.age.seconds + _age_step(replica.age.seconds) for replica in dated),
+        (
+            replica.until.seconds + replica.age.seconds + _age_display_granularity(replica.age.seconds)
+            for replica in dated
+        ),
         default=math.inf,
     )
 
 
-def _age_step(age: int) -> int:
+def _age_display_granularity(age: int) -> int:
     return next(step for min_age, step in AGE_STEPS if age >= min_age)
 
 
 def _add_age(replica: api.CopyView, progress: pb.OtherCopy, now: Timestamp) -> None:
     """Set the age of a remote replica's last consistent state."""
     age = 0 if progress.current else max(0, now.seconds - progress.until.seconds)
-    age -= age % _age_step(age)
+    age -= age % _age_display_granularity(age)
     if not progress.current:
         replica.until.CopyFrom(progress.until)
     replica.age.CopyFrom(protobuf_conversion.duration(age))
 
 
-def _add_progress(replica: api.CopyView, progress: pb.OtherCopy, dirty_count: int) -> None:
+def _add_resync_progress(replica: api.CopyView, progress: pb.OtherCopy, dirty_count: int) -> None:
     """Copy the resync progress that the primary reports into the replica's status."""
     replica.since.CopyFrom(progress.since)
     if replica.state == "InStep":
@@ -141,9 +144,11 @@ def _add_progress(replica: api.CopyView, progress: pb.OtherCopy, dirty_count: in
         replica.still_since.CopyFrom(progress.still_since)
 
 
-def summarize(replicas: list[api.CopyView]) -> str:
+def summarize_unhealthy_replicas(replicas: list[api.CopyView]) -> str:
     """Return a one-line summary of the replicas that need attention, or "" if all are healthy."""
-    return join_texts("; ", (_describe(replica) for replica in replicas if replica.why or not _is_healthy(replica)))
+    return join_texts(
+        "; ", (_describe_replica_problem(replica) for replica in replicas if replica.why or not _is_healthy(replica))
+    )
 
 
 def _is_healthy(replica: api.CopyView) -> bool:
@@ -152,7 +157,7 @@ def _is_healthy(replica: api.CopyView) -> bool:
     )
 
 
-def _describe(replica: api.CopyView) -> str:
+def _describe_replica_problem(replica: api.CopyView) -> str:
     why = get_prose(replica, "why")
     if replica.state == "Joining":
         remaining = msg(

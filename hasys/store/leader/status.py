@@ -10,7 +10,7 @@ from google.protobuf.duration_pb2 import Duration
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from hasys.api.schema import protobuf_conversion
-from hasys.api.schema.kinds import RESOURCE_KINDS, kind_name, resource_in
+from hasys.api.schema.kinds import RESOURCE_KINDS, kind_name, unwrap_resource
 from hasys.api.schema.monitor_validation import monitor_type
 from hasys.api.schema.prose_fields import get_prose, set_prose
 from hasys.api.schema.protobuf_conversion import seconds
@@ -21,7 +21,7 @@ from hasys.model import compat
 from hasys.model.cluster_view import ClusterView, Group, Node, Operation
 from hasys.model.farm_names import node_of
 from hasys.model.message_codes import Code
-from hasys.model.network_faults import LostTraffic, PathFault, describe_path
+from hasys.model.network_faults import LostTraffic, PathFault, describe_path_fault
 from hasys.model.placement_records import NodeState, Phase
 from hasys.model.text import concat, encode_codes, join_texts, msg
 from hasys.placement import network_fault_failover
@@ -33,7 +33,7 @@ from hasys.store.interfaces import ConsensusEngine, EngineStatus, site_recovery_
 from hasys.store.leader import farm_status, replica_status
 from hasys.store.leader.assignment_cache import AssignmentCache
 from hasys.store.leader.controllers import Controllers
-from hasys.store.leader.farm_instance_controller import blocking_instance
+from hasys.store.leader.farm_instance_controller import instance_blocking_rollout
 from hasys.store.leader.lease_server import LeaseServer
 from hasys.store.leader.max_start_duration import max_start_duration
 from hasys.store.leader.status_cache import GroupStatusCache, GroupStatusInputs
@@ -110,12 +110,12 @@ class StatusBuilder:
                     message=message,
                     codes=encode_codes(message),
                 )
-        cache_key, planned = self._cache.update_key(view), _scheduled_operations(view)
+        cache_key, planned = self._cache.refresh_cache_key(view), _scheduled_operations(view)
         for obj in self._machine.list("Group", group):
             name = obj.group.metadata.name
             if obj.group.metadata.owner and not group:
                 continue  # reported as part of its farm
-            overrun, instances = self._lease_overrun(name), farm_status.dependent_instances(name, view)
+            overrun, instances = self._post_lease_active_time(name), farm_status.instances_affecting_status(name, view)
             inputs = GroupStatusInputs(
                 overrun, planned.get(name, ()), instances, _is_drill_overdue(obj.group), status.is_full
             )
@@ -183,18 +183,18 @@ class StatusBuilder:
         if condition is NO_AGENT and info.seen.message:
             message = concat(message, ": ", info.seen.message)
         networks = {}
-        for fault in network_fault_failover.node_faults(name, view):
+        for fault in network_fault_failover.conclusive_node_faults(name, view):
             networks[fault.interface] = fault.text
             message = message or fault.text
         result.lost.extend(self.get_lost_paths(name))
         unreachable = info.seen.unreachable_addresses or ()
         result.cut.extend(entry for entry in unreachable if PathFault.parse(entry).kind is LostTraffic.ALL)
         if unreachable and not message:
-            addresses = join_texts(", ", map(describe_path, unreachable))
+            addresses = join_texts(", ", map(describe_path_fault, unreachable))
             message = msg(
                 "node_status.path_fault", "{en_phrase} {addresses}", en_phrase=compat.NOT_REACHED, addresses=addresses
             )
-            message, result.message_code = message + network_advice(unreachable), Code.PATH_FAULT
+            message, result.message_code = message + partial_packet_loss_advice(unreachable), Code.PATH_FAULT
         message = message or (self._engine.status().message if name == self._name else "")
         if not message and (warning := _certificate_warning(node.status, protobuf_conversion.now().ToSeconds())):
             message, result.message_code = warning, Code.CERTIFICATE_EXPIRING
@@ -203,7 +203,7 @@ class StatusBuilder:
         if metrics is not None and not condition.is_lost:
             result.figures.CopyFrom(metrics)
         if info.runs_groups:
-            self._add_guard(result, info, facts.get(name, _NO_FACTS))
+            self._add_guard_and_lease_status(result, info, facts.get(name, _NO_FACTS))
         return result
 
     def _leaderless_state(self, name: str) -> tuple[str, str]:
@@ -220,7 +220,7 @@ class StatusBuilder:
         return NodeState.LOST.value, msg("node_status.unreachable_from", "unreachable from {node}", node=self._name)
 
     @staticmethod
-    def _add_guard(result: api.NodeView, info: Node, facts: NodeFacts) -> None:
+    def _add_guard_and_lease_status(result: api.NodeView, info: Node, facts: NodeFacts) -> None:
         was_seen = facts.last_seen is not None
         result.version = facts.health.version
         result.lease.valid = facts.lease_valid
@@ -273,7 +273,9 @@ class StatusBuilder:
         reported: list[api.ResourceView | api.MonitorView] = [*result.resources, *result.monitors]
         for report in reported:
             node = view.nodes.get(report.node) if view is not None else None
-            mark_unconfirmed(report, condition_of(node, view) if node is not None and view is not None else None)
+            mark_unknown_if_node_lost(
+                report, condition_of(node, view) if node is not None and view is not None else None
+            )
         reason = get_prose(status, "reason")
         if view is None:
             result.phase, reason = Phase.BLOCKED.value, self._explain_no_quorum(status)
@@ -296,8 +298,8 @@ class StatusBuilder:
                 for n, stored in instances.items()
                 if stored is not None
             }
-            farm_status.add_instances(result, info, view, instance_views)
-            if not reason and (blocking := blocking_instance(self._machine, view, group)):
+            farm_status.add_instance_statuses(result, info, view, instance_views)
+            if not reason and (blocking := instance_blocking_rollout(self._machine, view, group)):
                 reason = msg(
                     "group_status.change_waiting",
                     "the rollout is waiting for {node} to serve with the new configuration",
@@ -310,7 +312,7 @@ class StatusBuilder:
         )
         set_prose(result, reason=reason, hindered=hindered, alone=alone)
         result.redundant = not alone
-        bound = self._compute_bound(info, view, overrun)
+        bound = self._compute_failover_bound(info, view, overrun)
         if not view.uses_tokens and bound < math.inf:  # otherwise failover waits for an operator, without a bound
             result.failover_bound.CopyFrom(_rounded_duration(bound))
         return result
@@ -338,14 +340,14 @@ class StatusBuilder:
         or the time that a lost node has for unmounting extends it. The delays and start times of the resources are
         added last.
         """
-        return self._compute_bound(group, view, self._lease_overrun(group.name))
+        return self._compute_failover_bound(group, view, self._post_lease_active_time(group.name))
 
-    def _lease_overrun(self, group: str) -> float:
+    def _post_lease_active_time(self, group: str) -> float:
         """Return the seconds for which the group's resources can stay active on its node after the node is lost."""
         assignment = self._assignments().groups.get(group)
-        return assignment.overrun_on(assignment.node) if assignment else 0.0
+        return assignment.post_lease_seconds_on(assignment.node) if assignment else 0.0
 
-    def _compute_bound(self, group: Group, view: ClusterView, overrun: float) -> float:
+    def _compute_failover_bound(self, group: Group, view: ClusterView, overrun: float) -> float:
         fence = max(0.0, overrun - view.timing.grant_expiry)
         return view.timing.failover_bound + fence + max_start_duration(self._machine.members_of(group.name))
 
@@ -383,7 +385,7 @@ def _is_drill_overdue(group: pb.Group) -> bool:
 
 def _resource_status(obj: pb.Object, assignment: pb.Assignment) -> api.ResourceView:
     """Return a resource's status as last reported. A report from an older epoch is disregarded."""
-    stored = resource_in(obj)
+    stored = unwrap_resource(obj)
     assert stored is not None, "members of a group are resources"
     result = api.ResourceView(kind=kind_name(stored), name=stored.metadata.name)
     status = stored.status
@@ -421,7 +423,7 @@ def _add_directory_replicas(
     result.copies.extend(replicas)
     if replica_status.is_awaiting_restart(group, directory):  # The directory's own message says so.
         return
-    if summary := replica_status.summarize(replicas):
+    if summary := replica_status.summarize_unhealthy_replicas(replicas):
         _append_message(result, summary)
 
 
@@ -452,7 +454,7 @@ def _monitor_statuses(monitor: pb.Monitor, assignment: pb.Assignment) -> list[ap
     return views
 
 
-def network_advice(faults: Iterable[str]) -> str:
+def partial_packet_loss_advice(faults: Iterable[str]) -> str:
     """Return advice for a network on which only some packets arrive, or "" if there is none."""
     kinds = {PathFault.parse(fault).kind for fault in faults}
     if LostTraffic.DATAGRAMS in kinds:
@@ -462,7 +464,7 @@ def network_advice(faults: Iterable[str]) -> str:
     )
 
 
-def mark_unconfirmed(report: api.ResourceView | api.MonitorView, condition: NodeCondition | None) -> None:
+def mark_unknown_if_node_lost(report: api.ResourceView | api.MonitorView, condition: NodeCondition | None) -> None:
     """Set a reported state to Unknown if its node is lost, because the node's guard fences its resources.
 
     ``condition`` is None if the node's condition cannot be determined, which has the same effect.

@@ -16,7 +16,7 @@ from typing import NamedTuple
 from hasys.api.schema import protobuf_conversion
 from hasys.model.cluster_view import ClusterView, Group, NodeObservation, Operation
 from hasys.placement.node_conditions import condition_of
-from hasys.store.leader.replica_status import next_age_change
+from hasys.store.leader.replica_status import next_displayed_age_change
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
@@ -66,12 +66,12 @@ class GroupStatusCache:
         self._cache_key: object = None
         self._entries: dict[str, _CacheEntry] = {}
 
-    def update_key(self, view: ClusterView | None) -> object:
+    def refresh_cache_key(self, view: ClusterView | None) -> object:
         """Return the cache key for a new response.
 
         It is the same object as before if nothing changed for all groups.
         """
-        cache_key = None if view is None else _cluster_key(view)
+        cache_key = None if view is None else _cluster_wide_cache_key(view)
         if cache_key != self._cache_key:
             self._cache_key = cache_key
         if view is not None and len(self._entries) > len(view.groups):
@@ -89,11 +89,11 @@ class GroupStatusCache:
             return entry.status
         status = self._build(group, view, inputs)
         if group_view is not None:
-            self._entries[name] = _CacheEntry(cache_key, group_view, inputs, status, next_age_change(status))
+            self._entries[name] = _CacheEntry(cache_key, group_view, inputs, status, next_displayed_age_change(status))
         return status
 
 
-def _cluster_key(view: ClusterView) -> object:
+def _cluster_wide_cache_key(view: ClusterView) -> object:
     """Return the parts of the view that any group's status can depend on."""
     nodes = [
         (name, condition_of(node, view), node.role, node.record, node.fencing, _stable_fields(node.seen))

@@ -5,17 +5,17 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any
 
-from hasys.api.schema.farm_expansion import runs_directly
+from hasys.api.schema.farm_expansion import is_run_by_group_itself
 from hasys.api.schema.field_rules import fill_defaults
-from hasys.api.schema.kinds import RESOURCE_KINDS, Ref, resource_in, resource_kind
-from hasys.api.schema.protobuf_conversion import seconds, seconds_of
+from hasys.api.schema.kinds import RESOURCE_KINDS, Ref, resource_kind, unwrap_resource
+from hasys.api.schema.protobuf_conversion import duration_field_seconds, seconds
 from hasys.api.schema.virtual_ip_interfaces import interface_on as interface_on
 from hasys.lease.leader_view_of_guards import NodeFacts
 from hasys.model import cluster_view as model
 from hasys.model import compat
-from hasys.model.log_format import one_line
-from hasys.model.monitor_failures import Finding, MonitorAction
-from hasys.model.network_faults import LostNetworks
+from hasys.model.log_format import escape_to_one_line
+from hasys.model.monitor_failures import MonitorAction, MonitorFailure
+from hasys.model.network_faults import InterfaceLossPolicy
 from hasys.model.text import msg, restore_codes
 from hasys.store.leader import preconditions
 from hasys.store.record_conversion import (
@@ -72,31 +72,33 @@ def node_of(node: pb.Node, fencing: pb.Fencing | None = None) -> model.Node:
 
 def fencing_of(fencing: pb.Fencing) -> model.Fencing:
     spec = fencing.spec
-    return model.Fencing(spec.agent, seconds_of(spec, "delay"), tuple(spec.nodes), fencing_record(fencing.status))
+    return model.Fencing(
+        spec.agent, duration_field_seconds(spec, "delay"), tuple(spec.nodes), fencing_record(fencing.status)
+    )
 
 
 def group_of(group: pb.Group, members: Mapping[Ref, pb.Object]) -> model.Group:
     """Convert a Group object with its resources and monitors, without the leader's observations."""
     spec, failover = group.spec, group.spec.failover
-    members = {ref: obj for ref, obj in members.items() if runs_directly(group, obj)}
+    members = {ref: obj for ref, obj in members.items() if is_run_by_group_itself(group, obj)}
     return model.Group(
         name=group.metadata.name,
-        candidates=tuple(map(_candidate, spec.nodes)),
+        candidates=tuple(map(_candidate_node_of, spec.nodes)),
         manual=failover.mode == pb.Failover.Manual,
         farm=spec.mode == pb.GroupSpec.Farm,
         owner=group.metadata.owner,
-        drain=seconds_of(spec.farm, "drain"),
+        drain=duration_field_seconds(spec.farm, "drain"),
         needs=tuple(spec.needs),
-        stop_timeout=seconds_of(failover, "stop_timeout"),
+        stop_timeout=duration_field_seconds(failover, "stop_timeout"),
         limit=_failover_limit(failover.limit) if failover.HasField("limit") else None,
-        failback=seconds_of(failover.failback, "quiet") if failover.HasField("failback") else None,
+        failback=duration_field_seconds(failover.failback, "quiet") if failover.HasField("failback") else None,
         reboots=failover.reboot_failed_node,
         interfaces=interfaces_of(group, members),
-        lost_networks=LostNetworks(pb.GroupNetwork.Lost.Name(spec.network.lost)),
+        lost_networks=InterfaceLossPolicy(pb.GroupNetwork.Lost.Name(spec.network.lost)),
         needs_gateway=spec.network.gateway == pb.GroupNetwork.Check,
         deleting=group.metadata.HasField("deleting"),
         resources=tuple(resource_of(ref, obj) for ref, obj in sorted(members.items()) if ref.kind in RESOURCE_KINDS),
-        findings=tuple(finding for _, obj in sorted(members.items()) for finding in findings_of(obj)),
+        findings=tuple(finding for _, obj in sorted(members.items()) for finding in monitor_failures_of(obj)),
         unmet_preconditions=preconditions.unmet_preconditions(group, members),
         record=group_record(group.status),
         forgotten=frozenset(name for name in group.status.copies if _is_orphaned_record(group, name, members)),
@@ -114,7 +116,7 @@ def _database_replicas(database: pb.PostgreSQL) -> dict[str, model.DatabaseRepli
     }
 
 
-def _candidate(node: pb.GroupNode) -> model.Candidate:
+def _candidate_node_of(node: pb.GroupNode) -> model.Candidate:
     weight = node.weight if node.HasField("weight") else 1
     takeover = node.takeover == pb.GroupNode.Auto if node.HasField("takeover") else None
     return model.Candidate(node.name, node.priority, weight, takeover)
@@ -179,7 +181,7 @@ def interfaces_of(group: pb.Group, members: Mapping[Ref, pb.Object]) -> dict[str
 
 
 def resource_of(ref: Ref, obj: pb.Object) -> model.Resource:
-    stored = resource_in(obj)
+    stored = unwrap_resource(obj)
     assert stored is not None, "members of a group are resources"
     status = stored.status
     return model.Resource(
@@ -199,13 +201,13 @@ def resource_of(ref: Ref, obj: pb.Object) -> model.Resource:
     )
 
 
-def findings_of(obj: pb.Object) -> Iterator[Finding]:
+def monitor_failures_of(obj: pb.Object) -> Iterator[MonitorFailure]:
     """Yield a monitor's failures that call for an action, one per node. Other objects yield nothing."""
     for node, result in sorted(obj.monitor.status.nodes.items()):
         if result.state == "Failed" and result.action in ("Failover", "Stop", "Prefer"):
             action, spec = MonitorAction(result.action), obj.monitor.spec
             delay = 0.0 if result.epoch else seconds(spec.interval) + seconds(spec.timeout)
-            yield Finding(
+            yield MonitorFailure(
                 obj.monitor.metadata.name,
                 node,
                 action,
@@ -230,7 +232,7 @@ def operation_of(operation: pb.Operation, since: float) -> model.Operation:
         actor=spec.actor or "admin",
         record=operation_record(status),
         since=since,
-        command=one_line(
+        command=escape_to_one_line(
             " ".join(spec.command) or msg("placement.process_restart", "restart of the {process}", process=spec.role)
         )[:MAX_COMMAND_CHARS],
         timeout=_operation_timeout(spec),
@@ -246,5 +248,5 @@ def operation_of(operation: pb.Operation, since: float) -> model.Operation:
 def _operation_timeout(spec: pb.OperationSpec) -> float:
     """Return the seconds that the operation's command or fence agent may take."""
     if spec.type == pb.OperationSpec.Fence:
-        return seconds_of(spec.fencing, "timeout")
+        return duration_field_seconds(spec.fencing, "timeout")
     return seconds(spec.timeout) if spec.HasField("timeout") else RUN_TIMEOUT_SECONDS

@@ -159,7 +159,7 @@ class TlsContexts:
         self.server, self.client, self.loaded_signature = reloaded.server, reloaded.client, reloaded.loaded_signature
 
 
-def describe_validity_error(error: Exception | None) -> str:
+def certificate_validity_advice(error: Exception | None) -> str:
     """Return advice if a connection failed because of a certificate's validity period, or "" otherwise.
 
     The error does not show whether the certificate or a clock is wrong.
@@ -275,7 +275,7 @@ class Sender(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         try:
             for body in self._reader.feed(data):
-                if not _parse(pb.Refusal, body).no_member:
+                if not _parse_frame(pb.Refusal, body).no_member:
                     raise PeerRejected(
                         f"{self._peer_name} refused the connection for a reason that this version does not know"
                     )
@@ -333,9 +333,9 @@ class Receiver(asyncio.Protocol):
         try:
             for body in self._reader.feed(data):
                 if self.network is None:
-                    self.network = self._owner.on_hello(self, _parse(pb.Hello, body))
+                    self.network = self._owner.on_hello(self, _parse_frame(pb.Hello, body))
                 else:
-                    self._owner.on_message(self.name, _parse(pb.Message, body), self.network)
+                    self._owner.on_message(self.name, _parse_frame(pb.Message, body), self.network)
         except PeerRejected as e:
             self._refuse(e)
 
@@ -382,7 +382,7 @@ class ReceiverOwner(Protocol):
     def on_refused(self, transport: asyncio.BaseTransport | None, error: Exception) -> None: ...
 
 
-def _parse(kind: type[_M], body: bytes) -> _M:
+def _parse_frame(kind: type[_M], body: bytes) -> _M:
     try:
         return kind.FromString(body)
     except DecodeError:

@@ -49,7 +49,7 @@ def new_salt() -> bytes:
 
 
 @dataclass(frozen=True, slots=True)
-class SyncMarker:
+class DurableBatchMarker:
     """Records that the journal with this salt had ``serial`` batches when it was last reported as durable."""
 
     slot: int
@@ -68,16 +68,16 @@ def new_marker_file(salt: bytes) -> bytes:
     return encode_marker(salt, 0).ljust(MARKER_SLOTS * MARKER_SLOT_BYTES, b"\0")
 
 
-def decode_markers(data: bytes) -> list[SyncMarker]:
+def decode_markers(data: bytes) -> list[DurableBatchMarker]:
     """Return the intact slots.
 
     A slot that was being written during a power failure is left out; another slot then identifies the journal.
     """
-    markers: list[SyncMarker] = []
+    markers: list[DurableBatchMarker] = []
     for slot in range(min(MARKER_SLOTS, len(data) // MARKER_SLOT_BYTES)):
         salt, serial, checksum = _MARKER.unpack_from(data, slot * MARKER_SLOT_BYTES)
         if checksum == zlib.crc32(salt + struct.pack(">Q", serial)):
-            markers.append(SyncMarker(slot, salt, serial))
+            markers.append(DurableBatchMarker(slot, salt, serial))
     return markers
 
 
@@ -92,7 +92,7 @@ def encode_header(salt: bytes) -> bytes:
 
 def encode_batch(salt: bytes, serial: int, payload: bytes) -> bytes:
     """Return the bytes of one group commit."""
-    return _BATCH.pack(len(payload), _checksum(salt, serial, payload), serial) + payload
+    return _BATCH.pack(len(payload), _batch_checksum(salt, serial, payload), serial) + payload
 
 
 def decode_journal(data: bytes) -> list[bytes]:
@@ -130,7 +130,7 @@ def _read_batch(data: bytes, offset: int, salt: bytes, serial: int) -> bytes | N
     if stored_serial != serial or start + length > len(data):
         return None
     payload = data[start : start + length]
-    return payload if checksum == _checksum(salt, serial, payload) else None
+    return payload if checksum == _batch_checksum(salt, serial, payload) else None
 
 
 def _check_torn_tail(data: bytes, damaged_at: int, salt: bytes, serial: int) -> None:
@@ -153,7 +153,7 @@ def _check_torn_tail(data: bytes, damaged_at: int, salt: bytes, serial: int) -> 
         offset = data.find(next_serial, offset + 1)
 
 
-def _checksum(salt: bytes, serial: int, payload: bytes) -> int:
+def _batch_checksum(salt: bytes, serial: int, payload: bytes) -> int:
     return zlib.crc32(payload, zlib.crc32(salt + struct.pack(">Q", serial)))
 
 

@@ -14,7 +14,7 @@ from dataclasses import dataclass, replace
 from google.protobuf.message import DecodeError
 
 from hasys.config import Member
-from hasys.config.member_conversion import member_from
+from hasys.config.member_conversion import member_from_proto
 from hasys.model.text import msg
 from hasys.v1 import raft_pb2 as pb
 
@@ -58,7 +58,7 @@ class Membership:
         learners = self.learners | {member.name} if member.is_voter else self.learners
         return replace(self, members=(*self.members, member), learners=learners)
 
-    def with_voter(self, name: str) -> Membership:
+    def with_learner_promoted(self, name: str) -> Membership:
         """Return the membership with the named learner promoted to a voter."""
         return replace(self, learners=self.learners - {name})
 
@@ -85,7 +85,7 @@ class Membership:
 
     @classmethod
     def from_message(cls, message: pb.Membership) -> Membership:
-        members = tuple(member_from(peer.name, peer) for peer in message.members)
+        members = tuple(member_from_proto(peer.name, peer) for peer in message.members)
         return cls(
             members, frozenset(peer.name for peer in message.members if peer.learner), message.history, message.number
         )
@@ -127,7 +127,7 @@ class MembershipTracker:
         if self.changed_at >= index:
             self._set_changes([change for change in self._changes if change[0] < index])
 
-    def on_restore(self, index: int, membership: Membership | None) -> None:
+    def on_snapshot_restored(self, index: int, membership: Membership | None) -> None:
         """Reset to the membership of a snapshot after entry ``index``. None means that the seed still applies."""
         self._set_changes([(index, membership) if membership is not None else (0, self._seed)])
 

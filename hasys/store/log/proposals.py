@@ -95,7 +95,7 @@ class ProposalQueue:
         self._queue.append(proposal)
         if self._is_batch_due(now):
             self._schedule_submit()
-        timer = loop.call_at(now + timeout, _expire, proposal, timeout)
+        timer = loop.call_at(now + timeout, _fail_timed_out_proposal, proposal, timeout)
         try:
             result = await proposal.future
         finally:
@@ -174,7 +174,7 @@ class ProposalQueue:
         self._queue.clear()
 
 
-def _expire(proposal: _Proposal, timeout: float) -> None:
+def _fail_timed_out_proposal(proposal: _Proposal, timeout: float) -> None:
     if proposal.future.done():
         return
     if proposal.submitted:

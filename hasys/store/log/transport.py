@@ -168,21 +168,21 @@ class Transport:
                 f"{receiver.name} identifies itself as {hello.name} of cluster {hello.cluster_id}"
             )
         self.check_member(receiver.name)
-        self._check_generation(hello)
+        self._reject_other_generation(hello)
         peer = self.peers[receiver.name]
-        self._check_duplicate(peer, hello.process)
+        self._reject_duplicate_peer_process(peer, hello.process)
         network = min(hello.network, len(peer.paths) - 1)
         superseded = [r for r in peer.receivers if r.network == network]
         peer.receivers.add(receiver)
-        peer.level = supported_level.common_level([hello.level])
-        self._detect_restart(peer, hello.process)
+        peer.level = supported_level.highest_common_level([hello.level])
+        self._redial_if_peer_restarted(peer, hello.process)
         if not peer.paths[network].is_open:
             peer.paths[network].redial.set()
         for old in superseded:  # its other end is gone, even without a close
             old.abort()
         return network
 
-    def _check_duplicate(self, peer: Peer, process_id: int) -> None:
+    def _reject_duplicate_peer_process(self, peer: Peer, process_id: int) -> None:
         """Reject a new process of a peer while its previous process is still connected and sending.
 
         A process that was replaced has closed its connections and is silent, so the new one must be a clone.
@@ -198,7 +198,7 @@ class Transport:
                 "directory, or one is a clone"
             )
 
-    def _check_generation(self, hello: pb.Hello) -> None:
+    def _reject_other_generation(self, hello: pb.Hello) -> None:
         """Reject a peer whose log is of another cluster generation, because the two logs would overwrite each other."""
         generation_id, is_blank = self._callbacks.get_log_identity()
         if not is_blank and not hello.blank and generation_id != hello.history:
@@ -209,7 +209,7 @@ class Transport:
                 "member and move its data directory away"
             )
 
-    def _detect_restart(self, peer: Peer, process_id: int) -> None:
+    def _redial_if_peer_restarted(self, peer: Peer, process_id: int) -> None:
         """Dial a restarted peer again.
 
         Connections to its old process are dead, which goes unnoticed while they are idle.
@@ -259,8 +259,8 @@ class Transport:
             started = asyncio.get_running_loop().time()
             error = await sender.closed if await self._dial(peer, path, sender) else None
             if isinstance(error, connections.NotAMember):
-                self._on_rejected(peer, error)
-            peer.certificate_error = connections.describe_validity_error(error) or peer.certificate_error
+                self._on_rejected_by_peer(peer, error)
+            peer.certificate_error = connections.certificate_validity_advice(error) or peer.certificate_error
             self._on_path_closed(peer, path)
             if isinstance(error, connections.NotAMember):
                 await path.redial.wait()  # a peer that accepts this member again dials first
@@ -278,7 +278,7 @@ class Transport:
                     await path.redial.wait()
             backoff = min(2 * backoff, MAX_BACKOFF_SECONDS)
 
-    def _on_rejected(self, peer: Peer, error: connections.NotAMember) -> None:
+    def _on_rejected_by_peer(self, peer: Peer, error: connections.NotAMember) -> None:
         if peer.name not in self.rejected_by:
             self.rejected_by |= {peer.name}
             log.warning("%s; stop hasys on this node and remove its directory, or add the node again", error)
@@ -308,7 +308,7 @@ class Transport:
                 await loop.create_connection(lambda: sender, sock=sock, ssl=self._tls.client, server_hostname="")
         except (OSError, TimeoutError) as e:
             self._log_dial_error(path, e)
-            peer.certificate_error = connections.describe_validity_error(e)
+            peer.certificate_error = connections.certificate_validity_advice(e)
             sender.abort()
             return False
         return True

@@ -39,7 +39,7 @@ there.
 """
 
 
-def voting_sites(members: Iterable[Member]) -> frozenset[str]:
+def voting_sites_if_three_or_more(members: Iterable[Member]) -> frozenset[str]:
     """Return the sites that have a voter if there are at least three, and otherwise none."""
     sites = frozenset(member.site for member in members if member.is_voter)
     return sites if len(sites) >= 3 else frozenset()
@@ -90,28 +90,28 @@ class CompetingSites:
         self._checked_at = max(self._checked_at, self._state.now - age)
 
     @property
-    def check_age(self) -> float | None:
+    def takeover_check_age(self) -> float | None:
         """The seconds since a takeover was last ruled out, or None if it never was or the check has expired."""
         age = self._state.now - self._checked_at
         return age if age < CHECK_VALID_SECONDS else None
 
     def awaited_members(self) -> tuple[str, ...]:
         """Return the members at other sites that must respond before a takeover is ruled out."""
-        if self.check_age is not None:
+        if self.takeover_check_age is not None:
             return ()
         me, members = self._state.membership.get(self._state.name), self._state.membership.members
         remote = [m.name for m in members if me is not None and m.site != me.site]
-        progress, outvoted = self._tracker.progress, self._outvoted_members()
+        progress, outvoted = self._tracker.progress, self._members_excused_by_site_majority()
         unreachable = (name for name in remote if name not in progress or not progress[name].match_index)
         return tuple(name for name in unreachable if name not in outvoted)
 
-    def _outvoted_members(self) -> frozenset[str]:
+    def _members_excused_by_site_majority(self) -> frozenset[str]:
         """Return the members that need not answer because a majority of the sites has."""
         term, since = self._site_majority or (0, self._state.now)
         if term != self._state.term or self._state.now < since + SITE_MAJORITY_WAIT_SECONDS or self.competitor():
             return frozenset()
         members = self._state.membership.members
-        sites = voting_sites(members)
+        sites = voting_sites_if_three_or_more(members)
         return frozenset(member.name for member in members if member.site in sites)
 
     def _track_site_majority(self) -> None:
@@ -122,7 +122,7 @@ class CompetingSites:
             if follower.match_index and follower.connected and follower.voting
         }
         live_sites = {m.site for m in members if m.is_voter and m.name in (self._state.name, *connected)}
-        sites = voting_sites(members)
+        sites = voting_sites_if_three_or_more(members)
         if not sites or 2 * len(live_sites) <= len(sites):
             self._site_majority = None
         elif self._site_majority is None or self._site_majority[0] != self._state.term:
@@ -130,7 +130,7 @@ class CompetingSites:
 
     def check_takeover(self) -> None:
         """On the leader, rule out a takeover once no member at another site is awaited."""
-        if self.check_age is None:
+        if self.takeover_check_age is None:
             self._track_site_majority()
         else:
             self._site_majority = None
@@ -157,7 +157,7 @@ class CompetingSites:
     # ------------------------------------------------------------ contact with a competing site
     def is_serving(self) -> bool:
         """Return whether this member is or follows a leader that may let groups run."""
-        return self.check_age is not None and self._elections.has_live_leader() and not self.has_successor()
+        return self.takeover_check_age is not None and self._elections.has_live_leader() and not self.has_successor()
 
     def competitor(self) -> str:
         """Return a serving member of another generation that connected recently, or ""."""

@@ -34,7 +34,7 @@ from hasys.store.raft.log import (
     SafetyViolation,
 )
 from hasys.store.raft.membership_changes import MembershipChanger
-from hasys.store.raft.progress import Progress, ProgressTracker
+from hasys.store.raft.progress import FollowerProgress, ProgressTracker
 from hasys.store.raft.state import RaftState
 from hasys.v1 import raft_pb2 as pb
 
@@ -99,7 +99,7 @@ class RaftCore(RaftState):
         self.follower.on_leader_lost()
         self.forwarder.on_leader_lost()
 
-    def _update_time(self, now: float) -> None:
+    def _set_time_and_check_quorum(self, now: float) -> None:
         """Set the current time, and step down if no majority has responded for too long.
 
         Every entry point calls this first, so that a leader whose process has stalled never acts on an outdated role.
@@ -111,7 +111,7 @@ class RaftCore(RaftState):
     # ------------------------------------------------------------ messages
     def receive(self, now: float, peer: str, message: pb.Message, network: int = 0) -> None:
         """Handle a message from a peer that arrived on the given network. A message that matches no case is dropped."""
-        self._update_time(now)
+        self._set_time_and_check_quorum(now)
         elections, term = self.elections, message.term
         match message.WhichOneof("body"):
             case "greeting":
@@ -128,7 +128,7 @@ class RaftCore(RaftState):
             ):
                 if term > self.term:
                     self.become_follower(term)
-                if elections.on_vote_request(peer, term, message.vote_request, self.competitors.check_age):
+                if elections.on_vote_request(peer, term, message.vote_request, self.competitors.takeover_check_age):
                     self._forget_leader()
             case "vote" if self.raft.is_candidate and term == self.term and message.voting:
                 if message.vote.HasField("sole"):
@@ -139,27 +139,27 @@ class RaftCore(RaftState):
                 if self.is_electable and not self.is_disk_stalled():
                     self.become_candidate(handed_over=True)
             # from the leader
-            case "heartbeat" if self._accept_leader(peer, term):
+            case "heartbeat" if self._follow_sender_if_current(peer, term):
                 self._on_heartbeat(peer, message.heartbeat, network)
-            case "append" if self._accept_leader(peer, term):
+            case "append" if self._follow_sender_if_current(peer, term):
                 self.follower.on_append(peer, message.append, network)
-            case "snapshot_chunk" if self._accept_leader(peer, term):
+            case "snapshot_chunk" if self._follow_sender_if_current(peer, term):
                 self.follower.on_snapshot_chunk(peer, message.snapshot_chunk, network)
             case "proposal_answer":
                 self.forwarder.on_answer(message.proposal_answer)
             # from a follower
-            case "heartbeat_answer" if progress := self._accept_response(peer, message):
+            case "heartbeat_answer" if progress := self._responder_progress_if_current(peer, message):
                 self.heartbeats.on_answer(progress, message.heartbeat_answer, network)
-            case "append_answer" if progress := self._accept_response(peer, message):
+            case "append_answer" if progress := self._responder_progress_if_current(peer, message):
                 self.replication.on_append_answer(progress, message.append_answer)
-            case "snapshot_answer" if progress := self._accept_response(peer, message):
+            case "snapshot_answer" if progress := self._responder_progress_if_current(peer, message):
                 self.replication.on_snapshot_answer(progress, message.snapshot_answer)
             case "proposal":
                 taken = self.forwarder.on_proposal(peer, message.proposal, self._append)
                 if taken and peer in self.tracker.progress:
                     self.tracker.progress[peer].wants_commit = True
 
-    def _accept_leader(self, peer: str, term: int) -> bool:
+    def _follow_sender_if_current(self, peer: str, term: int) -> bool:
         """Follow the sender of a leader's message, and return whether the message is current.
 
         The leader of an earlier term is sent the current term instead.
@@ -179,7 +179,7 @@ class RaftCore(RaftState):
         self.follower.on_leader_contact(term)
         return True
 
-    def _accept_response(self, peer: str, message: pb.Message) -> Progress | None:
+    def _responder_progress_if_current(self, peer: str, message: pb.Message) -> FollowerProgress | None:
         """Return the progress of a response's sender, or None unless this member leads in the response's term."""
         if message.term > self.term:
             self.become_follower(message.term)
@@ -213,27 +213,27 @@ class RaftCore(RaftState):
     # ------------------------------------------------------------ time
     def advance(self, now: float) -> None:
         """Do everything that is due: timers, replication, commit, apply, acknowledgements and compaction."""
-        self._update_time(now)
+        self._set_time_and_check_quorum(now)
         self.admission.query_peers()
         if not self.is_leader and now >= self.elections.deadline:
             self._on_election_timeout()
         if self.is_leader:
-            self._advance_leader()
+            self._run_leader_step()
         self.raft.apply_committed()
         self.follower.acknowledge()
         self.compactor.advance(self.applied_index)
 
-    def _advance_leader(self) -> None:
+    def _run_leader_step(self) -> None:
         self.changer.admit_followers()
         self.changer.promote_learner()
         self.replication.advance_commit()
         self.heartbeats.confirm_reads()
         self.competitors.check_takeover()
-        if self.heartbeats.send(no_takeover=self.competitors.check_age is not None):
+        if self.heartbeats.send(no_takeover=self.competitors.takeover_check_age is not None):
             self.elections.last_ack = self.now
         self.heartbeats.confirm_reads()
         self.replication.send()
-        self.transfer.advance(is_unfit=self._job_duration() > self.timing.ttl)
+        self.transfer.advance(is_unfit=self._current_disk_job_duration() > self.timing.ttl)
 
     def _on_election_timeout(self) -> None:
         if not self.is_electable:  # a learner or removed member only forgets its silent leader
@@ -272,7 +272,7 @@ class RaftCore(RaftState):
 
     def propose(self, now: float, command: bytes, on_done: ProposalCallback) -> None:
         """Append a command or forward it to the leader. ``on_done`` is called exactly once, possibly immediately."""
-        self._update_time(now)
+        self._set_time_and_check_quorum(now)
         if not self.is_leader and self.leader is not None and self.leader in self.tracker.connected:
             self.forwarder.forward(self.leader, command, on_done)
             return
@@ -288,7 +288,7 @@ class RaftCore(RaftState):
         if command[:1] == ENTRY_COMMAND:
             applied = ApplyResult(applied.index, self._machine.apply(applied.index, command[1:]))
         elif command[:1] == ENTRY_ADMISSION:
-            self.admission.on_committed(command[1:])
+            self.admission.on_admission_committed(command[1:])
         elif command[:1] == ENTRY_END:
             self.competitors.has_ended = True
         if not self.is_leader:
@@ -302,7 +302,7 @@ class RaftCore(RaftState):
         proves that no other leader wrote before the call. ``on_done(False)`` is called if this member does not lead or
         stops leading.
         """
-        self._update_time(now)
+        self._set_time_and_check_quorum(now)
         if self.leadership_proof() is None:
             on_done(False)
         else:
@@ -314,19 +314,19 @@ class RaftCore(RaftState):
 
     # ------------------------------------------------------------ connections and disk
     def on_connected(self, now: float, peer: str) -> None:
-        self._update_time(now)
+        self._set_time_and_check_quorum(now)
         self.tracker.connect(peer)
 
     def on_disconnected(self, now: float, peer: str) -> None:
-        self._update_time(now)
+        self._set_time_and_check_quorum(now)
         self.tracker.disconnect(peer)
 
     def on_peer_closed(self, now: float, peer: str) -> None:
         """Handle a peer that has closed all of its connections, which means that its process has exited."""
-        self._update_time(now)
+        self._set_time_and_check_quorum(now)
         if peer == self.leader and self.is_electable and not self.is_leader:
             self._forget_leader()
-            self.elections.on_leader_closed()
+            self.elections.on_leader_process_exited()
 
     def take_job(self, now: float) -> WriteJob | None:
         """Return the next disk job, if any. Only one runs at a time; call :meth:`on_persisted` when it is done."""
@@ -339,15 +339,15 @@ class RaftCore(RaftState):
         """Record that a disk job has finished, and release the messages that waited for it."""
         self._job_started_at = None
         self.journal.complete_job(job)
-        self._update_time(now)
-        self.release_held()
+        self._set_time_and_check_quorum(now)
+        self.release_messages_after_sync()
 
-    def _job_duration(self) -> float:
+    def _current_disk_job_duration(self) -> float:
         return self.now - self._job_started_at if self._job_started_at is not None else 0.0
 
     def is_disk_stalled(self) -> bool:
         """Return whether the current group commit has taken longer than a leader may be silent."""
-        return self._job_duration() > self.timing.leader_fallback
+        return self._current_disk_job_duration() > self.timing.leader_fallback
 
     # ------------------------------------------------------------ membership
     def add_member(self, now: float, member: Member) -> int:
@@ -355,7 +355,7 @@ class RaftCore(RaftState):
 
         Raises ``Refused`` with the reason, or ``Unavailable`` without a leadership proof.
         """
-        self._update_time(now)
+        self._set_time_and_check_quorum(now)
         return self.changer.add(member)
 
     def remove_member(self, now: float, name: str) -> int:
@@ -363,17 +363,17 @@ class RaftCore(RaftState):
 
         Raises the same errors as :meth:`add_member`.
         """
-        self._update_time(now)
+        self._set_time_and_check_quorum(now)
         return self.changer.remove(name)
 
     def check_removal(self, now: float, name: str) -> None:
         """Raise the error with which :meth:`remove_member` would be refused. This also works for the leader itself."""
-        self._update_time(now)
+        self._set_time_and_check_quorum(now)
         self.changer.plan_removal(name)
 
     def transfer_leadership(self, now: float, successor: str = "") -> None:
         """Ask ``successor``, or the best follower, to lead. Proposals are refused for a short time meanwhile."""
-        self._update_time(now)
+        self._set_time_and_check_quorum(now)
         self.transfer.begin(successor)
 
     def set_timing(self, timing: Timing) -> None:
@@ -398,7 +398,7 @@ class RaftCore(RaftState):
             if progress.round_sent_at and progress.round_sent_at >= cutoff
         )
 
-    def follower_reports(self) -> dict[str, tuple[float, pb.Sight]]:
+    def follower_connectivity_reports(self) -> dict[str, tuple[float, pb.Sight]]:
         """Return each follower's latest connectivity report with its arrival time."""
         return {peer: (p.report_at, p.report) for peer, p in self.tracker.progress.items() if p.report is not None}
 

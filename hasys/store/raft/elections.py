@@ -44,7 +44,7 @@ class Elections:
         """The time at which this voter may start an election."""
 
     # ------------------------------------------------------------ timers
-    def _slot_width(self) -> float:
+    def _election_timeout_slot_width(self) -> float:
         return (self._state.timing.election_max - self._state.timing.election_min) / max(1, len(self._state.voters))
 
     def _slot(self, term: int) -> int:
@@ -55,7 +55,7 @@ class Elections:
         return (voters.index(self._state.name) + term) % len(voters) + len(voters) * self.is_low_priority()
 
     def _timeout(self, term: int) -> float:
-        return self._state.timing.election_min + self._slot(term) * self._slot_width()
+        return self._state.timing.election_min + self._slot(term) * self._election_timeout_slot_width()
 
     def restart_timer(self) -> None:
         self.deadline = self._state.now + self._timeout(self._state.term)
@@ -78,10 +78,12 @@ class Elections:
         self._attempt = 0
         self.restart_timer()
 
-    def on_leader_closed(self) -> None:
+    def on_leader_process_exited(self) -> None:
         """Bring the election forward, because the leader's process has exited."""
         self._leader_seen_at = NEVER
-        soon = self._state.now + AFTER_CLOSE_SECONDS + self._slot(self._state.term) * self._slot_width()
+        soon = (
+            self._state.now + AFTER_CLOSE_SECONDS + self._slot(self._state.term) * self._election_timeout_slot_width()
+        )
         self.deadline = min(self.deadline, soon)
 
     # ------------------------------------------------------------ pre-vote
@@ -93,7 +95,9 @@ class Elections:
         self._attempt += 1
         self._pre_votes = {self._state.name}
         slots = min(self._attempt, 2 * len(self._state.voters))
-        self.deadline = self._state.now + slots * self._slot_width() + self._slot_width() / 2
+        self.deadline = (
+            self._state.now + slots * self._election_timeout_slot_width() + self._election_timeout_slot_width() / 2
+        )
         last_index, last_term = self._state.journal.last_index, self._state.journal.last_term
         self._state.broadcast(pre_vote=pb.PreVote(attempt=self._attempt, last_index=last_index, last_term=last_term))
         return self._would_win()

@@ -47,14 +47,14 @@ class Admission:
         """Return whether it is still unknown if the cluster has ever run."""
         return not self._state.is_voting and not self._joining
 
-    def _has_started(self) -> bool:
+    def _has_cluster_started(self) -> bool:
         return self._state.term > 0 or self._state.journal.last_index > FIRST_INDEX or self._joining
 
     def query_peers(self) -> None:
         """Query the other members if that is due, and become a voter once all voters report that they never started."""
         if not self.is_undecided():
             return
-        if self._has_started():
+        if self._has_cluster_started():
             self._joining = True
             return
         if self._state.now >= self.next_query_at:
@@ -75,7 +75,7 @@ class Admission:
 
     def on_greeting(self, peer: str, greeting: pb.Greeting) -> None:
         if greeting.ask:
-            self._state.send(peer, greeting=pb.Greeting(ask=False, started=self._has_started()))
+            self._state.send(peer, greeting=pb.Greeting(ask=False, started=self._has_cluster_started()))
         if not self.is_undecided():
             return
         if greeting.started:
@@ -88,7 +88,7 @@ class Admission:
         """Record that a leader exists, which proves that the cluster is running."""
         self._joining = self._joining or not self._state.is_voting
 
-    def on_committed(self, payload: bytes) -> None:
+    def on_admission_committed(self, payload: bytes) -> None:
         """Become a voter if the committed admission names this member's incarnation."""
         admission = pb.Admission.FromString(payload)
         is_own = admission.name == self._state.name and admission.incarnation == self._state.journal.incarnation

@@ -204,7 +204,7 @@ class RaftEngine:
 
     # ------------------------------------------------------------ membership
     def members(self) -> tuple[Member, ...] | None:
-        explicit = self._core.explicit_membership if self._core is not None else None
+        explicit = self._core.membership_stored_in_log if self._core is not None else None
         return explicit.members if explicit is not None else None
 
     def learners(self) -> frozenset[str]:
@@ -218,7 +218,7 @@ class RaftEngine:
         return self._core.live_voters() if self._core is not None else frozenset()
 
     def is_membership_committed(self) -> bool:
-        return self._core is not None and self._core.changer.is_committed()
+        return self._core is not None and self._core.changer.is_latest_change_committed()
 
     async def add_member(self, member: Member, *, timeout: float) -> None:
         await self._change_membership(lambda core, now: core.add_member(now, member), timeout)
@@ -320,7 +320,7 @@ class RaftEngine:
                 on_failure=self._fail,
                 on_paths_change=self._on_change,
                 get_log_identity=core.log_identity,
-                has_membership=lambda: core.explicit_membership is not None,
+                has_membership=lambda: core.membership_stored_in_log is not None,
                 get_generation=lambda: core.membership.generation,
                 is_serving=core.competitors.is_serving,
                 on_other_generation=self._on_other_generation,
@@ -331,7 +331,7 @@ class RaftEngine:
         core.competitors.has_successor = self._callbacks.has_successor
         self._core, self._transport, self._members, self._cached_proof = core, transport, None, ()
         self._sync_peers(core, transport)
-        check_task = loop.create_task(self._takeover_check.run(lambda: core.competitors.check_age))
+        check_task = loop.create_task(self._takeover_check.run(lambda: core.competitors.takeover_check_age))
         try:
             await transport.start()
             self._schedule_advance()
@@ -400,10 +400,10 @@ class RaftEngine:
         job = core.take_job(loop.time())
         if job is not None:
             self._disk_thread.submit(job.run).add_done_callback(
-                lambda future: _call_threadsafe(loop, lambda: self._on_job_done(job, future.exception()))
+                lambda future: _call_threadsafe(loop, lambda: self._on_disk_job_done(job, future.exception()))
             )
 
-    def _on_job_done(self, job: WriteJob, error: BaseException | None) -> None:
+    def _on_disk_job_done(self, job: WriteJob, error: BaseException | None) -> None:
         core = self._core
         if core is None:
             return
@@ -473,8 +473,10 @@ def build_status(
         is_member=core.name in core.membership.names
         and (not transport.rejected_by or core.elections.has_live_leader()),
         responsive=core.responsive_peers(now),
-        peer_connectivity={peer: frozenset(report.reached) for peer, (_, report) in core.follower_reports().items()},
-        peer_reports={peer: (at, report.told) for peer, (at, report) in core.follower_reports().items()},
+        peer_connectivity={
+            peer: frozenset(report.reached) for peer, (_, report) in core.follower_connectivity_reports().items()
+        },
+        peer_reports={peer: (at, report.told) for peer, (at, report) in core.follower_connectivity_reports().items()},
         certificate_errors={p.name: p.certificate_error for p in transport.peers.values() if p.certificate_error},
         awaited_remote=core.competitors.awaited_members() if core.is_leader else (),
         generation=core.membership.generation,

@@ -25,7 +25,7 @@ from google.protobuf.message import DecodeError
 
 from hasys.model.text import msg
 from hasys.store.log import file_format
-from hasys.store.log.file_format import CorruptData, SnapshotFile, SyncMarker
+from hasys.store.log.file_format import CorruptData, DurableBatchMarker, SnapshotFile
 from hasys.store.log.file_operations import LogDirectory, replace_atomically
 from hasys.v1 import raft_pb2 as pb
 
@@ -140,7 +140,7 @@ class Journal:
         self.durable_index = min(self.durable_index, index - 1)
         self._unsynced = deque((seq, min(last, index - 1)) for seq, last in self._unsynced)
 
-    def set_ballot(self, term: int, voted_for: str) -> None:
+    def set_term_and_vote(self, term: int, voted_for: str) -> None:
         """Record the current term and the vote that was cast in it."""
         if (term, voted_for) == (self.term, self.voted_for):
             return
@@ -217,21 +217,21 @@ class Journal:
             self._marker_pair is None,
             0 if self._marker_pair is None else 1 - self._marker_pair,
         )
-        before = SyncMarker(2 * self._marker_pair, self._salt, 0)
+        before = DurableBatchMarker(2 * self._marker_pair, self._salt, 0)
         return WriteJob(
             self.seq, _RewriteJournal(self._directory, data, snapshot, before, self._current_marker(), is_first)
         )
 
-    def _current_marker(self) -> SyncMarker:
+    def _current_marker(self) -> DurableBatchMarker:
         """Return the marker for the latest batch.
 
         It goes to the second slot of the pair. The first slot stays as it was synced, whatever a power failure does to
         the second.
         """
         assert self._marker_pair is not None
-        return SyncMarker(2 * self._marker_pair + 1, self._salt, self._serial)
+        return DurableBatchMarker(2 * self._marker_pair + 1, self._salt, self._serial)
 
-    def mark_recovered(self) -> None:
+    def mark_loaded_as_not_durable(self) -> None:
         """Treat everything that was read back as not yet durable.
 
         What an earlier process wrote may exist only in the page cache. None of it may be relied on or sent to a peer
@@ -254,7 +254,7 @@ class Journal:
             self.durable_index = max(self.durable_index, self._unsynced.popleft()[1])
 
 
-def _write_marker(directory: LogDirectory, marker: SyncMarker) -> None:
+def _write_marker(directory: LogDirectory, marker: DurableBatchMarker) -> None:
     directory.overwrite(
         MARKERS_FILE, marker.slot * file_format.MARKER_SLOT_BYTES, file_format.encode_marker(marker.salt, marker.serial)
     )
@@ -266,7 +266,7 @@ class _AppendBatch:
 
     directory: LogDirectory
     data: bytes
-    marker: SyncMarker
+    marker: DurableBatchMarker
 
     def __call__(self) -> None:
         self.directory.append(JOURNAL_FILE, self.data)
@@ -281,9 +281,9 @@ class _RewriteJournal:
     disk: LogDirectory
     data: bytes
     snapshot: SnapshotFile | None
-    marker_before: SyncMarker
+    marker_before: DurableBatchMarker
     """Identifies the new file before it exists, because a journal that no marker identifies is rejected."""
-    marker_after: SyncMarker
+    marker_after: DurableBatchMarker
     is_first: bool
 
     def __call__(self) -> None:
@@ -321,7 +321,7 @@ def open_journal(directory: LogDirectory) -> OpenedJournal:
     try:
         journal = load_journal(directory)
     except CorruptData as e:
-        _quarantine(directory)
+        _quarantine_damaged_files(directory)
         return OpenedJournal(_new_journal(directory), existed=False, loss_reason=str(e))
     return (
         OpenedJournal(journal, existed=True, loss_reason="")
@@ -338,7 +338,7 @@ def load_journal(directory: LogDirectory) -> Journal | None:
     if data is None:
         _check_never_written(raw_snapshot is not None, markers)
         return None
-    return _rebuild(
+    return _rebuild_journal_from_bytes(
         directory, data, file_format.decode_snapshot(raw_snapshot) if raw_snapshot is not None else None, markers
     )
 
@@ -347,7 +347,7 @@ def _new_journal(directory: LogDirectory) -> Journal:
     return Journal(directory, secrets.randbits(64), voting=False)
 
 
-def _check_never_written(has_snapshot: bool, markers: list[SyncMarker]) -> None:
+def _check_never_written(has_snapshot: bool, markers: list[DurableBatchMarker]) -> None:
     """Raise :class:`CorruptData` if other files show that the missing journal once existed.
 
     A power failure during the very first start can leave only the marker file, but no marker with a durable batch.
@@ -358,29 +358,33 @@ def _check_never_written(has_snapshot: bool, markers: list[SyncMarker]) -> None:
         raise CorruptData(msg("raft_journal.missing", "the journal is missing"))
 
 
-def _quarantine(directory: LogDirectory) -> None:
+def _quarantine_damaged_files(directory: LogDirectory) -> None:
     for name in (SNAPSHOT_FILE, JOURNAL_FILE, MARKERS_FILE):
         if directory.read(name) is not None:
             directory.rename(name, name + ".damaged")
     directory.sync_directory()
 
 
-def _rebuild(directory: LogDirectory, data: bytes, snapshot: SnapshotFile | None, markers: list[SyncMarker]) -> Journal:
+def _rebuild_journal_from_bytes(
+    directory: LogDirectory, data: bytes, snapshot: SnapshotFile | None, markers: list[DurableBatchMarker]
+) -> Journal:
     journal = Journal(directory, 0, voting=False)
     payloads = file_format.decode_journal(data)
-    _check_length(journal, len(payloads), [marker for marker in markers if marker.salt == file_format.salt_of(data)])
+    _check_no_durable_batch_lost(
+        journal, len(payloads), [marker for marker in markers if marker.salt == file_format.salt_of(data)]
+    )
     for payload in payloads:
         for record in _decode_records(payload):
-            _replay(journal, record)
+            _replay_record(journal, record)
     if snapshot is None and journal.first_index > FIRST_INDEX:
         raise CorruptData(msg("raft_journal.snapshot_missing", "the snapshot on which the journal is based is missing"))
     if snapshot is not None:
         _attach_snapshot(journal, snapshot)
-    journal.mark_recovered()
+    journal.mark_loaded_as_not_durable()
     return journal
 
 
-def _check_length(journal: Journal, batches: int, markers: list[SyncMarker]) -> None:
+def _check_no_durable_batch_lost(journal: Journal, batches: int, markers: list[DurableBatchMarker]) -> None:
     """Raise :class:`CorruptData` if batches that were reported as durable are missing at the end of the journal."""
     if not markers:
         raise CorruptData(msg("raft_journal.replaced", "the journal is not the one that this member last wrote"))
@@ -406,7 +410,7 @@ def _decode_records(payload: bytes) -> Iterable[pb.Record]:
         ) from None
 
 
-def _replay(journal: Journal, record: pb.Record) -> None:
+def _replay_record(journal: Journal, record: pb.Record) -> None:
     kind = record.WhichOneof("record")
     if kind == "entry":
         entry = record.entry

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from hasys.store.interfaces import LeadershipProof
 from hasys.store.raft.elections import NEVER
 from hasys.store.raft.log import ENTRY_MEMBERSHIP
-from hasys.store.raft.progress import BATCH_BYTES, CHUNK_BYTES, Progress, ProgressTracker, SnapshotTransfer
+from hasys.store.raft.progress import BATCH_BYTES, CHUNK_BYTES, FollowerProgress, ProgressTracker, SnapshotTransfer
 from hasys.store.raft.state import RaftState
 from hasys.v1 import raft_pb2 as pb
 
@@ -114,7 +114,7 @@ class Heartbeats:
         for peer, progress in peers.items():
             quiet = peer not in responders
             heartbeat = pb.Heartbeat(round=self.round, commit=self._state.commit_index, quiet=quiet, sole=no_takeover)
-            self._state.send(peer, all_networks=all_networks or progress.owes_response, heartbeat=heartbeat)
+            self._state.send(peer, all_networks=all_networks or progress.has_unanswered_heartbeat, heartbeat=heartbeat)
             progress.sent_commit = self._state.commit_index
             if not quiet:
                 progress.asked_round = self.round
@@ -128,13 +128,15 @@ class Heartbeats:
         only one round.
         """
         voters = self._tracker.voters()
-        responders = {peer for peer, p in self._tracker.progress.items() if p.inflight or p.transfer or p.owes_response}
-        if reads_waiting or any(p.owes_response or not p.voting for p in voters.values()):
+        responders = {
+            peer for peer, p in self._tracker.progress.items() if p.inflight or p.transfer or p.has_unanswered_heartbeat
+        }
+        if reads_waiting or any(p.has_unanswered_heartbeat or not p.voting for p in voters.values()):
             return responders | voters.keys()
         rotation = sorted(voters, key=lambda peer: voters[peer].answered_round)
         return responders.union(rotation[: self._state.members.majority - 1])
 
-    def on_answer(self, progress: Progress, answer: pb.HeartbeatAnswer, network: int) -> None:
+    def on_answer(self, progress: FollowerProgress, answer: pb.HeartbeatAnswer, network: int) -> None:
         now = self._state.now
         sent_at = self._sent_at.get(answer.round)
         if sent_at is not None and progress.voting:
@@ -167,7 +169,7 @@ class Heartbeats:
         t_q = self._tracker.quorum_value(newest, (p.round_sent_at for p in self._tracker.admitted_voters()))
         return LeadershipProof(state.term, state.applied_index, t_q, self._silent_since) if t_q is not None else None
 
-    def is_live(self, progress: Progress) -> bool:
+    def is_live(self, progress: FollowerProgress) -> bool:
         """Return whether the follower is admitted and connected and has answered one of the latest rounds."""
         return progress.voting and progress.connected and progress.answered_round >= self.round - 2
 
@@ -228,25 +230,25 @@ class LogReplicator:
                     break
                 self._send_entries(peer, progress)
             if progress.transfer is not None:
-                self._send_chunk(peer, progress.transfer)
+                self._send_snapshot_chunk(peer, progress.transfer)
             if progress.wants_commit and progress.sent_commit < self._state.commit_index:
-                self._send_commit(peer, progress)
+                self._send_commit_index(peer, progress)
 
-    def _send_entries(self, peer: str, progress: Progress) -> None:
+    def _send_entries(self, peer: str, progress: FollowerProgress) -> None:
         prev = progress.next_index - 1
         items = self._journal.entries_from(progress.next_index, BATCH_BYTES)
         self._tracker.last_request += 1
         progress.on_sent(prev + len(items), sum(len(command) for command, _, _ in items), self._state.now)
         self._send_append(peer, progress, prev, [pb.Entry(term=term, command=command) for command, _, term in items])
 
-    def _send_commit(self, peer: str, progress: Progress) -> None:
+    def _send_commit_index(self, peer: str, progress: FollowerProgress) -> None:
         """Send an empty append outside the window. Only its commit index matters, and losing it costs one heartbeat."""
         progress.wants_commit = False
         self._send_append(
             peer, progress, min(max(progress.match_index, self._journal.first_index), self._journal.last_index), []
         )
 
-    def _send_append(self, peer: str, progress: Progress, prev: int, entries: list[pb.Entry]) -> None:
+    def _send_append(self, peer: str, progress: FollowerProgress, prev: int, entries: list[pb.Entry]) -> None:
         progress.sent_commit = self._state.commit_index
         append = pb.Append(
             request=self._tracker.last_request,
@@ -257,14 +259,14 @@ class LogReplicator:
         )
         self._state.send(peer, bulk=True, append=append)
 
-    def on_append_answer(self, progress: Progress, answer: pb.AppendAnswer) -> None:
+    def on_append_answer(self, progress: FollowerProgress, answer: pb.AppendAnswer) -> None:
         if answer.refused:
             progress.on_reject(answer.request, answer.next, self._tracker.last_request)
         else:
             progress.on_ack(answer.match)
 
     # ------------------------------------------------------------ snapshot
-    def _send_chunk(self, peer: str, transfer: SnapshotTransfer) -> None:
+    def _send_snapshot_chunk(self, peer: str, transfer: SnapshotTransfer) -> None:
         now, snapshot = self._state.now, transfer.snapshot
         if transfer.sent_at is not None and now - transfer.sent_at <= self._state.timing.leader_fallback:
             return
@@ -279,7 +281,7 @@ class LogReplicator:
         )
         self._state.send(peer, bulk=True, snapshot_chunk=chunk)
 
-    def on_snapshot_answer(self, progress: Progress, answer: pb.SnapshotAnswer) -> None:
+    def on_snapshot_answer(self, progress: FollowerProgress, answer: pb.SnapshotAnswer) -> None:
         transfer = progress.transfer
         if transfer is None or transfer.snapshot.index != answer.index:
             return

@@ -55,17 +55,17 @@ class RaftLog:
         self._members = members
         self._machine = machine
         if journal.snapshot is not None:
-            self._restore(journal.snapshot)
+            self._restore_from_snapshot(journal.snapshot)
         self._replay_membership()
 
-    def _restore(self, snapshot: SnapshotFile) -> None:
+    def _restore_from_snapshot(self, snapshot: SnapshotFile) -> None:
         """Restore the state and membership from a snapshot.
 
         Raises ``ValueError``, with nothing changed, if it is invalid.
         """
         membership, state = unpack_snapshot(snapshot.data)
         self._machine.restore(snapshot.index, state)
-        self._members.on_restore(snapshot.index, membership)
+        self._members.on_snapshot_restored(snapshot.index, membership)
 
     def _replay_membership(self) -> None:
         """Apply the membership changes in the entries after the snapshot."""
@@ -135,7 +135,7 @@ class RaftLog:
 
         Raises ``ValueError``, with nothing changed, if it is invalid.
         """
-        self._restore(snapshot)
+        self._restore_from_snapshot(snapshot)
         self.journal.install(snapshot)
         self._replay_membership()
 
@@ -165,7 +165,7 @@ class LogCompactor:
 
     def advance(self, applied_index: int) -> None:
         """Start a snapshot if one is due, and build its next parts."""
-        if self._builder is None and self._is_due(applied_index):
+        if self._builder is None and self._is_snapshot_due(applied_index):
             self._builder = self._build_snapshot(applied_index)
         if self._builder is not None and len(list(islice(self._builder, self.parts_per_step))) < self.parts_per_step:
             self._builder = None
@@ -180,7 +180,7 @@ class LogCompactor:
             snapshot = SnapshotFile(index, term, pack_snapshot(members, b"".join(parts)))
             self._journal.compact(snapshot, self._entries_to_keep(index))
 
-    def _is_due(self, applied_index: int) -> bool:
+    def _is_snapshot_due(self, applied_index: int) -> bool:
         """Return whether enough was written and applied since the last snapshot."""
         journal = self._journal
         snapshot = journal.snapshot

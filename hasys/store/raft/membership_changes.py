@@ -15,7 +15,7 @@ from hasys.model.text import msg
 from hasys.store.log.membership import Membership
 from hasys.store.raft.leader import Heartbeats
 from hasys.store.raft.log import ENTRY_ADMISSION, ENTRY_MEMBERSHIP
-from hasys.store.raft.progress import Progress, ProgressTracker
+from hasys.store.raft.progress import FollowerProgress, ProgressTracker
 from hasys.store.raft.state import RaftState
 from hasys.v1 import raft_pb2 as pb
 
@@ -41,7 +41,7 @@ class MembershipChanger:
         self._state, self._members, self._append = state, state.members, append
         self._followers, self._heartbeats = followers, heartbeats
 
-    def is_committed(self) -> bool:
+    def is_latest_change_committed(self) -> bool:
         """Return whether the latest membership change is committed.
 
         Before that, it is in effect but can still be undone.
@@ -61,7 +61,7 @@ class MembershipChanger:
         if existing == member:
             return self._members.changed_at
         if existing is not None:
-            existing.check_update(member)
+            existing.check_role_and_site_unchanged(member)
             return self._append_change(members.with_addresses(member))
         if members.learners and member.is_voter:
             joining = ", ".join(sorted(members.learners))
@@ -98,7 +98,7 @@ class MembershipChanger:
             raise Refused(msg("consensus.unknown_member", "{node} is not a member of the store", node=name))
         desired = self._members.current.without(name)
         if name in self._members.current.voters:
-            self._check_majority(desired, msg("raft.action_remove", "remove {node}", node=name))
+            self._require_live_majority(desired, msg("raft.action_remove", "remove {node}", node=name))
         return desired
 
     def _check_ready(self) -> None:
@@ -110,7 +110,7 @@ class MembershipChanger:
             raise Unavailable(
                 msg("raft.not_leader_with_quorum", "{node} is not a leader with quorum", node=self._state.name)
             )
-        if not self.is_committed():
+        if not self.is_latest_change_committed():
             raise Unavailable(
                 msg(
                     "raft.membership_change_pending",
@@ -118,7 +118,7 @@ class MembershipChanger:
                 )
             )
 
-    def _check_majority(self, desired: Membership, action: str) -> None:
+    def _require_live_majority(self, desired: Membership, action: str) -> None:
         """Raise ``Refused`` unless a majority of the voters in ``desired`` is alive."""
         if not desired.voters:
             raise Refused(msg("raft.only_voter", "cannot {action}: it is the only voter", action=action))
@@ -166,11 +166,15 @@ class MembershipChanger:
 
     def promote_learner(self) -> None:
         """Promote one learner to a voter if it has caught up and its journal is admitted."""
-        if not self._members.current.learners or not self.is_committed() or self._heartbeats.leadership_proof() is None:
+        if (
+            not self._members.current.learners
+            or not self.is_latest_change_committed()
+            or self._heartbeats.leadership_proof() is None
+        ):
             return
         live = self._heartbeats.live_voters()
         for name in sorted(self._members.current.learners & live):
-            desired = self._members.current.with_voter(name)
+            desired = self._members.current.with_learner_promoted(name)
             if (
                 self._is_caught_up(self._followers.progress[name])
                 and len(live & set(desired.voters)) >= desired.majority
@@ -178,5 +182,5 @@ class MembershipChanger:
                 self._append(ENTRY_MEMBERSHIP + desired.encode())
                 return
 
-    def _is_caught_up(self, progress: Progress) -> bool:
+    def _is_caught_up(self, progress: FollowerProgress) -> bool:
         return progress.match_index + CAUGHT_UP_ENTRIES >= self._state.commit_index

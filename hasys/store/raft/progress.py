@@ -54,7 +54,7 @@ class SnapshotTransfer:
 
 
 @dataclass(slots=True)
-class Progress:
+class FollowerProgress:
     """The state of one follower during one term of this leader."""
 
     next_index: int
@@ -156,7 +156,7 @@ class Progress:
             self.incarnation = incarnation
 
     @property
-    def owes_response(self) -> bool:
+    def has_unanswered_heartbeat(self) -> bool:
         """Whether the follower has not answered the last round that it was asked to answer."""
         return self.answered_round < self.asked_round
 
@@ -172,7 +172,7 @@ class ProgressTracker:
 
     def __init__(self, members: MembershipTracker, journal: Journal) -> None:
         self._members, self._journal = members, journal
-        self.progress: dict[str, Progress] = {}
+        self.progress: dict[str, FollowerProgress] = {}
         self.connected: set[str] = set()
         """The peers with an open connection. This is tracked in every role."""
         self.last_request = 0
@@ -187,11 +187,11 @@ class ProgressTracker:
         start = self._journal.last_index + 1
         self.progress = {
             peer: self.progress.get(peer)
-            or Progress(next_index=start, connected=peer in self.connected, responded_at=now)
+            or FollowerProgress(next_index=start, connected=peer in self.connected, responded_at=now)
             for peer in self._members.peers
         }
 
-    def on_response(self, peer: str, message: pb.Message, now: float) -> Progress:
+    def on_response(self, peer: str, message: pb.Message, now: float) -> FollowerProgress:
         """Record a response from a peer in the current term, and return the peer's progress."""
         progress = self.progress[peer]
         progress.set_incarnation(message.incarnation, self.last_request)
@@ -211,11 +211,11 @@ class ProgressTracker:
         if peer in self.progress:
             self.progress[peer].connected = False
 
-    def voters(self) -> dict[str, Progress]:
+    def voters(self) -> dict[str, FollowerProgress]:
         """Return the progress of the voters, without learners and other non-voting members."""
         return {peer: p for peer, p in self.progress.items() if peer in self._members.voters}
 
-    def admitted_voters(self) -> list[Progress]:
+    def admitted_voters(self) -> list[FollowerProgress]:
         """Return the progress of the voters whose journals are admitted, so that their responses count."""
         return [p for p in self.voters().values() if p.voting]
 

@@ -200,4 +200,4 @@ class _JournalAdapter:
         self._journal.append(command, idx, term)
 
     def setCurrentTerm(self, term: int, votedForNodeId: str | None) -> None:  # noqa: N802, N803  # the library's name
-        self._journal.set_ballot(term, votedForNodeId or "")
+        self._journal.set_term_and_vote(term, votedForNodeId or "")

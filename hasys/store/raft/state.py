@@ -99,7 +99,7 @@ class RaftState:
         return "Candidate" if self.raft.is_candidate else "Follower"
 
     @property
-    def explicit_membership(self) -> Membership | None:
+    def membership_stored_in_log(self) -> Membership | None:
         """The membership that the log defines, or None while only node.yaml defines it."""
         return self.members.at_index(self.journal.last_index)
 
@@ -136,7 +136,7 @@ class RaftState:
         for peer in self.members.peers:
             self.send(peer, all_networks=True, **body)
 
-    def release_held(self) -> None:
+    def release_messages_after_sync(self) -> None:
         """Release the messages that waited for records that are now durable."""
         while self._held and self._held[0][0] <= self.journal.durable_seq:
             self._outbox.append(self._held.popleft()[1])

@@ -20,7 +20,7 @@ from google.protobuf.message import DecodeError
 
 from hasys.api.schema.protobuf_conversion import now
 from hasys.config import NodeConfig
-from hasys.config.member_conversion import member_from
+from hasys.config.member_conversion import member_from_proto
 from hasys.model import cluster_level
 from hasys.model.cluster_view import Group
 from hasys.model.errors import Refused
@@ -65,19 +65,19 @@ def schedule_takeover(
         )
     if machine.level < cluster_level.SITE_TAKEOVER:
         raise Refused(
-            cluster_level.unsupported_message(
+            cluster_level.upgrade_required_message(
                 msg("site_takeover.feature_name", "a site takeover"), cluster_level.SITE_TAKEOVER
             )
         )
     if planned and machine.successor != config.name:
         return
-    state = build_next_state(
+    state = build_next_generation_state(
         machine, config.name, config.me.site, unusable_groups, planned=planned, index=journal.last_index
     )
     steps = max(1, machine.generations_behind)
     previous = members.current
     all_members = tuple(
-        member_from(obj.node.metadata.name, obj.node.spec) for obj in state.objects if obj.HasField("node")
+        member_from_proto(obj.node.metadata.name, obj.node.spec) for obj in state.objects if obj.HasField("node")
     )
     stores = tuple(member for member in all_members if member.has_store)
     learners = frozenset(member.name for member in stores if member.is_voter and member.name != config.name)
@@ -130,7 +130,7 @@ def run_pending_transition(directory: LogDirectory) -> StartupInfo:
         ) from None
     archive_log(directory, transition.name)
     if transition.HasField("begin"):
-        _write_generation(directory, transition.begin)
+        _write_new_generation_journal(directory, transition.begin)
     else:
         log_files.replace_atomically(directory, KNOWN_MEMBERS_FILE, transition.join)
     directory.remove(PENDING_FILE)
@@ -191,16 +191,16 @@ def archive_log(directory: LogDirectory, suffix: str) -> None:
         directory.sync_directory()
 
 
-def _write_generation(directory: LogDirectory, generation: pb.History) -> None:
+def _write_new_generation_journal(directory: LogDirectory, generation: pb.History) -> None:
     journal = Journal(directory, secrets.randbits(64), voting=True)
-    journal.set_ballot(generation.term, "")
+    journal.set_term_and_vote(generation.term, "")
     journal.install(SnapshotFile(generation.index, generation.term, generation.snapshot))
     job = journal.take_job()
     assert job is not None
     job.run()
 
 
-def build_next_state(
+def build_next_generation_state(
     machine: ClusterStateMachine,
     local: str,
     primary_site: str,
@@ -232,14 +232,14 @@ def build_next_state(
         advance_generation(state, cause, outdated=False, keep_replicas=keeps_records)
     for obj in state.objects:
         if obj.HasField("node"):
-            _assign_role(obj.node.spec, primary_site)
+            _adjust_role_for_new_primary_site(obj.node.spec, primary_site)
         elif obj.HasField("cluster"):
             obj.cluster.status.home, obj.cluster.status.behind = primary_site, 0
         elif obj.HasField("group"):
             name = obj.group.metadata.name
             node = choose_recovery_node(groups[name], site_nodes, local, local_is_usable=name not in unusable_groups)
             if node and not keeps_records:
-                _make_authoritative(obj, node)
+                _make_replicas_authoritative(obj, node)
             if obj.group.status.directories.generation:  # replicas refuse a lower generation than they have seen
                 obj.group.status.directories.generation += machine.generations_behind * SITE_GENERATION_STEP
     return state
@@ -263,14 +263,14 @@ def _manual_start_node(group: Group, site_nodes: Collection[str]) -> str:
 
     These are paused groups, and groups without a node at the new site that takes over automatically.
     """
-    complete = [node for node in group.ranked_nodes if node in site_nodes and is_in_sync(group, node)]
+    complete = [node for node in group.nodes_by_priority if node in site_nodes and is_in_sync(group, node)]
     automatic = any(candidate.node in complete and candidate.takeover is not False for candidate in group.candidates)
     if group.farm or group.owner or (automatic and not group.record.paused):
         return ""
-    return complete[0] if complete else group.assignment.latest_node
+    return complete[0] if complete else group.assignment.current_or_last_node
 
 
-def _assign_role(node: objects_pb2.NodeSpec, primary_site: str) -> None:
+def _adjust_role_for_new_primary_site(node: objects_pb2.NodeSpec, primary_site: str) -> None:
     """Adjust a node's role for the new primary site: its log replicas vote, and the stores at other sites only
     replicate.
     """
@@ -280,7 +280,7 @@ def _assign_role(node: objects_pb2.NodeSpec, primary_site: str) -> None:
     node.copies = not is_primary and (node.copies or node.role != objects_pb2.NodeSpec.Observer)
 
 
-def _make_authoritative(obj: objects_pb2.Object, node: str) -> None:
+def _make_replicas_authoritative(obj: objects_pb2.Object, node: str) -> None:
     """Make the group start from the replicas on this node, even if they are not in sync."""
     record = group_record(obj.group.status)
     replicas = {name: replica_record.force_primary(node) for name, replica_record in record.copies.items()}

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from hasys.model.cluster_view import Group
-from hasys.placement.directory_replica_eligibility import is_inconsistent, is_modified
+from hasys.placement.directory_replica_eligibility import is_externally_modified, is_inconsistent
 
 _UNUSABLE_STATES = ("Broken", "Copying", "Rewinding")
 
@@ -29,7 +29,7 @@ def _is_reported_unusable(group: Group, node: str) -> bool:
         any(state in _UNUSABLE_STATES for state in states)
         or broken_directory
         or is_inconsistent(node, group)
-        or is_modified(node, group)
+        or is_externally_modified(node, group)
         or has_no_directory_replica(group, node)
     )
 
@@ -43,7 +43,7 @@ def choose_recovery_node(group: Group, site_nodes: Collection[str], local: str, 
     """
     usable = [
         node
-        for node in group.ranked_nodes
+        for node in group.nodes_by_priority
         if node in site_nodes and (local_is_usable if node == local else not _is_reported_unusable(group, node))
     ]
 

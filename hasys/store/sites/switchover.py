@@ -24,9 +24,9 @@ from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import store_pb2
 
 
-def _site_nodes(group: Group, site: str, view: ClusterView) -> list[str]:
+def _candidate_nodes_at_site(group: Group, site: str, view: ClusterView) -> list[str]:
     """Return the nodes at the site on which the group could start, the preferred one first."""
-    nodes = [node for node in group.ranked_nodes if node in view.nodes and view.nodes[node].site == site]
+    nodes = [node for node in group.nodes_by_priority if node in view.nodes and view.nodes[node].site == site]
     # A member that runs an earlier version makes the preferred node's replicas authoritative, even if they are
     # incomplete.
     return nodes if view.prepares_moves or not group.has_data else nodes[:1]
@@ -43,7 +43,7 @@ def _last_batch_receiver(group: Group, view: ClusterView) -> str:
         if candidate.node in view.nodes and view.nodes[candidate.node].site != site
     }
     remote -= {candidate.node for candidate in group.candidates if candidate.takeover}
-    return next((node for node in group.ranked_nodes if node in remote), "")
+    return next((node for node in group.nodes_by_priority if node in remote), "")
 
 
 def _find_obstacle(node: str, group: Group, view: ClusterView, *, prepared: bool) -> str:
@@ -53,7 +53,7 @@ def _find_obstacle(node: str, group: Group, view: ClusterView, *, prepared: bool
     """
     prepared = prepared and view.prepares_moves
     if reason := node_selection.find_obstacle(
-        node, pre_switchover_sync.assume_prepared(group, node, view) if prepared else group, view
+        node, pre_switchover_sync.with_databases_assumed_in_sync(group, node, view) if prepared else group, view
     ):
         return reason
     if (
@@ -61,17 +61,21 @@ def _find_obstacle(node: str, group: Group, view: ClusterView, *, prepared: bool
         and directory_replica_eligibility.can_receive_final_batch(node, group, view)
         and node != _last_batch_receiver(group, view)
     ):
-        return directory_replica_eligibility.explain_incomplete(node, group, view)
+        return directory_replica_eligibility.explain_missing_writes(node, group, view)
     return node_selection.find_preflight_problem(node, group, view) if group.assignment.node else ""
 
 
 def choose_destination(group: Group, site: str, view: ClusterView) -> str:
     """Return the node at the site on which the group can start once the move is prepared, or "" if there is none."""
-    eligible = [node for node in _site_nodes(group, site, view) if not _find_obstacle(node, group, view, prepared=True)]
+    eligible = [
+        node
+        for node in _candidate_nodes_at_site(group, site, view)
+        if not _find_obstacle(node, group, view, prepared=True)
+    ]
 
     def rank(node: str) -> tuple[bool, bool]:
         incomplete = bool(
-            group.outdated_reason(node) or directory_replica_eligibility.explain_incomplete(node, group, view)
+            group.outdated_reason(node) or directory_replica_eligibility.explain_missing_writes(node, group, view)
         )
         return node != group.record.destination, incomplete
 
@@ -80,7 +84,10 @@ def choose_destination(group: Group, site: str, view: ClusterView) -> str:
 
 def site_obstacles(group: Group, site: str, view: ClusterView, *, prepared: bool = False) -> str:
     """Return why the group could start on none of its nodes at the site, or "" if it could or has no node there."""
-    obstacles = {node: _find_obstacle(node, group, view, prepared=prepared) for node in _site_nodes(group, site, view)}
+    obstacles = {
+        node: _find_obstacle(node, group, view, prepared=prepared)
+        for node in _candidate_nodes_at_site(group, site, view)
+    }
     return (
         join_texts("; ", (concat(node, ": ", reason) for node, reason in obstacles.items()))
         if all(obstacles.values())
@@ -94,7 +101,7 @@ def _starts_after_move(group: Group) -> bool:
     return bool(group.record.starts_at) if assignment.stopped else bool(assignment.node) or not group.record.paused
 
 
-def _needs_node_at(site: str, group: Group, view: ClusterView) -> bool:
+def _requires_destination_at_site(site: str, group: Group, view: ClusterView) -> bool:
     """Return whether the move must wait until the group could start on a node at the site."""
     if group.has_data and not view.prepares_moves:
         return True
@@ -110,7 +117,7 @@ def list_blockers(site: str, view: ClusterView, *, groups_run: bool, prepared: b
     """Yield one line for each group that prevents the move.
 
     With ``groups_run``, the groups are stopped later, and must be able to stop gracefully. With ``prepared``, replicas
-    that :func:`prepare_destinations` can bring in sync count as already in sync.
+    that :func:`build_destination_writes` can bring in sync count as already in sync.
     """
     for name, group in sorted(view.groups.items()):
         assignment = group.assignment
@@ -129,15 +136,17 @@ def list_blockers(site: str, view: ClusterView, *, groups_run: bool, prepared: b
                 previous=assignment.previous_node,
                 node=assignment.node,
             )
-        elif group.disk_in_use:
+        elif group.disk_busy_reason:
             yield msg(
                 "site_blocker.disk_busy",
                 "cannot stop {group} gracefully on {node}: {reason}",
                 group=name,
                 node=assignment.node,
-                reason=group.disk_in_use,
+                reason=group.disk_busy_reason,
             )
-        elif _needs_node_at(site, group, view) and (reason := site_obstacles(group, site, view, prepared=prepared)):
+        elif _requires_destination_at_site(site, group, view) and (
+            reason := site_obstacles(group, site, view, prepared=prepared)
+        ):
             yield concat(name, ": ", reason)
 
 
@@ -149,7 +158,7 @@ def destinations_at(site: str, view: ClusterView) -> dict[str, str]:
     }
 
 
-def prepare_destinations(machine: ClusterStateMachine, site: str, view: ClusterView) -> list[store_pb2.Mutation]:
+def build_destination_writes(machine: ClusterStateMachine, site: str, view: ClusterView) -> list[store_pb2.Mutation]:
     """Return the writes that record or renew the destination of every running group with replicated data."""
     mutations = []
     for name, node in sorted(destinations_at(site, view).items()) if view.prepares_moves else ():
@@ -157,7 +166,7 @@ def prepare_destinations(machine: ClusterStateMachine, site: str, view: ClusterV
         if stored is None or not group.has_data or group.assignment.node in ("", node):
             continue
         before = group_record(stored.group.status)
-        after = pre_switchover_sync.with_destination(before, node, view.wall_time)
+        after = pre_switchover_sync.with_switchover_destination(before, node, view.wall_time)
         if after is not before:
             obj = copy_object(stored)
             write_record(after, obj, now())
@@ -165,7 +174,7 @@ def prepare_destinations(machine: ClusterStateMachine, site: str, view: ClusterV
     return mutations
 
 
-def build_final_entry(
+def build_end_of_generation_entry(
     machine: ClusterStateMachine, successor: str, actor: str, generations_behind: int = 0
 ) -> list[store_pb2.Mutation]:
     """Return the mutations that end this cluster generation and name its successor.

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 from hasys.config import ALONE_ALLOWED
 from hasys.model.text import msg
 from hasys.workflows.per_site_virtual_ips import GroupAddresses
-from hasys.workflows.server_selection import check_servers, format_priorities
+from hasys.workflows.server_selection import check_server_requirements, format_nodes_with_priorities
 
 if TYPE_CHECKING:
     from hasys.api.client import Client
@@ -69,10 +69,10 @@ async def check_directory_nodes(cluster: Client, nodes: Sequence[str], path: str
             unit=unit,
             node=local_node,
         )
-    await check_servers(cluster, nodes, requirements)
+    await check_server_requirements(cluster, nodes, requirements)
 
 
-async def allows_both_to_write(cluster: Client) -> bool:
+async def allows_split_brain(cluster: Client) -> bool:
     """Return whether the cluster's policy lets both of two nodes serve while they cannot reach each other."""
     return (await cluster.status()).cluster.policy == ALONE_ALLOWED
 
@@ -98,7 +98,7 @@ def render_manifest(
         path=yaml_path,
         group=group,
         nodes=" and ".join(nodes),
-        priorities=format_priorities(nodes),
+        priorities=format_nodes_with_priorities(nodes),
         first=nodes[0],
     )
     text += _BOTH_MAY_WRITE if both_may_write else ""

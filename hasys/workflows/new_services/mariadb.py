@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from hasys.model.text import msg
 from hasys.workflows.per_site_virtual_ips import GroupAddresses
-from hasys.workflows.server_selection import check_servers
+from hasys.workflows.server_selection import check_server_requirements
 from hasys.workflows.volumes.remote_steps import VolumeInfo, get_volume
 
 if TYPE_CHECKING:
@@ -44,7 +44,7 @@ async def check_volume_nodes(cluster: Client, name: str, group: str, get_uid: Ca
     """
     volume = await get_volume(cluster, name, group)
     mysql_uid = get_uid()
-    await check_servers(
+    await check_server_requirements(
         cluster,
         volume.nodes,
         {

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from hasys.model.text import msg
 from hasys.workflows.per_site_virtual_ips import GroupAddresses, VirtualAddress
-from hasys.workflows.server_selection import check_servers, format_priorities
+from hasys.workflows.server_selection import check_server_requirements, format_nodes_with_priorities
 
 if TYPE_CHECKING:
     from hasys.api.client import Client
@@ -72,7 +72,7 @@ async def check_standbys(cluster: Client, nodes: Sequence[str], name: str, versi
         path=config,
         advice=install_hint,
     )
-    await check_servers(cluster, nodes[1:], {f"test -e {config}": message})
+    await check_server_requirements(cluster, nodes[1:], {f"test -e {config}": message})
 
 
 def render_manifest(
@@ -94,7 +94,7 @@ def render_manifest(
         file=file,
         group=group,
         nodes=" and ".join(nodes),
-        priorities=format_priorities(nodes),
+        priorities=format_nodes_with_priorities(nodes),
         first=nodes[0],
         cluster=cluster,
         host=virtual_ip.ip,
@@ -104,5 +104,7 @@ def render_manifest(
         only=addresses.nodes_clause(nodes),
     )
     if read_ip is not None:
-        text += _READERS_MANIFEST.format(group=group, priorities=format_priorities(nodes[::-1]), address=read_ip)
+        text += _READERS_MANIFEST.format(
+            group=group, priorities=format_nodes_with_priorities(nodes[::-1]), address=read_ip
+        )
     return text + addresses.render_site_objects(group, nodes, f"{group}-server")

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from hasys.model.text import msg
-from hasys.workflows.server_selection import check_servers, eligible_nodes, format_priorities
+from hasys.workflows.server_selection import check_server_requirements, eligible_nodes, format_nodes_with_priorities
 
 if TYPE_CHECKING:
     from hasys.api.client import Client
@@ -54,7 +54,7 @@ async def select_servers(cluster: Client, device: str, bin_dir: Path) -> Sequenc
     status, eligible = await cluster.status(), await eligible_nodes(cluster)
     remote = {node.name for node in status.nodes if node.site != status.cluster.home}  # no disk is shared across sites
     names = [name for name in eligible if name not in remote]
-    await check_servers(
+    await check_server_requirements(
         cluster,
         names,
         {
@@ -78,7 +78,7 @@ def render_manifest(file: Path, group: str, nodes: Sequence[str], device: str, a
     return _MANIFEST.format(
         version=bin_dir.parent.name, host=address.partition("/")[0], address=address, file=file,
         group=group, device=device, point=mount_point_of(group), programs=bin_dir,
-        nodes=format_priorities(nodes),
+        nodes=format_nodes_with_priorities(nodes),
     )  # fmt: skip
 
 

@@ -17,8 +17,8 @@ from hasys.model.drbd_volume_config import (
     IMAGE_DIR,
     ReplicaPlan,
     VolumePlan,
-    allocate_numbers,
-    find_conflicts,
+    allocate_minor_and_port,
+    find_plan_mismatches,
     format_size,
     from_json,
     loop_device,
@@ -69,12 +69,12 @@ async def create(cluster: Client, request: VolumeRequest, on_progress: ProgressC
             )
         )
         return
-    await _apply(cluster, build_objects(request, PLACEHOLDER_MINOR, group), dry_run=True)
-    replies = await check_nodes(cluster, request, nodes, description)
-    plan = build_plan(request, await replication_addresses(cluster, request, nodes), replies, on_progress)
+    await _apply_objects_or_refuse(cluster, build_objects(request, PLACEHOLDER_MINOR, group), dry_run=True)
+    replies = await run_check_step_on_nodes(cluster, request, nodes, description)
+    plan = resume_or_build_plan(request, await replication_addresses(cluster, request, nodes), replies, on_progress)
     source = (await _active_node(cluster, request.group) if group is None else "") or nodes[0]
     await provision_replicas(cluster, plan, nodes, source, description, on_progress)
-    await _apply(cluster, build_objects(request, plan.minor, group))
+    await _apply_objects_or_refuse(cluster, build_objects(request, plan.minor, group))
     on_progress(
         msg(
             "volume_workflow.created",
@@ -121,7 +121,7 @@ async def provision_replicas(
     await run_remote_step(cluster, source, "first", description, MAX_STEP_SECONDS, text=plan_json)
 
 
-async def check_nodes(
+async def run_check_step_on_nodes(
     cluster: Client, request: VolumeRequest, nodes: Sequence[str], description: str
 ) -> dict[str, Any]:
     """Run the ``check`` step on each node and return the replies by node.
@@ -154,7 +154,7 @@ def requested_disk(request: VolumeRequest, node: str) -> str:
     return request.disks.get(node) or request.disks.get("", "")
 
 
-def build_plan(
+def resume_or_build_plan(
     request: VolumeRequest,
     addresses: Mapping[str, str],
     replies: Mapping[str, Any],
@@ -180,7 +180,7 @@ def build_plan(
             msg("volume_workflow.same_hostname", "both nodes have the same hostname; DRBD requires different names")
         )
     existing = [from_json(reply["plan"]) for reply in replies.values() if "plan" in reply]
-    minor, port = allocate_numbers(
+    minor, port = allocate_minor_and_port(
         {n for reply in replies.values() for n in reply["minors"]},
         {n for reply in replies.values() for n in reply["ports"]},
     )
@@ -195,7 +195,7 @@ def build_plan(
         request.name, minor, port, request.fs, request.reconnect, next(iter(versions.values())), request.size, replicas
     )
     if existing:
-        if conflicts := [*find_conflicts(plan, existing[0])]:
+        if conflicts := [*find_plan_mismatches(plan, existing[0])]:
             raise Refused(
                 msg(
                     "volume_workflow.partly_created",
@@ -232,7 +232,7 @@ def build_objects(request: VolumeRequest, minor: int, group: pb.Group | None) ->
     return [*([wrap(group)] if group is not None else []), wrap(volume)]
 
 
-async def _apply(cluster: Client, objects: Sequence[pb.Object], *, dry_run: bool = False) -> None:
+async def _apply_objects_or_refuse(cluster: Client, objects: Sequence[pb.Object], *, dry_run: bool = False) -> None:
     try:
         await cluster.apply(objects, dry_run=dry_run)
     except Invalid as error:

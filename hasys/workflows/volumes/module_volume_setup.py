@@ -48,8 +48,10 @@ async def plan_volume(
         )
     request = create.VolumeRequest(name, group, directory, "ext4", {"": disk}, 0, {}, DEFAULT_RECONNECT_SECONDS)
     description = f"create {name}"
-    replies = await create.check_nodes(cluster, request, nodes, description)
-    plan = create.build_plan(request, await create.replication_addresses(cluster, request, nodes), replies, on_progress)
+    replies = await create.run_check_step_on_nodes(cluster, request, nodes, description)
+    plan = create.resume_or_build_plan(
+        request, await create.replication_addresses(cluster, request, nodes), replies, on_progress
+    )
     capacity = min((reply["size"] for reply in replies.values() if "size" in reply), default=0)
     sizes = [
         await run_remote_step(cluster, node, "used", description, MAX_STEP_SECONDS, folder=directory) for node in nodes

@@ -114,7 +114,7 @@ async def resolve(
                 survivor=survivor,
             )
         ) from None
-    image = await _back_up_victim(cluster, volume, victim, backup_dir, description, on_progress)
+    image = await _back_up_replica_to_discard(cluster, volume, victim, backup_dir, description, on_progress)
     on_progress(
         msg(
             "volume_workflow.victim_backed_up",
@@ -145,7 +145,7 @@ async def resolve(
     await connect(cluster, volume, 3, 10, on_progress)
 
 
-async def _back_up_victim(
+async def _back_up_replica_to_discard(
     cluster: Client, volume: VolumeInfo, victim: str, backup_dir: str, description: str, on_progress: ProgressCallback
 ) -> str:
     """Repeat the time-limited backup step until the image is complete, and return its path."""

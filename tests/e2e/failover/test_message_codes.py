@@ -17,7 +17,7 @@ import pytest
 
 from hasys.lab.cluster import CommandFailed, application_manifest, group_manifest, group_of
 from hasys.model.in_sync_set import RESYNCING
-from hasys.model.text import CodedText, messages_in, restore_codes
+from hasys.model.text import CodedText, iter_coded_messages, restore_codes
 from tests.support.lab import replicated_directory
 from tests.support.lab.environment import lab_or_skip
 from tests.support.lab.instrumented import Cluster
@@ -100,7 +100,7 @@ def assert_all_coded(cluster: Cluster) -> list[CodedText]:
         if _ENGLISH_WORDS.search(part) and part not in UNCODED_TOKENS
     }
     assert not uncoded, "\n".join(map(repr, sorted(uncoded)))
-    return [message for item in prose for message in messages_in(item.text)]
+    return [message for item in prose for message in iter_coded_messages(item.text)]
 
 
 def run_in_korean(cluster: Cluster, *argv: str, feed: str | None = None) -> str:

@@ -44,8 +44,8 @@ def test_three_commands_protect_a_service_on_two_servers_within_five_minutes(nam
         print(f"{name}: protected after {elapsed:.0f} s", flush=True)
 
         variables = {"address": ADDRESS, "group": name}
-        lab.client.run("env", "n=1", "sh", "-c", templates.substitute(module_test.write, variables))
+        lab.client.run("env", "n=1", "sh", "-c", templates.substitute_placeholders(module_test.write, variables))
         hasys(n1, "switchover", name)
-        read = ("sh", "-c", templates.substitute(module_test.read, variables))
+        read = ("sh", "-c", templates.substitute_placeholders(module_test.read, variables))
         until(lambda: lab.client.run(*read).split() == ["1"], 30, "the other server to have it")
         assert elapsed < MAX_SECONDS

@@ -19,7 +19,7 @@ import anyio
 from anyio.lowlevel import checkpoint
 from google.protobuf import json_format
 
-from hasys.monitors.load_balancer_checks import BackendChecker
+from hasys.monitors.load_balancer_checks import BackendCheckFactory
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.driver import DriverContext, ResourceInstance, State
@@ -53,7 +53,7 @@ def create_driver(on_ready: Callable[[], None], address: str, port: str, *server
         server, _, server_port = arg.partition(":")
         balancer.spec.servers.add(address=server, port=int(server_port or 0))
     balancer.spec.check.timeout.FromSeconds(60)  # Emulation is slow, and no server in these tests hangs.
-    create_probe = BackendChecker(Cgroup(Path("/run/balancer")), "guest").create_probe
+    create_probe = BackendCheckFactory(Cgroup(Path("/run/balancer")), "guest").create_probe
     drivers: list[LoadBalancerDriver] = []
 
     def on_change() -> None:

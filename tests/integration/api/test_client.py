@@ -318,7 +318,7 @@ async def test_watch_resumes_when_its_connection_is_retired(cluster: Cluster, mo
 async def test_status_watch_restarts_when_idle_on_live_connection(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    sample, hung = StatusService._sample, []
+    sample, hung = StatusService._cached_or_fresh_sample, []
 
     async def hang_once(self: StatusService) -> Any:
         if not hung:
@@ -326,7 +326,7 @@ async def test_status_watch_restarts_when_idle_on_live_connection(
             await asyncio.Event().wait()
         return await sample(self)
 
-    monkeypatch.setattr(StatusService, "_sample", hang_once)
+    monkeypatch.setattr(StatusService, "_cached_or_fresh_sample", hang_once)
     monkeypatch.setattr("hasys.api.client.STATUS_IDLE_SECONDS", 0.5)
     async with asyncio.timeout(20), aclosing((await cluster.client()).watch_status()) as status:
         await anext(status)

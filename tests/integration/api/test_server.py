@@ -13,7 +13,7 @@ from hasys.api.schema.protobuf_conversion import duration, timing_of
 from hasys.api.schema.supported_level import LEVEL
 from hasys.model.cluster_level import BASE_LEVEL
 from hasys.model.errors import Conflict, NotFound
-from hasys.model.text import messages_in
+from hasys.model.text import iter_coded_messages
 from hasys.model.timing import PROFILES, Timing
 from hasys.v1 import api_pb2
 from hasys.v1 import monitors_pb2 as mpb
@@ -88,7 +88,7 @@ async def test_state_machine_refusal_keeps_its_code_when_forwarded_by_follower(
     client = await cluster.client("admin", "admin", "n2", follow_leader=False)
     with pytest.raises(TooLarge) as raised:
         await client.apply([group("web")])
-    messages = [(message.code, message.arguments) for message in messages_in(str(raised.value))]
+    messages = [(message.code, message.arguments) for message in iter_coded_messages(str(raised.value))]
     assert messages == [("transaction.store_full", {"ref": "Group/web", "size": "0"})]
 
 

@@ -19,7 +19,7 @@ from hasys.lease.wire import derive_key, parse_secret
 from hasys.model.errors import ConfigRefused
 from hasys.model.timing import PROFILES, timing_settings
 from hasys.node.init_validation import api_endpoints, parse_member, plan_cluster
-from hasys.node.member_directories import write_cluster
+from hasys.node.member_directories import write_cluster_directories
 from hasys.node.pki import CertificateAuthority, common_name, organization, organizational_unit
 from tests.proofs import proves
 from tests.support.cli.fixtures import Run
@@ -154,7 +154,7 @@ def test_partial_failure_leaves_no_files(tmp_path: Path, monkeypatch: pytest.Mon
     monkeypatch.setattr("hasys.node.member_directories.derive_key", disk_full)
     plan = plan_cluster("c", [Member("n1", "Voter", ("10.0.0.1",))], "default")
     with pytest.raises(OSError, match="No space left"):
-        write_cluster(plan, tmp_path / "out")
+        write_cluster_directories(plan, tmp_path / "out")
     assert list((tmp_path / "out").iterdir()) == []
 
 

@@ -131,7 +131,7 @@ def test_full_disk_leaves_no_files_and_token_stays_valid(
         raise OSError(28, "No space left on device", str(path))
 
     with monkeypatch.context() as patched:
-        patched.setattr(join, "write_new", disk_full)
+        patched.setattr(join, "create_and_sync_file", disk_full)
         result = hasys("join", token, "--home", tmp_path / "second")
     assert (result.exit_code, has_message(result.stderr, "join.save_failed", output="No space left on device")) == (
         1,

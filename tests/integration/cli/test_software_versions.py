@@ -71,7 +71,7 @@ def test_only_required_libraries_are_reported_missing(monkeypatch: pytest.Monkey
     class FakeDistribution:
         requires = ("nowhere<2,>=1", 'nor-this>=3; extra == "top"', 'click<9,>=8; extra == "top"')
 
-    monkeypatch.setattr(software_versions, "_distribution", FakeDistribution)
+    monkeypatch.setattr(software_versions, "_package_metadata", FakeDistribution)
     assert [(library.name, bool(library.installed_version)) for library in software_versions.list_libraries()] == [
         ("nowhere", False), ("click", True),
     ]  # fmt: skip

@@ -42,7 +42,7 @@ class FakeWorker:
     def __init__(self, directory: Path, authority: ClusterCa) -> None:
         (directory / "directories").mkdir()
         self.settings = make_settings(issue(authority, directory / "n2", "n2"))
-        self.handoff = bind_private_socket(control_protocol.handoff_socket(directory, "shop"), socket.SOCK_DGRAM)
+        self.handoff = bind_private_socket(control_protocol.handoff_socket_path(directory, "shop"), socket.SOCK_DGRAM)
         self.handoff.setblocking(True)
         self.handoff.settimeout(10)
         self.port = free_port()

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from hasys.directories.storage.ctime_watermark import SECOND_NS, Boot, Watermark
-from hasys.directories.storage.offline_change_scan import Cutoff, Finding, compute_cutoff, inspect
+from hasys.directories.storage.offline_change_scan import Cutoff, Finding, compute_ctime_cutoff, inspect
 
 STOP_NS = 1_800_000_000 * SECOND_NS
 HOUR_NS = 3600 * SECOND_NS
@@ -43,7 +43,7 @@ def classify(cutoff: Cutoff, ctime: int) -> str:
 def test_margin_depends_on_how_the_worker_ended(
     final: bool, idle: bool, ordered: bool, seconds: float, expected: str
 ) -> None:
-    cutoff = compute_cutoff(
+    cutoff = compute_ctime_cutoff(
         Watermark(STOP_NS, STOP_NS, 1, final), make_boot(STOP_NS + HOUR_NS), idle=idle, ordered=ordered
     )
     assert classify(cutoff, STOP_NS + int(seconds * SECOND_NS)) == expected
@@ -51,18 +51,18 @@ def test_margin_depends_on_how_the_worker_ended(
 
 
 def test_every_change_since_boot_is_foreign_even_after_a_fast_reboot() -> None:
-    cutoff = compute_cutoff(CRASH, make_boot(STOP_NS + 3 * SECOND_NS), idle=False, ordered=False)
+    cutoff = compute_ctime_cutoff(CRASH, make_boot(STOP_NS + 3 * SECOND_NS), idle=False, ordered=False)
     assert [classify(cutoff, STOP_NS + seconds * SECOND_NS) for seconds in (2, 4)] == ["own", "foreign"]
 
 
 def test_change_while_the_clock_is_behind_is_doubtful() -> None:
-    cutoff = compute_cutoff(CRASH, make_boot(STOP_NS - HOUR_NS), idle=True, ordered=True)
+    cutoff = compute_ctime_cutoff(CRASH, make_boot(STOP_NS - HOUR_NS), idle=True, ordered=True)
     assert classify(cutoff, STOP_NS - HOUR_NS + 5 * SECOND_NS) == "doubtful"
     assert classify(cutoff, STOP_NS - SECOND_NS) == "own"
 
 
 def test_change_before_clock_synchronization_is_doubtful() -> None:
-    cutoff = compute_cutoff(CRASH, make_boot(STOP_NS + HOUR_NS, stamped=SECOND_NS), idle=True, ordered=True)
+    cutoff = compute_ctime_cutoff(CRASH, make_boot(STOP_NS + HOUR_NS, stamped=SECOND_NS), idle=True, ordered=True)
     assert classify(cutoff, 5 * SECOND_NS) == "doubtful"
     assert classify(cutoff, STOP_NS - SECOND_NS) == "own", (
         "a machine without a hardware clock needs no resync at each boot"
@@ -70,7 +70,7 @@ def test_change_before_clock_synchronization_is_doubtful() -> None:
 
 
 def test_clock_set_back_keeps_future_files_own_and_detects_newer_changes() -> None:
-    cutoff = compute_cutoff(
+    cutoff = compute_ctime_cutoff(
         Watermark(STOP_NS, STOP_NS + 24 * HOUR_NS, 1), make_boot(STOP_NS + HOUR_NS), idle=False, ordered=True
     )
     assert classify(cutoff, STOP_NS + 23 * HOUR_NS) == "own"
@@ -78,7 +78,7 @@ def test_clock_set_back_keeps_future_files_own_and_detects_newer_changes() -> No
 
 
 def test_unmount_within_one_boot_casts_no_doubt_on_its_changes() -> None:
-    cutoff = compute_cutoff(
+    cutoff = compute_ctime_cutoff(
         CRASH, Boot(1, STOP_NS - HOUR_NS, STOP_NS - HOUR_NS, STOP_NS + HOUR_NS), idle=True, ordered=True
     )
     assert classify(cutoff, STOP_NS - SECOND_NS) == "own"

@@ -37,7 +37,7 @@ def test_timestamps_before_1970_are_converted(time: int) -> None:
 
 def test_directory_entries_are_aligned_to_eight_bytes() -> None:
     for length in range(1, 18):
-        entry = protocol.dirent(5, 7, 8, b"n" * length)
+        entry = protocol.encode_dirent(5, 7, 8, b"n" * length)
         assert len(entry) % 8 == 0
         assert len(entry) - 24 - length < 8
 

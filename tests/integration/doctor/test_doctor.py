@@ -113,10 +113,10 @@ def test_free_space_for_a_batch_is_checked_at_remote_site(
 def test_port_in_use_by_another_program_is_reported(cluster_dir: Path) -> None:
     config = load(cluster_dir / "n1")
     with socket.create_server(("127.0.0.1", config.me.api_port)):
-        finding = host_checks.check_ports(config)
+        finding = host_checks.check_ports_available(config)
     assert finding.state == BAD
     assert f"127.0.0.1:{config.me.api_port}" in finding.detail
-    assert host_checks.check_ports(config).state == GOOD
+    assert host_checks.check_ports_available(config).state == GOOD
 
 
 def test_nonlocal_bind_is_suggested_when_proxy_cannot_listen_on_standby(
@@ -145,7 +145,7 @@ def test_nonlocal_bind_is_suggested_when_proxy_cannot_listen_on_standby(
 
 def test_address_of_another_machine_is_reported(hasys: Run, tmp_path: Path) -> None:
     hasys("init", "--cluster", "c", "--node", "n1=192.0.2.77", "--out", tmp_path / "c")
-    assert host_checks.check_addresses(load(tmp_path / "c" / "n1")).state == BAD
+    assert host_checks.check_node_addresses_present(load(tmp_path / "c" / "n1")).state == BAD
 
 
 def test_unloadable_config_is_a_finding_and_not_a_crash(hasys: Run, cluster_dir: Path) -> None:

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from hasys.config import Member
-from hasys.node.doctor.firewall import _rule_allows, check_firewall
+from hasys.node.doctor.firewall import _ufw_rule_allows_port, check_firewall
 from hasys.node.doctor.host_checks import GOOD, WARN
 from tests.support.messages import ends_with_message
 
@@ -67,7 +67,7 @@ def test_open_ports_are_good(bin_dir: Path, name: str, text: str) -> None:
      ("Anywhere", True), ("OpenSSH", False), ("22/tcp", False)],
 )  # fmt: skip
 def test_ufw_rules_are_parsed_as_ufw_prints_them(rule: str, covers: bool) -> None:
-    assert _rule_allows(rule, "7411/tcp") == covers
+    assert _ufw_rule_allows_port(rule, "7411/tcp") == covers
 
 
 def test_no_finding_without_active_firewall(bin_dir: Path) -> None:

@@ -66,12 +66,14 @@ def status_json(volume: Volume, minor: int) -> str:
 @proves("C6")
 def test_b2_drbd_8_status_is_parsed_for_each_device() -> None:
     peer = Peer("", "SyncTarget", "Primary", "UpToDate", 32768)
-    assert model_drbd_status.from_proc(PROC_DRBD, 0, 131072) == Volume("Secondary", "Inconsistent", 131072, (peer,))
-    assert model_drbd_status.from_proc(PROC_DRBD, 1, 0) is None
-    disconnected = model_drbd_status.from_proc(PROC_DRBD, 2, 0)
+    assert model_drbd_status.parse_proc_drbd(PROC_DRBD, 0, 131072) == Volume(
+        "Secondary", "Inconsistent", 131072, (peer,)
+    )
+    assert model_drbd_status.parse_proc_drbd(PROC_DRBD, 1, 0) is None
+    disconnected = model_drbd_status.parse_proc_drbd(PROC_DRBD, 2, 0)
     assert disconnected is not None
     assert (disconnected.is_primary, disconnected.peers[0].is_connected, disconnected.out_of_sync) == (True, False, 4)
-    assert model_drbd_status.from_proc(PROC_DRBD, 3, 0) is None
+    assert model_drbd_status.parse_proc_drbd(PROC_DRBD, 3, 0) is None
     assert model_drbd_status.major_version(PROC_DRBD) == 8
 
 
@@ -96,7 +98,7 @@ def test_connection_that_was_never_established_has_unknown_peer_disk() -> None:
 def test_malformed_status_raises_only_status_parse_error(text: str) -> None:
     for parse in (
         lambda: model_drbd_status.major_version(text),
-        lambda: model_drbd_status.from_proc(f" 0: cs:{text}", 0, 1),
+        lambda: model_drbd_status.parse_proc_drbd(f" 0: cs:{text}", 0, 1),
         lambda: model_drbd_status.from_json(text, "r0", 0),
     ):
         try:
@@ -276,7 +278,7 @@ def test_asynchronous_protocol_replica_is_not_in_sync(protocol: str) -> None:
     """
     template = " 0: cs:Connected ro:Primary/Secondary ds:UpToDate/UpToDate {} r-----\n    ns:0 oos:0\n"
     asynchronous, synchronous = (
-        model_drbd_status.from_proc(template.format(letter), 0, 4) for letter in (protocol, "C")
+        model_drbd_status.parse_proc_drbd(template.format(letter), 0, 4) for letter in (protocol, "C")
     )
     assert asynchronous is not None
     assert synchronous is not None
@@ -302,7 +304,7 @@ def test_drbd_9_protocol_is_parsed_per_connection() -> None:
         connection { _peer_node_id 2; net { protocol A; shared-secret "protocol B;"; _name "dr1"; } }
     }""".replace("; ", ";\n").replace("{ ", "{\n")
     peers = tuple(Peer(name, "Established", "Secondary", "UpToDate", 0) for name in ("n2", "dr1", "unlisted"))
-    parsed = model_drbd_status.with_protocols(Volume("Primary", "UpToDate", 1, peers), config)
+    parsed = model_drbd_status.with_peer_protocols(Volume("Primary", "UpToDate", 1, peers), config)
     assert [(peer.protocol, peer.is_in_sync) for peer in parsed.peers] == [
         ("C", True),
         ("A", False),
@@ -328,7 +330,7 @@ def test_drbd_9_blocked_writes_are_reported(resource: dict[str, bool], device: d
 
 
 def test_drbd_8_suspended_io_is_reported() -> None:
-    volume = model_drbd_status.from_proc(PROC_DRBD.replace("DUnknown C r-----", "DUnknown C s-----"), 2, 0)
+    volume = model_drbd_status.parse_proc_drbd(PROC_DRBD.replace("DUnknown C r-----", "DUnknown C s-----"), 2, 0)
     assert re.match(
         pattern("drbd_status.suspended") + "; " + pattern("drbd_status.peer_disconnected"),
         volume.replication_problems(),

@@ -21,7 +21,7 @@ def busy(monkeypatch: pytest.MonkeyPatch) -> Iterator[list[bool]]:
     """Freeze survivors as for a large heap, and yield a list whose last item determines whether the process is busy."""
     monkeypatch.setattr(memory_lock, "SMALL_HEAP_OBJECTS", 0)
     states = [True]
-    with memory_lock.freeze_survivors(lambda: states[-1]):
+    with memory_lock.freeze_gc_survivors(lambda: states[-1]):
         yield states
 
 

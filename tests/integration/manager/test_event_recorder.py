@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from hasys.api.client.resumable_watch import WatchMerger
-from hasys.manager.cluster_state import ClusterState, SentState
+from hasys.manager.cluster_state import ClusterState, SentRevisions
 from hasys.manager.database import Database
 from hasys.manager.history.event_store import ALL_TIME, EventStore
 from hasys.manager.history.recorder import EventRecorder
@@ -148,11 +148,11 @@ def test_watch_reports_event_with_reused_number_after_restore() -> None:
 
 
 def test_restarted_watch_sends_no_duplicate_events_to_browser() -> None:
-    state, sent = ClusterState(), SentState()
+    state, sent = ClusterState(), SentRevisions()
     state.apply_changes(_watch_response(event(1), event(2)).changes)
-    state.changes_since(sent, lambda _: True)
+    state.take_unsent_changes(sent, lambda _: True)
     state.apply_changes(_watch_response(event(1), event(2), event(3)).changes)
-    update = state.changes_since(sent, lambda _: True)
+    update = state.take_unsent_changes(sent, lambda _: True)
     assert update is not None
     assert [item.metadata.name for item in update.events] == ["e3"]
 

@@ -23,7 +23,7 @@ from hasys.manager.notifier.peers import query_peer, serve_peers
 from hasys.manager.notifier.process import FallbackNotifier
 from hasys.manager.notifier.protocol import Invitation, parse_token, seal, unseal
 from hasys.manager.notifier.registry import NotifierRegistry
-from hasys.manager.notifier.sender_selection import MANAGER_SENDER, Coordinator
+from hasys.manager.notifier.sender_selection import MANAGER_SENDER, SenderCoordinator
 from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Refused
@@ -74,7 +74,7 @@ class Senders:
         await harness.start()
         clusters = cast(Any, harness.clusters)
         if name == MANAGER_SENDER:
-            coordinator = Coordinator(MANAGER_SENDER, harness.dispatcher, clusters, lambda: harness.monotonic)
+            coordinator = SenderCoordinator(MANAGER_SENDER, harness.dispatcher, clusters, lambda: harness.monotonic)
             self._service = Notifiers(self.registry, coordinator, harness.store, clusters)
         else:
             self.notifiers[name] = FallbackNotifier(
@@ -259,7 +259,7 @@ def test_root_switches_to_owner_before_using_service_directory(tmp_path: Path) -
     os.chown(directory, owner, -1)
     program = (
         "import sys, pathlib, hasys.cli.commands.notifier as cli; "
-        "(cli._switch_to_owner(pathlib.Path(sys.argv[1])) / 'f').touch()"
+        "(cli._switch_user_to_directory_owner(pathlib.Path(sys.argv[1])) / 'f').touch()"
     )
     subprocess.run([sys.executable, "-c", program, str(directory)], check=True)
     assert (directory / "f").stat().st_uid == owner

@@ -9,13 +9,13 @@ from typing import Any, cast
 
 import pytest
 
-from hasys.api.server.local_status_without_quorum import HeldGroup, held_groups
+from hasys.api.server.local_status_without_quorum import ServingGroup, serving_groups
 from hasys.manager.database import Database
 from hasys.manager.history.availability_calculation import AvailabilityRecord, compute_availability
 from hasys.manager.history.event_store import ALL_TIME, TimeSpan
 from hasys.manager.outages.no_quorum_polling import merge_responses
 from hasys.manager.outages.outage_store import OutageLog
-from hasys.manager.outages.tracker import NO_MAJORITY, UNREACHABLE, OutageTracker, Period
+from hasys.manager.outages.tracker import NO_MAJORITY, UNREACHABLE, GroupStatePeriod, OutageTracker
 from hasys.util import group_state_files
 from hasys.util.group_state_files import GroupState
 from hasys.v1 import api_pb2 as api
@@ -32,7 +32,7 @@ class TrackerHarness:
     def __init__(self, policy: str = "") -> None:
         self.now = 0.0
         self.tracker = OutageTracker(0.0, T0)
-        self._stored: dict[int, Period] = {}
+        self._stored: dict[int, GroupStatePeriod] = {}
         self.run(100, with_majority(policy=policy))
 
     def run(self, seconds: float, *statuses: api.StatusResponse) -> None:
@@ -42,7 +42,7 @@ class TrackerHarness:
             for status in statuses:
                 self.tracker.observe(status, self.now)
             self.tracker.tick(self.now)
-            for (_, begin), period in self.tracker.take_changes().items():
+            for (_, begin), period in self.tracker.take_unsaved_periods().items():
                 self._stored.pop(begin, None)
                 self._stored |= {begin: period} if period is not None else {}
 
@@ -265,9 +265,9 @@ def test_member_reports_only_groups_that_are_permitted_and_serving(tmp_path: Pat
         group_state_files.write(tmp_path, name, state)
     serving = group_state_files.read(tmp_path, GroupState.SERVING)
     overrides = [{"group": "web", "byPolicy": False}, {"group": "db", "byPolicy": True}]
-    assert held_groups({"groups": groups, "oaths": overrides}, serving, lambda _: False) == {
-        "web": HeldGroup(True, since["web"]),
-        "db": HeldGroup(False, since["db"]),
+    assert serving_groups({"groups": groups, "oaths": overrides}, serving, lambda _: False) == {
+        "web": ServingGroup(True, since["web"]),
+        "db": ServingGroup(False, since["db"]),
     }
 
 
@@ -278,7 +278,7 @@ def test_member_reports_only_groups_that_are_permitted_and_serving(tmp_path: Pat
 )
 def test_member_reports_farm_only_when_it_serves_clients(serving, relay, balancer, is_held) -> None:
     groups = [{"group": "farm@n1", "permitted": True, "serving": serving}, {"group": "farm", "permitted": relay}]
-    assert ("farm" in held_groups({"groups": groups}, {}, lambda _: balancer)) == is_held
+    assert ("farm" in serving_groups({"groups": groups}, {}, lambda _: balancer)) == is_held
 
 
 @pytest.mark.parametrize("gap", ["no status", "manager restart"])

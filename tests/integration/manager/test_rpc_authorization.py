@@ -15,7 +15,7 @@ from hasys.manager.auth.accounts import User
 from hasys.manager.cluster_api_proxy import Gateway
 from hasys.manager.data_directory import DataDirectory
 from hasys.manager.database import Database
-from hasys.manager.notifications.contacts import Vault
+from hasys.manager.notifications.contacts import SecretCipher
 from hasys.manager.routes import CSRF_HEADER, SESSION_COOKIE, Routes
 from hasys.manager.server import Manager, ManagerSettings
 from tests.support.messages import english
@@ -92,7 +92,7 @@ async def manager(database: Database, tmp_path: Path) -> Manager:
     """Return a manager with the administrator ``kim`` and the ordinary user ``lee``."""
     data_directory = DataDirectory(tmp_path / "home")
     data_directory.create()
-    result = Manager(ManagerSettings(data_directory), database, Vault(tmp_path / "key"), {})
+    result = Manager(ManagerSettings(data_directory), database, SecretCipher(tmp_path / "key"), {})
     await result.accounts.redeem_link(await result.accounts.create_bootstrap_link(), "kim", PASSWORD)
     await result.accounts.put(User("lee"))
     await result.accounts.redeem_link(await result.accounts.invite("lee"), "lee", PASSWORD)

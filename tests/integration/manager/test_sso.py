@@ -201,18 +201,18 @@ async def test_password_login_works_when_provider_is_down(
 async def test_sso_identity_cannot_take_over_local_account(accounts: AccountStore) -> None:
     await accounts.redeem_link(await accounts.create_bootstrap_link(), "kim", "horse battery")
     with pytest.raises(Denied, match=pattern("login.local_account_exists", user="kim")):
-        await accounts.admit_external(ExternalIdentity("kim", ("operators",)))
+        await accounts.admit_external_user(ExternalIdentity("kim", ("operators",)))
     assert (await accounts.find("kim")).groups == ()
 
 
 async def test_sso_account_stays_locked_and_has_no_local_password(accounts: AccountStore) -> None:
     await accounts.redeem_link(await accounts.create_bootstrap_link(), "boss", "horse battery")
-    await accounts.admit_external(ExternalIdentity("kim"))
+    await accounts.admit_external_user(ExternalIdentity("kim"))
     with pytest.raises(Refused, match=pattern("account.password_external")):
         await accounts.change_password("kim", "", "horse battery", "here")
     await accounts.put(User("kim", locked=True))
     with pytest.raises(Denied, match=pattern("account.locked")):
-        await accounts.admit_external(ExternalIdentity("kim"))
+        await accounts.admit_external_user(ExternalIdentity("kim"))
 
 
 async def test_sso_session_expires_after_max_age(login_service: Door, database: Database, clock: FakeClock) -> None:

@@ -9,7 +9,7 @@ import pytest
 
 from hasys.manager.data_directory import DataDirectory
 from hasys.manager.database import Database
-from hasys.manager.notifications.contacts import Vault
+from hasys.manager.notifications.contacts import SecretCipher
 from hasys.manager.notifications.state import NotificationState
 from hasys.manager.server import Manager, ManagerSettings
 from hasys.node.member_directories import write_client_dir
@@ -23,12 +23,12 @@ pytestmark = pytest.mark.anyio
 async def test_open_alerts_and_event_cursor_survive_startup(database: Database, tmp_path: Path) -> None:
     data_dir, vault, ca = (
         DataDirectory(tmp_path / "home"),
-        Vault(tmp_path / "key"),
+        SecretCipher(tmp_path / "key"),
         CertificateAuthority.create("shop", "1"),
     )
     data_dir.create()
     servers = [f"127.0.0.1:{free_port()}"]
-    write_client_dir(data_dir.clusters / "shop", ca, ca.issue_manager("office"), "shop", servers)
+    write_client_dir(data_dir.clusters / "shop", ca, ca.issue_manager_certificate("office"), "shop", servers)
     before = NotificationState(database, vault)
     before.add_events("shop", "shop", [event("GroupFailed")], MONDAY, 0.0)
     await before.flush()

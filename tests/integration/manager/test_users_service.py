@@ -78,7 +78,7 @@ async def test_offered_access_object_names_are_unique_and_valid(users: People) -
     ):  # An administrator copies each command before the next user exists.
         await users.put(manager_pb.Person(name=name), KIM)
         offered.append((await access_of(users, name)).access)
-    await users._accounts.admit_external(ExternalIdentity("park", ("park", "운영팀", "개발팀")))
+    await users._accounts.admit_external_user(ExternalIdentity("park", ("park", "운영팀", "개발팀")))
     park = await access_of(users, "park")
     offered += [park.access, *park.directory.values()]
     assert len(set(offered)) == len(offered) == 10
@@ -88,7 +88,7 @@ async def test_offered_access_object_names_are_unique_and_valid(users: People) -
 async def test_access_object_name_is_offered_for_each_directory_group(
     users: People, cluster_state: ClusterState
 ) -> None:
-    await users._accounts.admit_external(ExternalIdentity("park", ("Plant 1", "ops")))
+    await users._accounts.admit_external_user(ExternalIdentity("park", ("Plant 1", "ops")))
     assert (await access_of(users, "park")).directory == {"Plant 1": "plant-1", "ops": "ops"}
 
 

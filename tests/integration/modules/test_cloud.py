@@ -13,9 +13,9 @@ from pathlib import Path
 
 import pytest
 
-from hasys.modules.builtin import find_part
+from hasys.modules.builtin import find_shared_part
 
-SCRIPT = find_part("cloud").files["scripts/cloud_address.py"]  # type: ignore[union-attr]
+SCRIPT = find_shared_part("cloud").files["scripts/cloud_address.py"]  # type: ignore[union-attr]
 STUB_CLI = f"""#!{sys.executable}
 import json, pathlib, sys
 directory = pathlib.Path(__file__).parent

@@ -14,7 +14,7 @@ import yaml
 
 from hasys.api.schema.kinds import ref_of
 from hasys.api.schema.manifest import load
-from hasys.api.schema.protobuf_conversion import seconds_of
+from hasys.api.schema.protobuf_conversion import duration_field_seconds
 from hasys.model.not_ready_detection import NOT_READY_STATUS
 from hasys.modules import templates
 from hasys.modules.builtin import LIBRARY_DIR, builtin_modules
@@ -32,11 +32,11 @@ def render_objects(name: str, parameters: Mapping[str, str]) -> Sequence[pb.Obje
 def stop_timeout(obj: pb.Object) -> float:
     match ref_of(obj).kind:
         case "SystemdUnit":
-            return seconds_of(obj.systemd_unit.spec, "stop_timeout")
+            return duration_field_seconds(obj.systemd_unit.spec, "stop_timeout")
         case "Database":
-            return seconds_of(obj.database.spec, "stop_timeout")
+            return duration_field_seconds(obj.database.spec, "stop_timeout")
         case "Application":
-            return seconds_of(obj.application.spec.stop, "timeout")
+            return duration_field_seconds(obj.application.spec.stop, "timeout")
     return 0
 
 
@@ -46,7 +46,10 @@ def test_group_stop_timeout_exceeds_stop_time_of_its_services(name: str) -> None
     for parameters in parameter_combinations(builtin_modules()[name]):
         rendered = render_objects(name, parameters)
         (group,) = (obj.group for obj in rendered if ref_of(obj).kind == "Group")
-        assert seconds_of(group.spec.failover, "stop_timeout") > sum(map(stop_timeout, rendered)) + Driver.flush_timeout
+        assert (
+            duration_field_seconds(group.spec.failover, "stop_timeout")
+            > sum(map(stop_timeout, rendered)) + Driver.flush_timeout
+        )
 
 
 class StubPrograms:
@@ -169,7 +172,9 @@ def test_container_that_a_fence_would_not_kill_is_refused(
         requirement.message
         for requirement in builtin_modules()["docker"].requirements
         if "docker" in " ".join(requirement.test)
-        and programs.run(*(templates.substitute(arg, {"container": "web"}) for arg in requirement.test)).returncode
+        and programs.run(
+            *(templates.substitute_placeholders(arg, {"container": "web"}) for arg in requirement.test)
+        ).returncode
     ]
     assert [advice in text for text in unmet] == ([True] if advice else [])
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from hasys.monitors.load_balancer_checks import BackendChecker
+from hasys.monitors.load_balancer_checks import BackendCheckFactory
 from hasys.resources.application.cgroup import Cgroup
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
@@ -26,7 +26,7 @@ async def probe_error(
     balancer.spec.port = port
     if default_check is not None:
         balancer.spec.check.CopyFrom(default_check)
-    checker = BackendChecker(Cgroup(Path("/nowhere")), "n1", lambda _: runner)  # type: ignore[arg-type,return-value]
+    checker = BackendCheckFactory(Cgroup(Path("/nowhere")), "n1", lambda _: runner)  # type: ignore[arg-type,return-value]
     return await checker.create_probe(balancer, pb.RealServer(address="127.0.0.1", **server))()  # type: ignore[arg-type]
 
 

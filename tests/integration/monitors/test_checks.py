@@ -18,15 +18,15 @@ from hasys.monitors.base import CheckResult, combine_errors
 from hasys.monitors.cpu_memory_check import CpuCheck, MemoryCheck
 from hasys.monitors.disk_health_check import VolumeCheck
 from hasys.monitors.group_phase_check import GroupCheck
-from hasys.monitors.hasys_processes import HasysCheck
+from hasys.monitors.hasys_processes import StoreAndGuardCheck
 from hasys.monitors.mount import MountCheck, read_mounts
-from hasys.monitors.network_interface_check import IpCheck, NetworkCheck, VirtualIPCheck
+from hasys.monitors.network_interface_check import AddressAssignedCheck, NetworkCheck, VirtualIPCheck
 from hasys.monitors.ping import PingCheck
 from hasys.monitors.process import ProcessCheck, ProcessCountCheck, ProcessMatcher
 from hasys.monitors.process_table import ProcessInfo, ProcessTable
 from hasys.monitors.script import ScriptCheck
 from hasys.monitors.systemd_unit import ServiceCheck
-from hasys.monitors.threads import ThreadRunner
+from hasys.monitors.threads import SerialThreadRunner
 from hasys.monitors.traffic import TrafficCheck
 from hasys.v1 import monitors_pb2 as mpb
 from tests.proofs import proves
@@ -37,8 +37,8 @@ pytestmark = pytest.mark.anyio
 PROCESS_MARKER = f"hasys-test-{os.getpid()}"
 
 
-def thread_runner() -> ThreadRunner:
-    return ThreadRunner(anyio.CapacityLimiter(2))
+def thread_runner() -> SerialThreadRunner:
+    return SerialThreadRunner(anyio.CapacityLimiter(2))
 
 
 # ---------------------------------------------------------------- processes
@@ -216,7 +216,7 @@ async def test_network_check_requires_all_or_any_interfaces_and_addresses() -> N
 
 
 async def test_ip_checks_require_address_on_node() -> None:
-    assert (await IpCheck(mpb.IpMonitor(addresses=["10.0.0.9"]), FakeAgentState()).run()).ok
+    assert (await AddressAssignedCheck(mpb.IpMonitor(addresses=["10.0.0.9"]), FakeAgentState()).run()).ok
     assert (await VirtualIPCheck(mpb.VirtualIPMonitor(resources=["ip"]), FakeAgentState(), "web").run()).ok
     lost = await VirtualIPCheck(mpb.VirtualIPMonitor(), FakeAgentState(), "web").run()
     assert lost.error == english("check.address_missing", address="10.0.0.8")
@@ -229,8 +229,8 @@ async def test_ip_checks_fail_when_interface_of_address_is_unusable() -> None:
     assert result.error == "10.0.0.9: " + english("check.interface_down", name="eth1") + "; 10.0.0.8: " + english(
         "check.interface_no_carrier", name="eth2"
     )
-    assert (await IpCheck(mpb.IpMonitor(addresses=["10.0.0.8"]), agent).run()).ok, "it is there"
-    down = await IpCheck(mpb.IpMonitor(addresses=["10.0.0.9"]), agent).run()
+    assert (await AddressAssignedCheck(mpb.IpMonitor(addresses=["10.0.0.8"]), agent).run()).ok, "it is there"
+    down = await AddressAssignedCheck(mpb.IpMonitor(addresses=["10.0.0.9"]), agent).run()
     assert down.error == "10.0.0.9: " + english("check.interface_down", name="eth1")
 
 
@@ -419,11 +419,11 @@ import socket, anyio
 from hasys.monitors.http import HttpCheck
 from hasys.monitors.name_resolution import HostResolver
 from hasys.monitors.tcp import TcpCheck
-from hasys.monitors.threads import ThreadRunner
+from hasys.monitors.threads import SerialThreadRunner
 from hasys.v1 import monitors_pb2 as mpb
 
 async def main():
-    threads = ThreadRunner(anyio.CapacityLimiter(1))
+    threads = SerialThreadRunner(anyio.CapacityLimiter(1))
     resolver = HostResolver("127.0.0.1", threads, 1.0)
     page = mpb.HttpMonitor(url="http://127.0.0.1:40000/")
     for check in (TcpCheck(mpb.TcpMonitor(port=40000), resolver), HttpCheck(page, resolver, threads, 1.0)):
@@ -632,9 +632,11 @@ async def test_group_check_verifies_phase_and_node(spec: mpb.GroupMonitor, expec
 
 
 async def test_hasys_check_reports_failed_hasys_processes() -> None:
-    assert (await HasysCheck(mpb.HasysMonitor(), FakeAgentState()).run()).error == english("check.guard_unresponsive")
+    assert (await StoreAndGuardCheck(mpb.HasysMonitor(), FakeAgentState()).run()).error == english(
+        "check.guard_unresponsive"
+    )
     store = mpb.HasysMonitor(processes=[mpb.HasysMonitor.Store])
-    assert (await HasysCheck(store, FakeAgentState()).run()).ok
+    assert (await StoreAndGuardCheck(store, FakeAgentState()).run()).ok
 
 
 # ---------------------------------------------------------------- error messages

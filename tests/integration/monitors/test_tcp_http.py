@@ -13,7 +13,7 @@ from hasys.monitors import http as http_check
 from hasys.monitors.http import HttpCheck
 from hasys.monitors.name_resolution import HostResolver
 from hasys.monitors.tcp import TcpCheck
-from hasys.monitors.threads import PreviousCallHung, ThreadRunner
+from hasys.monitors.threads import PreviousCallHung, SerialThreadRunner
 from hasys.v1 import monitors_pb2 as mpb
 from tests.support.messages import english, has_message, pattern
 from tests.support.monitors.servers import free_port, web_port
@@ -24,7 +24,7 @@ pytestmark = pytest.mark.anyio
 
 
 def make_resolver(host: str = "127.0.0.1", timeout: float = 5.0) -> HostResolver:
-    return HostResolver(host, ThreadRunner(anyio.CapacityLimiter(1)), timeout)
+    return HostResolver(host, SerialThreadRunner(anyio.CapacityLimiter(1)), timeout)
 
 
 async def test_tcp_check_reports_open_and_closed_port(web_port: int, free_port: int) -> None:
@@ -48,7 +48,7 @@ async def test_http_check_verifies_status_and_content(web_port: int, free_port: 
         url = f"http://127.0.0.1:{port}{path}"
         monitor = mpb.HttpMonitor(url=url, **spec)  # type: ignore[arg-type]
         return (
-            await HttpCheck(monitor, make_resolver(), ThreadRunner(anyio.CapacityLimiter(4)), 5.0).run()
+            await HttpCheck(monitor, make_resolver(), SerialThreadRunner(anyio.CapacityLimiter(4)), 5.0).run()
         ).error.removeprefix(url)
 
     assert await check_error("/") == ""
@@ -76,7 +76,7 @@ async def test_resolution_failure_is_inconclusive_and_names_the_host(
     http = HttpCheck(
         mpb.HttpMonitor(url="http://db.test/"),
         make_resolver("db.test", timeout),
-        ThreadRunner(anyio.CapacityLimiter(4)),
+        SerialThreadRunner(anyio.CapacityLimiter(4)),
         1.0,
     )
     for result in (await tcp.run(), await tcp.run(), await http.run()):
@@ -98,11 +98,13 @@ async def test_next_address_is_tried_when_first_refuses(monkeypatch: pytest.Monk
     )
     assert (await TcpCheck(mpb.TcpMonitor(port=web_port), make_resolver("web.test")).run()).ok
     monitor = mpb.HttpMonitor(url=f"http://web.test:{web_port}/", contains="all is fine")
-    assert (await HttpCheck(monitor, make_resolver("web.test"), ThreadRunner(anyio.CapacityLimiter(4)), 5.0).run()).ok
+    assert (
+        await HttpCheck(monitor, make_resolver("web.test"), SerialThreadRunner(anyio.CapacityLimiter(4)), 5.0).run()
+    ).ok
 
 
 async def test_cancelled_http_check_releases_its_thread() -> None:
-    runner = ThreadRunner(anyio.CapacityLimiter(4))
+    runner = SerialThreadRunner(anyio.CapacityLimiter(4))
     with socket.create_server(("127.0.0.1", 0)) as server:
         url = f"http://127.0.0.1:{server.getsockname()[1]}/"
         check = HttpCheck(mpb.HttpMonitor(url=url), make_resolver(), runner, 60.0)
@@ -115,7 +117,7 @@ async def test_cancelled_http_check_releases_its_thread() -> None:
 
 async def test_hung_call_is_abandoned_and_blocks_new_calls_until_it_returns() -> None:
     release = threading.Event()
-    runner = ThreadRunner(anyio.CapacityLimiter(2))
+    runner = SerialThreadRunner(anyio.CapacityLimiter(2))
     with anyio.move_on_after(0.05):
         await runner.call(lambda: release.wait(10), "x")
     with pytest.raises(PreviousCallHung, match=pattern("check.previous_call_hung", subject="x")):

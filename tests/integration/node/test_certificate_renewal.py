@@ -18,10 +18,10 @@ from hasys.node import certificate_renewal
 from hasys.node.certificate_renewal import (
     SECONDS_PER_DAY,
     ExpiryReport,
-    is_action_due,
-    read_report,
+    expiry_warning_stage,
+    is_renewal_or_report_due,
+    read_expiry_report,
     renew_and_report,
-    warning_stage,
 )
 from hasys.util.certificate_validity import Validity
 from tests.support.cli.fixtures import Run
@@ -32,7 +32,7 @@ VALID = Validity(0.0, LIFETIME_SECONDS)
 
 @pytest.mark.parametrize(("days_left", "stage"), [(61, 0), (60, 1), (31, 1), (13.5, 3), (0.5, 7), (-3, 8)])
 def test_warning_stage_rises_as_expiry_approaches(days_left: float, stage: int) -> None:
-    assert warning_stage(LIFETIME_SECONDS, LIFETIME_SECONDS - days_left * SECONDS_PER_DAY) == stage
+    assert expiry_warning_stage(LIFETIME_SECONDS, LIFETIME_SECONDS - days_left * SECONDS_PER_DAY) == stage
 
 
 @pytest.mark.parametrize(
@@ -49,7 +49,7 @@ def test_warning_stage_rises_as_expiry_approaches(days_left: float, stage: int) 
 def test_each_warning_stage_and_each_renewal_is_reported_once(
     last_report: ExpiryReport | None, day: float, expected: bool
 ) -> None:
-    assert is_action_due(VALID, last_report, day * SECONDS_PER_DAY) == expected
+    assert is_renewal_or_report_due(VALID, last_report, day * SECONDS_PER_DAY) == expected
 
 
 @pytest.fixture
@@ -90,7 +90,9 @@ def test_member_renews_itself_when_ca_is_next_to_its_directory(
     monkeypatch.setattr("hasys.node.pki.LEAF_LIFETIME", datetime.timedelta(days=700 + 731, hours=-1))
     renew_and_report(config, make_renewer(config, hasys), recorder)
     assert recorder.reports == [(730, True)]
-    assert not is_action_due(certificate_renewal.effective_validity(config), read_report(config), time.time())
+    assert not is_renewal_or_report_due(
+        certificate_renewal.effective_validity(config), read_expiry_report(config), time.time()
+    )
 
 
 def test_member_only_warns_when_ca_is_absent(config: NodeConfig, hasys: Run, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -99,9 +101,11 @@ def test_member_only_warns_when_ca_is_absent(config: NodeConfig, hasys: Run, mon
     advance_days(monkeypatch, 701)
     renew_and_report(config, make_renewer(config, hasys), recorder)
     assert recorder.reports == [(29, False)]
-    assert not is_action_due(certificate_renewal.effective_validity(config), read_report(config), time.time())
-    assert is_action_due(
-        certificate_renewal.effective_validity(config), read_report(config), time.time() + 20 * SECONDS_PER_DAY
+    assert not is_renewal_or_report_due(
+        certificate_renewal.effective_validity(config), read_expiry_report(config), time.time()
+    )
+    assert is_renewal_or_report_due(
+        certificate_renewal.effective_validity(config), read_expiry_report(config), time.time() + 20 * SECONDS_PER_DAY
     )
 
 
@@ -115,7 +119,9 @@ def test_renewal_is_reported_later_when_cluster_is_unreachable(
     monkeypatch.setattr("hasys.node.pki.LEAF_LIFETIME", datetime.timedelta(days=700 + 731, hours=-1))
     with pytest.raises(Unavailable):
         renew_and_report(config, make_renewer(config, hasys), unreachable)
-    assert is_action_due(certificate_renewal.effective_validity(config), read_report(config), time.time())
+    assert is_renewal_or_report_due(
+        certificate_renewal.effective_validity(config), read_expiry_report(config), time.time()
+    )
     recorder = ReportRecorder()
     renew_and_report(config, make_renewer(config, hasys), recorder)
     assert recorder.reports == [(730, True)]

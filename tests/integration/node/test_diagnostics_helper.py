@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from hasys.config.node_yaml_parser import load
-from hasys.monitors.inventory import collect_inventory, inspect_path, list_disks, list_units
+from hasys.monitors.inventory import collect_inventory, detect_file_type, list_disks, list_units
 from hasys.node import diagnostics_helper
 from hasys.node.diagnostics_helper import _RoleLog
 from hasys.v1 import api_pb2 as api
@@ -74,9 +74,9 @@ def test_units_are_listed_with_state_and_without_aliases(tmp_path: Path) -> None
 def test_path_is_classified_as_file_directory_or_missing(tmp_path: Path) -> None:
     script = tmp_path / "start.sh"
     script.touch(0o755)
-    assert inspect_path(str(script)) == api.PathFacts(path=str(script), kind="file", executable=True)
-    assert inspect_path(str(tmp_path)).kind == "directory"
-    assert inspect_path(f"{tmp_path}/no\0").kind == ""
+    assert detect_file_type(str(script)) == api.PathFacts(path=str(script), kind="file", executable=True)
+    assert detect_file_type(str(tmp_path)).kind == "directory"
+    assert detect_file_type(f"{tmp_path}/no\0").kind == ""
 
 
 @pytest.fixture

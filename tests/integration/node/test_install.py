@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from hasys.config import HealthConfig, NodeCommand
+from hasys.config import HealthEndpointConfig, NodeCommand
 from hasys.config.node_yaml_parser import load
 from hasys.model.errors import ConfigRefused
 from hasys.node.installer import render_units
@@ -243,9 +243,9 @@ def test_health_endpoint_is_validated_and_gets_own_unit(cluster_dir: Path) -> No
     text = path.read_text()
     assert load(path).health is None
     path.write_text(f"{text}health:\n")
-    assert load(path).health == HealthConfig("", 7415)
+    assert load(path).health == HealthEndpointConfig("", 7415)
     path.write_text(f"{text}health: {{address: 10.0.0.1, port: 8015}}\n")
-    assert load(path).health == HealthConfig("10.0.0.1", 8015)
+    assert load(path).health == HealthEndpointConfig("10.0.0.1", 8015)
     assert "health run" in render_units(load(path))["hasys-demo-n1-health.service"]
     for wrong, field in (
         ("{port: 0}", "health.port"),

@@ -22,7 +22,7 @@ from hasys.node.upgrade_restart import (
     RestartPreconditions,
     describe_degradation,
     find_installed_members,
-    seconds_until_turn,
+    seconds_until_restart_slot,
 )
 from hasys.util.files import exclusive_lock
 from hasys.util.role_lock import RoleLock
@@ -70,11 +70,11 @@ class Simulation:
 def test_members_take_turns_at_different_times() -> None:
     names = ["w", "n2", "n1"]
     for second in range(200):
-        assert sum(seconds_until_turn(names, name, float(second)) == 0 for name in names) <= 1
+        assert sum(seconds_until_restart_slot(names, name, float(second)) == 0 for name in names) <= 1
     for name in names:
-        wait = seconds_until_turn(names, name, 1000.0)
+        wait = seconds_until_restart_slot(names, name, 1000.0)
         assert wait <= TURN_SECONDS * 3
-        assert seconds_until_turn(names, name, 1000.0 + wait) == 0
+        assert seconds_until_restart_slot(names, name, 1000.0 + wait) == 0
 
 
 @pytest.mark.parametrize("response", [_status(n2="Lost"), _status(w="NotReady"), Unreached("unreachable")])
@@ -163,7 +163,7 @@ def test_units_are_rewritten_and_each_process_restarts_separately(
         yield
         calls_during_stand_in.extend(systemctl.calls[before:])
 
-    monkeypatch.setattr(upgrade_restart, "_guard_stand_in", stand_in)
+    monkeypatch.setattr(upgrade_restart, "_fallback_fencing_process", stand_in)
 
     result = hasys("renew", "--unit-dir", unit_dir)
 

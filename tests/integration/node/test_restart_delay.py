@@ -19,5 +19,5 @@ def test_crash_looping_agent_restarts_long_before_guard_fences(hasys: Run, tmp_p
     assert hasys("init", "--cluster", "demo", "--profile", profile, *nodes, "--out", out).exit_code == 0
     config = load(out / "n1")
     # The agent may crash three times in a row before it first contacts the guard.
-    assert 3 * max_restart_delay(config, "agent") <= config.seed_timing().agent_grace / 3
-    assert max_restart_delay(config, "guard") < config.seed_timing().ttl / 2
+    assert 3 * max_restart_delay(config, "agent") <= config.initial_cluster_timing().agent_grace / 3
+    assert max_restart_delay(config, "guard") < config.initial_cluster_timing().ttl / 2

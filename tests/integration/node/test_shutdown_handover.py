@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from hasys.config import CommonStart, NodeConfig
+from hasys.config import BootCommand, NodeConfig
 from hasys.config.node_yaml_parser import load
 from hasys.model.errors import ConfigRefused, Unreached
 from hasys.node import shutdown_drain
@@ -146,10 +146,10 @@ def test_slow_or_missing_common_stop_does_not_block_shutdown(
 
 def test_common_start_is_read_from_node_yaml_with_defaults(cluster_dir: Path) -> None:
     text = "commonStart: {command: [/opt/prepare, now], timeout: 2m, wait: 1.5s, onFailure: Continue}\n"
-    assert load(append_settings(cluster_dir / "n1", text)).common_start == CommonStart(
+    assert load(append_settings(cluster_dir / "n1", text)).common_start == BootCommand(
         ("/opt/prepare", "now"), 120.0, 1.5, continue_on_failure=True
     )
-    assert load(append_settings(cluster_dir / "n2", "commonStart: {command: [x]}\n")).common_start == CommonStart(
+    assert load(append_settings(cluster_dir / "n2", "commonStart: {command: [x]}\n")).common_start == BootCommand(
         ("x",)
     )
     assert load(cluster_dir / "w").common_start is None

@@ -11,16 +11,16 @@ import pytest
 from hasys.model.database_replica_record import ReplicaRecord
 from hasys.resources.postgresql import divergence
 from hasys.resources.postgresql.control_data import ControlData
-from hasys.resources.postgresql.divergence import Preserve, WalSpan, diverged_spans, history_spans
-from hasys.resources.postgresql.upstream import Upstream
+from hasys.resources.postgresql.divergence import PreservationScope, WalSpan, diverged_spans, history_spans
+from hasys.resources.postgresql.primary_queries import UpstreamState
 
 SEGMENT = 1 << 20
 COMMIT = "rmgr: Transaction len (rec/tot): 34/ 34, tx: {}, lsn: 0/00100080, prev 0/00100040, desc: {}"
 MESSAGE = 'rmgr: LogicalMessage len (rec/tot): 5/ 5, tx: {}, lsn: 0/1, prev 0/0, desc: MESSAGE prefix "hasys"'
 
 
-def primary(timeline: int, forks: dict[int, int]) -> Upstream:
-    return Upstream(15, "system", timeline, timeline, "", 0, forks)
+def primary(timeline: int, forks: dict[int, int]) -> UpstreamState:
+    return UpstreamState(15, "system", timeline, timeline, "", 0, forks)
 
 
 @pytest.mark.parametrize(
@@ -56,7 +56,9 @@ def test_timeline_number_with_different_start_counts_as_reused() -> None:
         pytest.param(103, 0, primary(2, {1: 1}), False, id="the site that yields"),
     ],
 )
-def test_only_unforced_failover_is_synchronous(timeline: int, given_up: int, source: Upstream, expected: bool) -> None:
+def test_only_unforced_failover_is_synchronous(
+    timeline: int, given_up: int, source: UpstreamState, expected: bool
+) -> None:
     assert (
         divergence.was_synchronous_failover([WalSpan(timeline, 50)], ReplicaRecord(given_up=given_up), source)
         is expected
@@ -66,16 +68,16 @@ def test_only_unforced_failover_is_synchronous(timeline: int, given_up: int, sou
 @pytest.mark.parametrize(
     ("commits", "synchronous", "expected"),
     [
-        (0, False, Preserve.NOTHING),
-        (1, False, Preserve.EVERYTHING),
-        (None, False, Preserve.EVERYTHING),
-        (100, True, Preserve.WAL),
-        (101, True, Preserve.EVERYTHING),
-        (None, True, Preserve.WAL),
+        (0, False, PreservationScope.NOTHING),
+        (1, False, PreservationScope.EVERYTHING),
+        (None, False, PreservationScope.EVERYTHING),
+        (100, True, PreservationScope.WAL),
+        (101, True, PreservationScope.EVERYTHING),
+        (None, True, PreservationScope.WAL),
     ],
 )
 def test_preserved_data_depends_on_commit_count_and_failover_type(
-    commits: int | None, synchronous: bool, expected: Preserve
+    commits: int | None, synchronous: bool, expected: PreservationScope
 ) -> None:
     assert divergence.choose_what_to_preserve(commits, synchronous=synchronous, max_sessions=100) is expected
 

@@ -38,16 +38,16 @@ def test_container_that_could_bypass_worker_is_reported(
         try:
             assert container.stdout.readline() == "ready\n"
             message = english("directory_bypass.in_container", path=data, processes=f"process {container.pid} (sleep)")
-            assert mount_points.describe_bypassers([data]) == (message if reported else "")
+            assert mount_points.describe_bypassing_writers([data]) == (message if reported else "")
         finally:
             container.kill()
 
 
 def test_process_using_path_is_reported(tmp_path: Path) -> None:
-    assert mount_points.describe_bypassers([str(tmp_path)]) == ""
+    assert mount_points.describe_bypassing_writers([str(tmp_path)]) == ""
     holder = subprocess.Popen(["sleep", "60"], cwd=tmp_path)
     try:
-        assert mount_points.describe_bypassers([str(tmp_path)]) == english(
+        assert mount_points.describe_bypassing_writers([str(tmp_path)]) == english(
             "directory_bypass.in_use", path=tmp_path, processes=f"process {holder.pid} (sleep)"
         )
     finally:

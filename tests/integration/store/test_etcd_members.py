@@ -11,7 +11,7 @@ import pytest
 
 from hasys.config import Member
 from hasys.store.etcd.peer_monitor import PeerMonitor, quorum_critical_members, server_errors
-from hasys.store.leader.link_down_leader_check import is_stranded
+from hasys.store.leader.link_down_leader_check import is_isolated_by_own_link_failure
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import raft_pb2 as pb
 from hasys.v1 import store_pb2
@@ -76,10 +76,10 @@ async def test_members_are_partitioned_from_leader_only_if_none_reaches_it(
     local, peer = (PeerMonitor(config, bytes, lambda: None) for config in list(make_configs(tmp_path).values())[:2])
     peer.on_message("n1", local.build_heartbeat("n2", pb.Sight()))
     local.on_message("n2", peer.build_heartbeat("n1", pb.Sight(reached=reached)))
-    assert local.partition_without("w", 60) == set(), "it has only just begun"
+    assert local.members_cut_off_from_leader("w", 60) == set(), "it has only just begun"
     local._started_ms -= 61_000
-    assert local.partition_without("w", 60) == partition
-    assert local.partition_without("n2", 60) == set()
+    assert local.members_cut_off_from_leader("w", 60) == partition
+    assert local.members_cut_off_from_leader("n2", 60) == set()
 
 
 UNPLUGGED = {"eth0": "interface eth0 has no carrier: cable or switch port"}
@@ -107,4 +107,4 @@ def test_leader_is_stranded_when_only_it_lost_a_link_and_it_has_no_peers(
         node.metadata.name, node.status.state = name, state
         node.status.networks.update(faults)
     machine.apply(1, command.SerializeToString())
-    assert is_stranded(machine, "n1", "n2", ["w"]) == stranded
+    assert is_isolated_by_own_link_failure(machine, "n1", "n2", ["w"]) == stranded

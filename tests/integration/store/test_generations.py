@@ -17,7 +17,7 @@ from hasys.model.in_sync_set import SITE_GENERATION_STEP
 from hasys.model.placement_records import RECOVERY_JUMP
 from hasys.model.timing import PROFILES
 from hasys.store.backup_restore import restore
-from hasys.store.cluster_object_sync import record_generation_gap
+from hasys.store.cluster_object_sync import build_generation_gap_command
 from hasys.store.log.file_operations import LogDirectory
 from hasys.store.log.membership import Membership
 from hasys.store.raft.engine import RaftEngine
@@ -100,7 +100,7 @@ async def test_takeover_skips_past_later_generation_and_keeps_replica_records(
         generation, term, gap_command = (
             engine.status().generation,
             engine.status().term,
-            record_generation_gap(machine, 2),
+            build_generation_gap_command(machine, 2),
         )
         group = next(obj for obj in state.objects if obj.HasField("group"))
         group.group.status.assignment.CopyFrom(pb.Assignment(epoch=EPOCH + RECOVERY_JUMP))
@@ -108,7 +108,7 @@ async def test_takeover_skips_past_later_generation_and_keeps_replica_records(
         assert gap_command is not None
         gap_command.mutations.add(put_status=group)
         await engine.propose(gap_command.SerializeToString(), timeout=10)
-        assert record_generation_gap(machine, 2) is None
+        assert build_generation_gap_command(machine, 2) is None
     await asyncio.to_thread(lambda: generations.schedule_takeover(LogDirectory(config.data_dir), config))
     machine = ClusterStateMachine()
     async with running_engine(config, machine) as engine:

@@ -16,7 +16,14 @@ from hasys.config import NodeConfig
 from hasys.model.errors import Refused
 from hasys.model.placement_records import RECOVERY_JUMP
 from hasys.model.timing import PROFILES
-from hasys.store.backup_restore import Backup, decode_backup, encode_backup, list_managers, prepare_state, restore
+from hasys.store.backup_restore import (
+    Backup,
+    decode_backup,
+    encode_backup,
+    list_web_managers,
+    prepare_restored_state,
+    restore,
+)
 from hasys.store.raft.engine import RaftEngine
 from hasys.store.record_conversion import replica_record_of
 from hasys.store.state_machine import ClusterStateMachine
@@ -33,8 +40,8 @@ def test_restore_drops_managers_because_they_may_have_been_revoked(config: NodeC
     state = store_pb2.Snapshot.FromString(backup.data)
     state.objects.add().manager.metadata.name = "office"
     backup = replace(backup, data=state.SerializeToString())
-    assert list_managers(backup) == ("office",)
-    assert not [obj for obj in prepare_state(backup, config).objects if obj.HasField("manager")]
+    assert list_web_managers(backup) == ("office",)
+    assert not [obj for obj in prepare_restored_state(backup, config).objects if obj.HasField("manager")]
 
 
 def test_backup_file_round_trips_and_damage_is_detected(config: NodeConfig) -> None:
@@ -84,7 +91,7 @@ def test_stopped_group_stays_stopped_after_restore(config: NodeConfig) -> None:
     state = store_pb2.Snapshot.FromString(backup.data)
     group = next(obj.group for obj in state.objects if obj.HasField("group"))
     group.status.assignment.CopyFrom(pb.Assignment(epoch=EPOCH, stopped=True, cause="stop by kim", last_node="n2"))
-    restored = prepare_state(Backup(backup.header, state.SerializeToString()), config)
+    restored = prepare_restored_state(Backup(backup.header, state.SerializeToString()), config)
     assignment = next(obj.group for obj in restored.objects if obj.HasField("group")).status.assignment
     assert (assignment.node, assignment.stopped, assignment.cause) == ("", True, "stop by kim")
 

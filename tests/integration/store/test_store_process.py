@@ -135,7 +135,9 @@ async def test_successor_takes_over_only_after_final_entry_is_durable(
     async with asyncio.timeout(20):
         serving = asyncio.create_task(main.serve(config, asyncio.Event()))
         await wait_for_status(config)
-        command = store_pb2.Command(mutations=switchover.build_final_entry(stores[0].machine, "n1", "admin"))
+        command = store_pb2.Command(
+            mutations=switchover.build_end_of_generation_entry(stores[0].machine, "n1", "admin")
+        )
         await stores[0].engine.propose(command.SerializeToString(), timeout=5)
         await wait_started.wait()
         assert not serving.done()

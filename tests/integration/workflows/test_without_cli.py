@@ -14,7 +14,7 @@ from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.members import replace_member
 from hasys.workflows.modules import InstallPlan, execute_install
-from hasys.workflows.site_switchover import execute_move, plan_move
+from hasys.workflows.site_switchover import execute_site_switchover, plan_site_switchover
 from tests.support.cli import virtual_time
 
 CATCH_UP_SECONDS = 5.0
@@ -70,9 +70,9 @@ def test_site_switchover_reports_progress_through_its_callback(fake: FakeClient)
     client, lines = cast(Client, fake), list[str]()
 
     async def switch_over() -> None:
-        plan = await plan_move(client, "busan")
+        plan = await plan_site_switchover(client, "busan")
         assert fake.changes == []
-        await execute_move(client, plan, stop_timeout=120, timeout=300, on_progress=lines.append)
+        await execute_site_switchover(client, plan, stop_timeout=120, timeout=300, on_progress=lines.append)
 
     virtual_time.run(switch_over())
     assert fake.changes == ["Stop db", "move to dr1"]

@@ -42,7 +42,7 @@ def _in_sync_ignoring_incarnation(self: CopySet, incarnations: dict[str, str]) -
     return frozenset(set(self.members) & set(incarnations))
 
 
-_original_apply_begin = in_sync_set._apply_begin
+_original_apply_begin = in_sync_set._apply_become_primary
 
 
 def _begin_ignoring_hold(record: CopySet, *args: Any) -> CopySet:
@@ -171,7 +171,7 @@ def _begin_on_same_timeline(record: CopySet, begin: in_sync_set.Begin, *args: An
     return replace(_original_apply_begin(record, begin, *args), line=record.line or begin.line)
 
 
-_original_apply_report = in_sync_set._apply_report
+_original_apply_report = in_sync_set._apply_reported_set
 
 
 def _accept_report_from_any_node(record: CopySet, report: in_sync_set.Report, node: str, _assigned: str) -> CopySet:
@@ -200,13 +200,13 @@ TAKEOVER_MUTATIONS: dict[str, tuple[str, int, Mutation]] = {
     "a standalone node marks the arbiter disk first": (ARBITER, 23, _patcher(FakeStore, "mark", _skip_arbiter_mark)),
     "a dropped replica is notified first": (ALONE_ALLOWED, 20, _patcher(FakeAgent, "settle", _skip_settle)),
     "a takeover starts a new timeline": (
-        ALONE_ALLOWED, 11, _patcher(in_sync_set, "_apply_begin", _begin_on_same_timeline),
+        ALONE_ALLOWED, 11, _patcher(in_sync_set, "_apply_become_primary", _begin_on_same_timeline),
     ),
     "the report of the node that has the group prevails": (
-        ALONE_ALLOWED, 0, _patcher(in_sync_set, "_apply_report", _accept_report_from_any_node),
+        ALONE_ALLOWED, 0, _patcher(in_sync_set, "_apply_reported_set", _accept_report_from_any_node),
     ),
     "a standalone decision expires when the stored record advances": (
-        ALONE_ALLOWED, 20, _patcher(ReplicaMetadata, "newest_set", _always_prefer_newer_generation),
+        ALONE_ALLOWED, 20, _patcher(ReplicaMetadata, "newest_in_sync_set", _always_prefer_newer_generation),
     ),
     "an inconsistent replica never becomes the primary": (ALONE_ALLOWED, 5, _allow_inconsistent_primary),
     "only a complete replica overwrites another": (
@@ -238,7 +238,7 @@ MUTATIONS: dict[str, Mutation] = {
     "nothing is acknowledged before the store's response": _patcher(InSyncSet, "request", _drop_before_response),
     "only one process accesses a replica": _patcher(Node, "end_process", _keep_old_process),
     "two nodes: no primary starts before the previous one returns the set": _patcher(
-        in_sync_set, "_apply_begin", _begin_ignoring_hold
+        in_sync_set, "_apply_become_primary", _begin_ignoring_hold
     ),
     "two nodes: a standalone decision is reported before the next start": _patcher(
         InSyncSet, "_has_unreported_changes", lambda self, known: False

@@ -158,7 +158,7 @@ class Node:
         )
         if world.remote_names:
             world.on_primary_created(self, primary)
-            primary.configure_remote(
+            primary.configure_async_replicas(
                 {name: FakeSpoolFile(self.spools[name], process.later) for name in world.other_site_nodes(self.name)}
             )
         on_started = partial(self._serve, process, primary, objects)
@@ -339,7 +339,7 @@ class World:
                 return None
             candidates = [self.rng.choice(candidates)]
             try:
-                store.copy_set = store.copy_set.permit_primary(candidates[0], incarnations)
+                store.copy_set = store.copy_set.permit_out_of_sync_primary(candidates[0], incarnations)
             except Refused:
                 return None
             in_sync = candidates
@@ -459,7 +459,7 @@ class World:
         # Such a node may decide without the store, so its metadata takes precedence.
         for name in {copy_set.writer, taker} if copy_set.kept or taker else ():
             metadata = self.nodes[name].metadata_dir.durable.metadata if name else ReplicaMetadata()
-            copy_set = metadata.newest_set(copy_set) if metadata.copies.writer == name else copy_set
+            copy_set = metadata.newest_in_sync_set(copy_set) if metadata.copies.writer == name else copy_set
         self._check_members(copy_set.members.keys(), copy_set, self.history)
 
     def _check_members(self, names: Iterable[str], copy_set: CopySet, history: History) -> None:

@@ -173,7 +173,9 @@ class ArbiterThread:
             for g in self.holder.holdings()
             if is_instance(g) and self.locks.owns_whole_farm(farm_of(g), self.guard.time())
         ]
-        yield from self.guard.apply_effects([share for group in owned_instances for share in instances.take_all(group)])
+        yield from self.guard.apply_effects(
+            [share for group in owned_instances for share in instances.open_all_buckets(group)]
+        )
         for group in self.locks.won_groups(self.guard.time()):
             state = self.simulation.last_read.get(self.guard.node)
             epochs = [self.guard.run_dir.released_epochs.get(group, 0), state.groups[group].epoch if state else 0]

@@ -303,7 +303,7 @@ class Store:
             return
         if grant is not None:
             self.setup.deliver(self.name, grant)
-        if self.leading is not None and self.grantor.take_facts_changed():
+        if self.leading is not None and self.grantor.pop_facts_changed():
             self.setup.run_controller(self)
             self.push()
         if freed := self.grantor.take_freed():

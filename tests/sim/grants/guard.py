@@ -10,12 +10,12 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, replace
 
-from hasys.lease.group_hold_rules import Right
+from hasys.lease.group_hold_rules import HoldBasis
 from hasys.lease.holder import LeaseHolder
 from hasys.lease.holder_actions import (
     Effect,
     Extend,
-    OverrideBounded,
+    OverrideRenewalStopped,
     Permit,
     Revoke,
     SetBuckets,
@@ -252,7 +252,7 @@ class Guard:
                             yield from self.run_filter_steps(group, self.filter.extend(group, held.epoch, until))
                 case SetBuckets():
                     yield from self.set_buckets(effect)
-                case OverrideBounded(group, epoch):
+                case OverrideRenewalStopped(group, epoch):
                     self.run_dir.overrides[group] = replace(self.run_dir.overrides[group], self_renewing=False)
                 case TokenAcquired(group, epoch):
                     self.run_dir.tokens[group] = epoch
@@ -363,12 +363,12 @@ class Guard:
         buckets = effect.owned & self.holder.instances.allowed_buckets(effect.group)[0]
         yield
         self.kernel.set_buckets(effect.group, buckets)
-        self.holder.instances.record_open(effect.group, buckets, 0)
+        self.holder.instances.record_open_buckets(effect.group, buckets, 0)
 
     def adopt_open_buckets(self) -> None:
         """Adopt the buckets that an earlier guard left open, before the first keep-alive is sent."""
         for group, held in self.holder.holdings().items():
-            if (held.right is Right.TOKEN or held.until > self.time()) and self.kernel.open_buckets.get(group):
+            if (held.right is HoldBasis.TOKEN or held.until > self.time()) and self.kernel.open_buckets.get(group):
                 self.holder.instances.adopt(group, self.kernel.open_buckets[group])
         self.execute(self.close_other_buckets)
 

@@ -49,7 +49,7 @@ class FarmNode:
         self.effects = effects
         for effect in effects:
             if isinstance(effect, SetBuckets):
-                self.holder.instances.record_open(effect.group, effect.owned, self.draining_buckets)
+                self.holder.instances.record_open_buckets(effect.group, effect.owned, self.draining_buckets)
 
     def set_ready(self, *, ready: bool = True) -> None:
         self.apply([*self.holder.instances.set_ready(self.instance, ready=ready)])

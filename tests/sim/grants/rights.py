@@ -6,7 +6,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from hasys.lease.group_hold_rules import RULES_BY_POLICY, ExtendedBy, OnExpiry, OnProbe
+from hasys.lease.group_hold_rules import RULES_BY_POLICY, ExpiryAction, ProbeEffect, RenewalSource
 from hasys.lease.holder import REVOKED_BY
 from hasys.lease.holder_actions import Effect, Revoke
 from hasys.lease.holder_state import HeldGroup
@@ -15,11 +15,11 @@ from tests.sim.grants.world import Violation
 KEEPALIVE, GRANT, PROBE, LOCK, OTHER = "a keep-alive", "a grant", "a probe", "a lock", "something else"
 """The kinds of call that the guard makes to the lease holder."""
 _EXTENDED_BY = {
-    KEEPALIVE: ExtendedBy.SELF,
-    GRANT: ExtendedBy.GRANTS,
-    PROBE: ExtendedBy.GRANTS,
-    LOCK: ExtendedBy.LOCK,
-    OTHER: ExtendedBy(0),
+    KEEPALIVE: RenewalSource.SELF,
+    GRANT: RenewalSource.GRANTS,
+    PROBE: RenewalSource.GRANTS,
+    LOCK: RenewalSource.LOCK,
+    OTHER: RenewalSource(0),
 }
 
 
@@ -43,7 +43,7 @@ def check(
             raise Violation(f"rights: {cause} extended the {right.value} of {group}, policy {policy!r}")
     for group in before.keys() - after.keys():
         rule = rules[before[group].right]
-        if group not in revoked and rule.on_expiry is not OnExpiry.BLOCK:
+        if group not in revoked and rule.on_expiry is not ExpiryAction.BLOCK:
             raise Violation(f"rights: the {before[group].right.value} of {group} ended without a fence")
-        if cause == PROBE and REVOKED_BY in revoked.get(group, "") and rule.on_probe is OnProbe.IGNORE:
+        if cause == PROBE and REVOKED_BY in revoked.get(group, "") and rule.on_probe is ProbeEffect.IGNORE:
             raise Violation(f"rights: a probe ended the {before[group].right.value} of {group}")

@@ -122,7 +122,7 @@ class DiskGuard(Guard):
 
     def receive_grant(self, grant: Grant) -> Iterator[None]:
         yield from super().receive_grant(grant)
-        self.simulation.lease_ends[self.node] = self.holder.last_right_end("")
+        self.simulation.lease_ends[self.node] = self.holder.revoked_rights_expire_at("")
 
     def apply_effects(self, effects: list[Effect]) -> Iterator[None]:
         for effect in effects:
@@ -206,7 +206,7 @@ class SharedDiskSimulation(LeaseSimulation):
 
     def is_unmount_overdue(self, guard: DiskGuard, group: str) -> bool:
         is_mounted = (group, guard.node) in self.shared.mounts
-        return is_mounted and guard.time() >= guard.holder.last_right_end(group) + UNMOUNT_TIMEOUT_SECONDS
+        return is_mounted and guard.time() >= guard.holder.revoked_rights_expire_at(group) + UNMOUNT_TIMEOUT_SECONDS
 
     def isolate(self, name: str) -> None:
         """Cut the node off from all others in both directions for a long time."""

@@ -14,7 +14,7 @@ from hasys.store.raft.follower import Follower
 from hasys.store.raft.journal import JOURNAL_FILE, SNAPSHOT_FILE, OpenedJournal, open_journal
 from hasys.store.raft.leader import LogReplicator
 from hasys.store.raft.log import RaftLog
-from hasys.store.raft.progress import Progress
+from hasys.store.raft.progress import FollowerProgress
 from hasys.store.raft.pysyncobj_adapter import PySyncObjAdapter
 from hasys.store.state_machine import ClusterStateMachine, ObjectChange
 from hasys.store.watch import WatchHub
@@ -175,7 +175,7 @@ class RefusesNewerMessages(RaftCore):
 class IgnoresResponseTerm(RaftCore):
     """Treats responses from an earlier term as if they belonged to the current one."""
 
-    def _accept_response(self, peer: str, message: pb.Message) -> Progress | None:
+    def _accept_response(self, peer: str, message: pb.Message) -> FollowerProgress | None:
         message.term = max(message.term, self.term)
         return super()._accept_response(peer, message)
 

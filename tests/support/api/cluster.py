@@ -14,7 +14,7 @@ from hasys.api.schema.kinds import Ref, copy_object
 from hasys.api.schema.supported_level import LEVEL
 from hasys.api.server import ApiServer
 from hasys.config import Member
-from hasys.config.member_conversion import spec_of
+from hasys.config.member_conversion import member_to_node_spec
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.store.watch import WatchHub
 from hasys.v1 import api_pb2, store_pb2
@@ -124,7 +124,7 @@ def seed(engine: MemoryEngine, machine: ClusterStateMachine, members: tuple[Memb
     for member in members:
         obj = pb.Object()
         obj.node.metadata.name = member.name
-        obj.node.spec.CopyFrom(spec_of(member))
+        obj.node.spec.CopyFrom(member_to_node_spec(member))
         mutations.append(store_pb2.Mutation(put_spec=obj))
     obj = pb.Object()
     obj.cluster.metadata.name = "demo"

@@ -145,7 +145,7 @@ class Node:
         self.state = control_protocol.State("")
         self.disconnect_agent()
         sock = socket.socket(socket.AF_UNIX)
-        path = str(control_protocol.control_socket(self.run_dir, GROUP))
+        path = str(control_protocol.control_socket_path(self.run_dir, GROUP))
         wait_until(lambda: _try_connect(sock, path), f"the worker of {self.name} listens")
         self._socket = sock
         threading.Thread(target=self._listen, args=(sock,), daemon=True).start()
@@ -197,7 +197,7 @@ class Node:
 
     def corrupt(self, name: str) -> None:
         """Change one byte of a file without the worker's knowledge, as silent disk corruption does."""
-        directory, _ = standby_read_only_mount.open_past_view(str(self.path))
+        directory, _ = standby_read_only_mount.open_underlying_directory(str(self.path))
         file = os.open(name, os.O_WRONLY, dir_fd=directory)
         os.pwrite(file, b"!", 1000)
         os.close(file)
@@ -284,7 +284,7 @@ class Environment:
     def permit(self, node: Node) -> None:
         """Allow a node to become primary, as placement does when no in-sync replica has been reachable for a while."""
         incarnations = {other.name: other.state.life for other in self.nodes if other.state.life}
-        self.store.replica_set = self.store.replica_set.permit_primary(node.name, incarnations)
+        self.store.replica_set = self.store.replica_set.permit_out_of_sync_primary(node.name, incarnations)
 
     def init_replica_set(self, first: str = "n1") -> None:
         """Create the initial replica set record, for replicas that have no metadata yet."""

@@ -19,7 +19,7 @@ from hasys.guard.address_filter import AddressFilter, FilterError, FilterStats
 from hasys.guard.core import Guard
 from hasys.guard.event_loop import EventLoop
 from hasys.guard.fence import ReleaseProgress
-from hasys.guard.fence_plan_entries import MountEntry, SharedEntry
+from hasys.guard.fence_plan_entries import MountEntry, SharedAddressEntry
 from hasys.guard.protocol import StoreEndpoint
 from hasys.guard.state_file import AgentProcess, PersistentState
 from hasys.guard.system_interfaces import ArbiterWorker, CrashLogFile, FileWriter, GuardDependencies
@@ -133,14 +133,14 @@ class FakeFarmFilter:
     """A farm filter that records the open buckets, fails on demand, and can simulate an external flush."""
 
     def __init__(self) -> None:
-        self.shared: dict[str, frozenset[SharedEntry]] = {}
+        self.shared: dict[str, frozenset[SharedAddressEntry]] = {}
         self.open: dict[str, tuple[int, int]] = {}
         self.draining = 0
         """The buckets that were handed to other nodes and still have client connections here."""
         self.failing = self.flushed = False
         self.repairs = 0
 
-    def install(self, shared: Mapping[str, Collection[SharedEntry]]) -> None:
+    def install(self, shared: Mapping[str, Collection[SharedAddressEntry]]) -> None:
         self._raise_if_failing()
         self.shared = {group: frozenset(entries) for group, entries in shared.items()}
         self.open = {group: self.open.get(group, (0, 0)) for group in shared}

@@ -19,7 +19,7 @@ from typing import IO, Any
 from hasys.api.schema import kinds
 from hasys.config import LEASE_PORT
 from hasys.guard import protocol
-from hasys.guard.protocol import Alive, FilterAddresses, Hello, Networks, Permit, Plan, Release, Stores
+from hasys.guard.protocol import FilterAddresses, Hello, Permit, PingReply, Plan, Release, ReportNetworkFaults, Stores
 from hasys.lease import connectivity_probe, wire
 from hasys.lease.grantor import Grantor
 from hasys.model.timing import PROFILES
@@ -65,7 +65,7 @@ class FakeGuard:
 
     def _handle_line(self, line: bytes) -> None:
         id, request = protocol.parse_request(line)
-        if not isinstance(request, Alive):
+        if not isinstance(request, PingReply):
             self._push({"id": id, "ok": True, **self._build_reply(request)})
             self.changed.set()
 
@@ -94,7 +94,7 @@ class FakeGuard:
             case FilterAddresses(addresses):
                 self.filtered = {entry.address for entry in addresses}
                 return {}
-            case Stores() | Networks():
+            case Stores() | ReportNetworkFaults():
                 return {}
             case _:
                 raise AssertionError(request)
@@ -231,7 +231,7 @@ class AgentNode:
 
     def status(self, kind: str, name: str, group: str = "web") -> pb.ResourceStatus:
         obj = self.cluster.machine.get(kinds.Ref(kind, group, name))
-        resource = kinds.resource_in(obj) if obj is not None else None
+        resource = kinds.unwrap_resource(obj) if obj is not None else None
         return resource.status if resource is not None else pb.ResourceStatus()
 
     async def until(self, condition: Callable[[], object], description: str, timeout: float = 10) -> float:

@@ -22,7 +22,7 @@ from typing import Protocol
 from hasys.guard.address_filter import AddressFilter
 from hasys.guard.farm.network_interface_setup import FarmInterfaces
 from hasys.guard.farm.nftables_filter import NftFarmFilter
-from hasys.guard.fence_plan_entries import FarmEntry, RelayEntry, SharedEntry
+from hasys.guard.fence_plan_entries import FarmEntry, RelayEntry, SharedAddressEntry
 from hasys.guard.nft import Nft
 from hasys.guard.nft_elements import INET, NftElements
 from hasys.linux.netlink import Netlink, Request, RouteNetlink
@@ -104,7 +104,7 @@ class FarmNode:
         """Run a farm instance on this node, with the ``owned`` buckets open."""
         group = group or self.instance
         self.ns.run("; ".join(f"ip addr replace {vip}/{128 if ':' in vip else 32} dev lo" for vip in vips))
-        self.set_plan(group, [SharedEntry("eth0", vip, "vip", seed, sticky, balanced) for vip in vips])
+        self.set_plan(group, [SharedAddressEntry("eth0", vip, "vip", seed, sticky, balanced) for vip in vips])
         self.address_filter.hold(group, vips, time.monotonic() + HOLD_SECONDS)
         self.filter.set_buckets(group, owned, exclusive)
 

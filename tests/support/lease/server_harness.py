@@ -100,7 +100,7 @@ class FakeGuard:
         if isinstance(message, Grant):
             for effect in self.holder.on_grant(message, self.now()):
                 if isinstance(effect, SetBuckets):
-                    self.holder.instances.record_open(effect.group, effect.owned, 0)
+                    self.holder.instances.record_open_buckets(effect.group, effect.owned, 0)
         return message
 
     async def request_grant(self) -> Grant:

@@ -30,7 +30,7 @@ def flush_journal(state: RaftState) -> None:
     while (job := state.journal.take_job()) is not None:
         job.run()
         state.journal.complete_job(job)
-    state.release_held()
+    state.release_messages_after_sync()
 
 
 def sent_messages(state: RaftState) -> list[tuple[str, str | None]]:

@@ -446,7 +446,7 @@ class AgentHarness:
 
     def create_driver(self, resource: Resource, context: DriverContext) -> Driver:
         if isinstance(resource, pb.VirtualIP):
-            conflict = partial(self.context.registrar.find_conflict, resource)
+            conflict = partial(self.context.registrar.find_local_address_conflict, resource)
             return VirtualIPDriver(context, resource.spec, self.addresses, self._announce, conflict=conflict)
         if isinstance(resource, pb.PostgreSQL):
             paths = ServicePaths(

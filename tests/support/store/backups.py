@@ -9,7 +9,7 @@ import pytest
 
 from hasys.config import Member, NodeConfig
 from hasys.store.backup_restore import Backup
-from hasys.store.cluster_object_sync import sync_objects
+from hasys.store.cluster_object_sync import build_object_sync_command
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2
@@ -38,7 +38,7 @@ def config(tmp_path: Path) -> NodeConfig:
 def make_backup(config: NodeConfig) -> Backup:
     """Return the backup of a store with one group that ran on n2."""
     machine = ClusterStateMachine()
-    command = sync_objects(config, machine)
+    command = build_object_sync_command(config, machine)
     assert command is not None
     machine.apply(10, command.SerializeToString())
     spec = pb.Object()

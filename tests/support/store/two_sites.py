@@ -16,7 +16,7 @@ from hasys.model.placement_records import Assignment, GroupRecord, Phase
 from hasys.model.timing import PROFILES
 from hasys.store.leader.view_conversion import group_of
 from hasys.store.record_conversion import group_record, replica_metadata_message, write_record
-from hasys.store.sites.generations import build_next_state
+from hasys.store.sites.generations import build_next_generation_state
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1.store_pb2 import Mutation
@@ -95,7 +95,7 @@ class TwoSites(CommandLog):
 
     def take_over(self, local: str, *, planned: bool, without: tuple[str, ...] = ()) -> None:
         """Continue with the next cluster generation, which starts on ``local``."""
-        state = build_next_state(self.machine, local, SITES[local], without, planned=planned)
+        state = build_next_generation_state(self.machine, local, SITES[local], without, planned=planned)
         self.machine, self.index = ClusterStateMachine(), state.index
         self.machine.restore(state.index, state.SerializeToString())
 

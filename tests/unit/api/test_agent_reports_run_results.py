@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from hasys.api.client.caller_authentication import NODE, Caller
-from hasys.api.server.agent_reports import MAX_OUTPUT_CHARS, plan_report
+from hasys.api.server.agent_reports import MAX_OUTPUT_CHARS, plan_report_mutations
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1.store_pb2 import Mutation
@@ -29,7 +29,7 @@ def report(
 ) -> tuple[list[str], list[Mutation]]:
     result = pb.RunResult(outcome="exit status 3\nx", exited=True, exit_code=3, output=output)
     request = api_pb2.ReportRequest(node=node, runs=[api_pb2.RunReport(operation=name, result=result)])
-    return plan_report(request, Caller(NODE, node), log.machine)
+    return plan_report_mutations(request, Caller(NODE, node), log.machine)
 
 
 def test_run_result_is_truncated_and_does_not_change_operation_state() -> None:

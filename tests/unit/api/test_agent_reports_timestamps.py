@@ -5,7 +5,7 @@ from __future__ import annotations
 from hasys.api.client.caller_authentication import NODE, Caller
 from hasys.api.schema import protobuf_conversion
 from hasys.api.schema.protobuf_conversion import EventClock, duration
-from hasys.api.server.agent_reports import Receipt, plan_report
+from hasys.api.server.agent_reports import ReportContext, plan_report_mutations
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
@@ -13,12 +13,12 @@ from hasys.v1 import objects_pb2 as pb
 NS_PER_SECOND = 10**9
 
 
-DEFAULT_RECEIPT = Receipt("n3")
+DEFAULT_RECEIPT = ReportContext("n3")
 
 
-def stored_event(event: pb.Event, receipt: Receipt = DEFAULT_RECEIPT) -> pb.Event:
+def stored_event(event: pb.Event, receipt: ReportContext = DEFAULT_RECEIPT) -> pb.Event:
     request = api_pb2.ReportRequest(node="n1", events=[event])
-    _, (mutation,) = plan_report(request, Caller(NODE, "n1"), ClusterStateMachine(), receipt)
+    _, (mutation,) = plan_report_mutations(request, Caller(NODE, "n1"), ClusterStateMachine(), receipt)
     return mutation.record
 
 
@@ -26,7 +26,7 @@ def test_event_time_is_leader_time_minus_age_and_transit_delay() -> None:
     event = pb.Event(reason="ResourceStarted", cause="a\nb", age=duration(100.0))
     event.time.FromSeconds(1)  # the reporter's clock is decades off
     before = protobuf_conversion.event_time().ToNanoseconds()
-    recorded = stored_event(event, Receipt("n3", delay=20.0))
+    recorded = stored_event(event, ReportContext("n3", delay=20.0))
     after = protobuf_conversion.event_time().ToNanoseconds()
     assert before <= recorded.time.ToNanoseconds() + 120 * NS_PER_SECOND <= after
     assert (recorded.clock, recorded.HasField("age"), recorded.cause) == ("n3", False, "a\\nb")

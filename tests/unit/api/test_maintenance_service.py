@@ -11,9 +11,9 @@ import pytest
 from hasys.api.server.call_context import CallContext
 from hasys.api.server.maintenance_service import MAX_MEMBERS, MAX_VOTERS, MaintenanceService
 from hasys.config import Member, NodeConfig
-from hasys.config.member_conversion import spec_of
+from hasys.config.member_conversion import member_to_node_spec
 from hasys.model.errors import Refused
-from hasys.store.member_list_resolution import MemberDirectory
+from hasys.store.member_list_resolution import MemberRegistry
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
@@ -34,8 +34,8 @@ class FakeMemberDirectory:
 def validate_new_member(others: list[Member], newcomer: Member) -> None:
     """Run the checks that AddMember makes before it changes anything."""
     maintenance = MaintenanceService.__new__(MaintenanceService)
-    maintenance._directory = cast(MemberDirectory, FakeMemberDirectory(tuple(others)))
-    maintenance._validated_member(api_pb2.AddMemberRequest(name=newcomer.name, spec=spec_of(newcomer)))
+    maintenance._directory = cast(MemberRegistry, FakeMemberDirectory(tuple(others)))
+    maintenance._validated_member(api_pb2.AddMemberRequest(name=newcomer.name, spec=member_to_node_spec(newcomer)))
 
 
 def member(number: int, role: str) -> Member:
@@ -63,8 +63,8 @@ def test_member_beyond_limit_is_refused() -> None:
 
 def test_role_from_later_version_is_refused() -> None:
     maintenance = MaintenanceService.__new__(MaintenanceService)
-    maintenance._directory = cast(MemberDirectory, FakeMemberDirectory(()))
-    spec = spec_of(member(1, "Voter"))
+    maintenance._directory = cast(MemberRegistry, FakeMemberDirectory(()))
+    spec = member_to_node_spec(member(1, "Voter"))
     spec.role = cast("pb.NodeSpec.Role.ValueType", 99)
     with pytest.raises(
         Refused, match="m1: role " + pattern("field.unknown_value", value=99, names="Voter, Witness, Observer")
@@ -89,19 +89,19 @@ def test_refusal_to_remove_node_says_how_group_still_uses_it(name: str, message:
     maintenance = MaintenanceService.__new__(MaintenanceService)
     maintenance._machine = log.machine
     with pytest.raises(Refused, match=message):
-        maintenance._check_not_in_use(name)
-    maintenance._check_not_in_use("n5")
+        maintenance._check_node_not_used_by_groups(name)
+    maintenance._check_node_not_used_by_groups("n5")
 
 
 @pytest.mark.anyio
 async def test_membership_is_fixed_under_two_node_policy() -> None:
     """A change would require querying every guard for the ownership tokens that it holds."""
     maintenance = MaintenanceService.__new__(MaintenanceService)
-    maintenance._directory = cast(MemberDirectory, FakeMemberDirectory((member(1, "Voter"), member(2, "Voter"))))
+    maintenance._directory = cast(MemberRegistry, FakeMemberDirectory((member(1, "Voter"), member(2, "Voter"))))
     maintenance._config = cast(NodeConfig, SimpleNamespace(policy="safe"))
     call = cast(CallContext, SimpleNamespace(caller=SimpleNamespace(require_admin=lambda action: None)))
     witness = member(3, "Witness")
     with pytest.raises(Refused, match=pattern("api.two_node_membership_fixed", policy="safe")):
-        await maintenance.add_member(api_pb2.AddMemberRequest(name="m3", spec=spec_of(witness)), call)
+        await maintenance.add_member(api_pb2.AddMemberRequest(name="m3", spec=member_to_node_spec(witness)), call)
     with pytest.raises(Refused, match=pattern("api.two_node_membership_fixed", policy="safe")):
         await maintenance.remove_member(api_pb2.RemoveMemberRequest(name="m2"), call)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 import yaml
 
-from hasys.api.schema.manifest_hints import suggest_list, suggest_name
+from hasys.api.schema.manifest_hints import did_you_mean_suffix, suggest_yaml_list
 from hasys.api.schema.string_formats import check_label, check_service_unit
 from tests.support.messages import ends_with_message, english, has_message
 
@@ -21,18 +21,18 @@ from tests.support.messages import ends_with_message, english, has_message
     ],
 )
 def test_command_string_is_suggested_as_argv_list(text: str, argv: list[str]) -> None:
-    assert yaml.safe_load(suggest_list(text, "command")) == argv
+    assert yaml.safe_load(suggest_yaml_list(text, "command")) == argv
 
 
 def test_string_of_names_is_suggested_as_list() -> None:
-    assert suggest_list("web-ip", "after") == "[web-ip]"
-    assert suggest_list("web-ip, data", "after") == "[web-ip, data]"
+    assert suggest_yaml_list("web-ip", "after") == "[web-ip]"
+    assert suggest_yaml_list("web-ip, data", "after") == "[web-ip, data]"
 
 
 def test_field_names_from_other_tools_and_typos_get_suggestions() -> None:
-    assert suggest_name("namespace", ["name", "group"]) == english("manifest.suggestion", name="'group'")
-    assert suggest_name("namespace", ["name"]) == english("manifest.suggestion", name="'name'")
-    assert suggest_name("afer", ["after", "run"]) == english("manifest.suggestion", name="'after'")
+    assert did_you_mean_suffix("namespace", ["name", "group"]) == english("manifest.suggestion", name="'group'")
+    assert did_you_mean_suffix("namespace", ["name"]) == english("manifest.suggestion", name="'name'")
+    assert did_you_mean_suffix("afer", ["after", "run"]) == english("manifest.suggestion", name="'after'")
 
 
 def test_nearly_valid_name_gets_corrected_suggestion() -> None:

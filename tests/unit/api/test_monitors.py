@@ -11,7 +11,7 @@ from hasys.api.schema.field_rules import fill_defaults
 from hasys.api.schema.kinds import Ref
 from hasys.api.schema.manifest import load
 from hasys.api.schema.validation import check_objects
-from hasys.api.server.agent_reports import plan_report
+from hasys.api.server.agent_reports import plan_report_mutations
 from hasys.model.errors import Refused
 from hasys.model.monitor_failures import MonitorAction
 from hasys.store.leader.view_conversion import group_of
@@ -247,7 +247,7 @@ def report(log: CommandLog, node: str, **result: object) -> list[str]:
     """Report a monitor result, apply the resulting mutations and return the refusals."""
     request = api.ReportRequest(node=node)
     request.monitors.add(key=Ref("Monitor", "web", "m").key(), result=mpb.MonitorResult(**result))  # type: ignore[arg-type]
-    refused, mutations = plan_report(request, Caller("node", node), log.machine)
+    refused, mutations = plan_report_mutations(request, Caller("node", node), log.machine)
     if mutations:
         assert log.apply(*mutations).done
     return refused
@@ -275,7 +275,7 @@ def test_concurrent_reports_do_not_overwrite_each_other(log: CommandLog) -> None
     for node in ("n1", "n2"):
         request = api.ReportRequest(node=node)
         request.monitors.add(key=Ref("Monitor", "web", "m").key(), result=mpb.MonitorResult(state="Ok"))
-        requests.append(plan_report(request, Caller("node", node), log.machine)[1])
+        requests.append(plan_report_mutations(request, Caller("node", node), log.machine)[1])
     assert log.apply(*requests[0]).done
     late = log.apply(*requests[1])
     assert (late.done, late.code) == (False, "Conflict")  # the server rereads and retries

@@ -14,7 +14,7 @@ from hasys.api.schema.kinds import Ref
 from hasys.api.schema.prose_fields import CODES_FIELD, all_prose, get_prose, prose_fields, replace_prose, set_prose
 from hasys.manager.v1 import manager_pb2
 from hasys.model.errors import Refused
-from hasys.model.text import messages_in, msg
+from hasys.model.text import iter_coded_messages, msg
 from hasys.util import dataclass_json
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2, store_pb2
@@ -25,7 +25,7 @@ DRAINED = msg("test.drained", "drained")
 
 
 def codes(text):
-    return [message.code for message in messages_in(text)]
+    return [message.code for message in iter_coded_messages(text)]
 
 
 @pytest.mark.parametrize("module", [pb, api, monitors_pb2, store_pb2, manager_pb2], ids=lambda module: module.__name__)

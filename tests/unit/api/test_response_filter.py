@@ -10,7 +10,7 @@ from hasys.api.schema.errors import CODES, FAULTS, Fault, Invalid, decode_faults
 from hasys.api.schema.kinds import Ref
 from hasys.api.schema.user_roles import Permissions, Role
 from hasys.api.server.response_filter import ResponseFilter
-from hasys.model.text import encode_codes, messages_in, msg
+from hasys.model.text import encode_codes, iter_coded_messages, msg
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
@@ -57,7 +57,7 @@ def test_error_keeps_its_codes_unless_it_is_redacted(web_viewer: ResponseFilter,
     error = Invalid([Fault(Ref("Group", "", "web"), "spec", waiting_for(name))], waiting_for(name))
     trailers = dict(to_status(web_viewer.redact_error(error))[2])
     [fault] = decode_faults(trailers[FAULTS])
-    assert (CODES in trailers, any(messages_in(fault.message))) == (has_codes, has_codes)
+    assert (CODES in trailers, any(iter_coded_messages(fault.message))) == (has_codes, has_codes)
 
 
 def test_metrics_omit_preflight_errors_of_hidden_groups(web_viewer: ResponseFilter) -> None:

@@ -16,7 +16,7 @@ from hasys.api.schema.deletion_checks import check_deletion
 from hasys.api.schema.field_rules import fill_defaults
 from hasys.api.schema.kinds import Ref, copy_object, ref_of
 from hasys.api.schema.operation_validation import check_operation
-from hasys.api.schema.quorum_mode_restrictions import check_etcd, check_voters
+from hasys.api.schema.quorum_mode_restrictions import check_ttl_for_etcd, check_two_node_replication
 from hasys.api.schema.validation import check_objects
 from hasys.model.farm_names import MAX_INSTANCES_PER_NODE
 from hasys.store.state_machine import ClusterStateMachine
@@ -395,24 +395,24 @@ def test_j4_replicated_database_needs_third_voter_and_first_replica_in_group(log
     assert faulty_fields([database(first_copy="n9")], log.machine) == [("db", "spec.firstCopy")]
     two_nodes = CommandLog()
     two_nodes.must_put(node("n1", "10.0.0.1"), node("n2", "10.0.0.2"), group())
-    assert [fault.field for fault in check_voters([database()], two_nodes.machine, "safe")] == ["kind"]
+    assert [fault.field for fault in check_two_node_replication([database()], two_nodes.machine, "safe")] == ["kind"]
 
 
 @pytest.mark.parametrize(("profile", "refused"), [("fast", True), ("default", True), ("wan", False)])
 def test_lease_must_outlast_election_on_etcd(profile: str, refused: bool) -> None:
     cluster = pb.Object(cluster=pb.Cluster(metadata=pb.Metadata(name="demo"), spec=pb.ClusterSpec(profile=profile)))
-    assert [fault.field for fault in check_etcd([group(), cluster])] == ["spec.timing.ttl"] * refused
+    assert [fault.field for fault in check_ttl_for_etcd([group(), cluster])] == ["spec.timing.ttl"] * refused
 
 
 def test_directory_needs_both_may_write_under_alone_allowed_policy(log: CommandLog) -> None:
     two_nodes = CommandLog()
     two_nodes.must_put(node("n1", "10.0.0.1"), node("n2", "10.0.0.2"), group())
     for policy in ("safe", "arbiter"):
-        assert not [*check_voters([directory()], two_nodes.machine, policy)]
-    assert not [*check_voters([directory()], log.machine, "")]
-    (fault,) = check_voters([directory()], two_nodes.machine, "alone-allowed")
+        assert not [*check_two_node_replication([directory()], two_nodes.machine, policy)]
+    assert not [*check_two_node_replication([directory()], log.machine, "")]
+    (fault,) = check_two_node_replication([directory()], two_nodes.machine, "alone-allowed")
     assert fault.field == "spec.bothMayWrite"
-    assert not [*check_voters([directory(both_may_write=True)], two_nodes.machine, "alone-allowed")]
+    assert not [*check_two_node_replication([directory(both_may_write=True)], two_nodes.machine, "alone-allowed")]
 
 
 @pytest.mark.parametrize("network", ["192.0.2.0", "192.0.2.7/24", "all", "192.0.2.0/33"])

@@ -30,10 +30,10 @@ def test_address_applies_to_listed_nodes_or_to_all_by_default(
 
 def test_address_nodes_are_rejected_outside_group_and_in_farms() -> None:
     spec = pb.VirtualIPSpec(nodes=["n1", "n9"])
-    assert list(virtual_ip.check_nodes(spec, group("n1", "dr1"))) == [
+    assert list(virtual_ip.check_nodes_against_group(spec, group("n1", "dr1"))) == [
         ("spec.nodes[1]", english("validation.node_not_candidate", group="'web'", node="'n9'", names="n1, dr1"))
     ]
-    (fault,) = virtual_ip.check_nodes(pb.VirtualIPSpec(nodes=["n1"]), group("n1", mode=pb.GroupSpec.Farm))
+    (fault,) = virtual_ip.check_nodes_against_group(pb.VirtualIPSpec(nodes=["n1"]), group("n1", mode=pb.GroupSpec.Farm))
     assert fault[0] == "spec.nodes"
 
 

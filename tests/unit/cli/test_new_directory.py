@@ -65,7 +65,7 @@ async def test_each_site_gets_own_address_without_dns(cluster: FakeCluster, caps
         ("192.0.2.120/24", ["n1", "dr2"]),
         ("198.51.100.120/24", ["dr1"]),
     ]
-    addresses.report_hints(print, "f")
+    addresses.report_site_address_hints(print, "f")
     assert has_message(capsys.readouterr().out, "site_address.client_hint", site="busan", address="198.51.100.120")
     for argument, message in {
         "busn=198.51.100.120/24": pattern(

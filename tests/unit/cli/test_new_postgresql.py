@@ -42,7 +42,7 @@ def test_regular_file_is_refused_as_disk_and_left_unchanged(tmp_path: Path) -> N
     file = tmp_path / "letter"
     file.write_text("dear")
     with pytest.raises(Refused, match=pattern("new_service.not_block_device")):
-        empty_disk.check_disk(str(file))
+        empty_disk.check_disk_empty_and_unused(str(file))
     assert file.read_text() == "dear"
 
 
@@ -63,7 +63,7 @@ def test_password_is_saved_to_pgpass_and_existing_entries_are_kept(
     monkeypatch.setenv("HOME", str(tmp_path))
     (tmp_path / ".pgpass").write_text("elsewhere:*:*:me:mine\n")
     for password in ("first", "second"):
-        file = postgresql.save_password("fd00::9", password)
+        file = postgresql.save_password_to_pgpass("fd00::9", password)
     assert (
         file.read_text() == "fd00\\:\\:9:*:*:postgres:second\n# fd00\\:\\:9:*:*:postgres:first\nelsewhere:*:*:me:mine\n"
     )

@@ -56,8 +56,11 @@ class FakeLeader:
 def run_site_move(leader: FakeLeader) -> None:
     async def run() -> None:
         cluster = cast(ClusterClient, leader)
-        await site_switchover.execute_move(
-            cluster, await site_switchover.plan_move(cluster, "busan"), site_switchover.STOP_TIMEOUT_SECONDS, 300.0
+        await site_switchover.execute_site_switchover(
+            cluster,
+            await site_switchover.plan_site_switchover(cluster, "busan"),
+            site_switchover.STOP_TIMEOUT_SECONDS,
+            300.0,
         )
 
     virtual_time.run(run())

@@ -14,7 +14,7 @@ from hasys.model.errors import Refused
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.site_recovery import find_yielding_site
-from hasys.workflows.site_switchover import stop_and_yield
+from hasys.workflows.site_switchover import stop_groups_and_step_down
 from tests.support.messages import pattern
 
 pytestmark = pytest.mark.anyio
@@ -42,7 +42,7 @@ class AlreadyYieldedSite:
 async def test_blocked_group_is_not_stopped_because_it_may_run_at_other_site() -> None:
     cluster = AlreadyYieldedSite("Blocked")
     with pytest.raises(Refused):
-        await stop_and_yield(cluster, 5.0)  # type: ignore[arg-type]
+        await stop_groups_and_step_down(cluster, 5.0)  # type: ignore[arg-type]
     assert cluster.operations == []
 
 
@@ -78,5 +78,5 @@ async def test_named_site_yields_regardless_of_which_server_responds_first(
 async def test_stopped_groups_restart_when_yield_is_refused() -> None:
     cluster = AlreadyYieldedSite("Running")
     with pytest.raises(Refused):
-        await stop_and_yield(cluster, 5.0)  # type: ignore[arg-type]
+        await stop_groups_and_step_down(cluster, 5.0)  # type: ignore[arg-type]
     assert cluster.operations == [("Stop", "shop"), ("Start", "shop")]

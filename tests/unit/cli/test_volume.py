@@ -117,7 +117,7 @@ def test_interrupted_create_resumes_with_existing_plan(hasys: Run, monkeypatch: 
 def test_interrupted_create_identifies_disk_by_stable_name(monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise ``--disk /dev/sdb1`` would not match the disk in the plan."""
     monkeypatch.setattr(step_command, "stable_name", lambda path, _: f"/dev/disk/by-id/wwn-{path[-4:]}")
-    for name, response in {"drbd_version": 8, "numbers_in_use": ([], []), "read_plan": PLAN}.items():
+    for name, response in {"drbd_version": 8, "minors_and_ports_in_use": ([], []), "read_plan": PLAN}.items():
         monkeypatch.setattr(volumes_host, name, lambda *_, response=response: response)
     response = step_command.check("data", "/dev/sdb1", 0, "ext4")
     assert (response["disk"], response["plan"]) == ("/dev/disk/by-id/wwn-sdb1", PLAN.to_json())
@@ -169,16 +169,16 @@ def test_unit_attaches_image_before_drbd_and_stops_after_hasys() -> None:
 
 
 def test_allocation_fails_when_no_minor_is_free() -> None:
-    assert drbd_volume_config.allocate_numbers([0, 1, 3], [7788]) == (2, 7789)
+    assert drbd_volume_config.allocate_minor_and_port([0, 1, 3], [7788]) == (2, 7789)
     with pytest.raises(Refused, match=pattern("volume_plan.no_free_number")):
-        drbd_volume_config.allocate_numbers(range(1000), [])
+        drbd_volume_config.allocate_minor_and_port(range(1000), [])
 
 
 def test_unsuitable_disk_or_image_is_refused_and_left_unchanged(tmp_path: Path) -> None:
     file = tmp_path / "letter"
     file.write_text("dear")
     with pytest.raises(Refused, match=pattern("volume_step.not_block_device")):
-        volumes_host.check_free_disk(str(file))
+        volumes_host.check_disk_empty_and_unused(str(file))
     with pytest.raises(Refused, match=pattern("volume_step.image_exists")):
         provisioning.check_new_image(str(file), 1)
     with pytest.raises(Refused, match=pattern("volume_step.no_space")):
@@ -229,10 +229,10 @@ def test_interrupted_copy_restarts_but_volume_in_use_is_not_overwritten(tmp_path
     (volume / "half").mkdir()
     (source / "db").mkdir(parents=True)
     (source / "db" / "rows").write_text("old")
-    assert data_import.copy_unless_used(volume, str(source))
+    assert data_import.copy_if_volume_unused(volume, str(source))
     assert sorted(path.name for path in volume.iterdir()) == ["db"]
     (source / "db" / "rows").write_text("newer")
-    assert not data_import.copy_unless_used(volume, str(source))
+    assert not data_import.copy_if_volume_unused(volume, str(source))
     assert (volume / "db" / "rows").read_text() == "old"
 
 
@@ -246,7 +246,7 @@ def test_interrupted_copy_is_not_cleared_when_files_exist_only_on_volume(tmp_pat
     (tmp_path / data_import.COPY_MARKER).touch()
     (tmp_path / "rows").write_text("the only copy")
     with pytest.raises(Refused, match=pattern("volume_step.unexpected_file", name="rows")):
-        data_import.copy_unless_used(tmp_path, str(tmp_path / "emptied"))
+        data_import.copy_if_volume_unused(tmp_path, str(tmp_path / "emptied"))
     assert (tmp_path / "rows").exists()
 
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from hasys.model.errors import HasysError
-from hasys.node.init_validation import check_label
+from hasys.node.init_validation import check_dns_label
 
 
 def test_name_with_a_trailing_newline_is_refused() -> None:
-    assert check_label("--name", "n1") == "n1"
+    assert check_dns_label("--name", "n1") == "n1"
     with pytest.raises(HasysError):
-        check_label("--name", "n1\n")
+        check_dns_label("--name", "n1\n")

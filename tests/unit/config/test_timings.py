@@ -49,14 +49,14 @@ def make_spec(profile: str, **overrides: int) -> pb.ClusterSpec:
 @pytest.mark.parametrize("profile", PROFILES)
 def test_bare_profile_name_keeps_its_original_values(profile: str, tmp_path: Path) -> None:
     assert timing_of(make_spec(profile)) == LEGACY_PROFILES[profile] == ORIGINAL_PROFILES[profile]
-    assert load_config(tmp_path, f"profile: {profile}").seed_timing() == ORIGINAL_PROFILES[profile]
+    assert load_config(tmp_path, f"profile: {profile}").initial_cluster_timing() == ORIGINAL_PROFILES[profile]
 
 
 @pytest.mark.parametrize("profile", PROFILES)
 def test_every_profile_is_valid_and_is_stored_with_explicit_values(profile: str) -> None:
     desired = make_spec(profile)
     expand_timing(desired, None)
-    assert timing_of(desired).check_new() == PROFILES[profile]
+    assert timing_of(desired).check_new_values() == PROFILES[profile]
 
 
 def test_timing_accepted_by_older_version_still_loads_but_cannot_be_applied() -> None:
@@ -85,14 +85,16 @@ def test_overrides_are_validated_against_current_profile() -> None:
 @pytest.mark.parametrize("timing", PROFILES.values(), ids=list(PROFILES))
 def test_relaxed_timing_does_not_suspect_guard_that_uses_periods_of_longer_ttl(timing: Timing) -> None:
     slowest = replace(timing, ttl=20.0, keepalive=5.0).check()
-    relaxed = timing.relaxed_for(slowest.ttl)
+    relaxed = timing.relaxed_for_max_ttl(slowest.ttl)
     assert relaxed.suspicion_timeout > slowest.keepalive
     assert relaxed.leader_fallback > 2 * slowest.keepalive
 
 
 def test_node_yaml_timing_overrides_profile(tmp_path: Path) -> None:
     overrides = "timing: {ttl: 5.5s, leaderFallback: 1.5s, keepalive: 570ms}"
-    timing = load_config(tmp_path, f"profile: wan\nwatchdog: {{mode: auto, timeout: 11s}}\n{overrides}").seed_timing()
+    timing = load_config(
+        tmp_path, f"profile: wan\nwatchdog: {{mode: auto, timeout: 11s}}\n{overrides}"
+    ).initial_cluster_timing()
     assert timing == replace(PROFILES["wan"], ttl=5.5, leader_fallback=1.5, keepalive=0.57)
 
 

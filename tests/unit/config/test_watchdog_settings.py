@@ -116,7 +116,7 @@ def test_doctor_accepts_missing_device_when_guard_loads_driver(tmp_path: Path) -
 @pytest.mark.parametrize(("holder", "state"), [("systemd", BAD), ("hasys", GOOD)])
 def test_doctor_names_process_that_holds_device(monkeypatch: pytest.MonkeyPatch, holder: str, state: str) -> None:
     monkeypatch.setattr(host_checks, "_WATCHDOG_CLASS_DIR", Path("/dev"))  # This directory has a "null" entry.
-    monkeypatch.setattr(host_checks, "_device_holders", lambda _device: [f"{holder} (process 1)"])
+    monkeypatch.setattr(host_checks, "_find_watchdog_holders", lambda _device: [f"{holder} (process 1)"])
     finding = host_checks.check_watchdog(WatchdogConfig("required", Path("/dev/null")))
     assert finding.state == state
     assert state == GOOD or finding.detail == english(

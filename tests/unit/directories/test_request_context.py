@@ -25,7 +25,7 @@ def test_change_to_a_file_removed_meanwhile_is_not_replicated() -> None:
     connection: Any = SimpleNamespace(reply=lambda unique, payload: None)
     context = RequestContext(disk, replicator, connection, lambda reason: False)
     for _ in range(2):
-        context.run_change(1, replicator, (), lambda: ((change,), b""))
+        context.log_apply_and_replicate(1, replicator, (), lambda: ((change,), b""))
     waiting[0]()
     node.name = None
     waiting[1]()

@@ -11,7 +11,7 @@ from hasys.directories.worker.resync_progress import (
     SAMPLE_INTERVAL,
     ResyncProgress,
     TreeSize,
-    measure_trees,
+    estimate_tree_size,
 )
 
 
@@ -38,11 +38,11 @@ def test_tree_size_excludes_replica_metadata(tmp_path: Path) -> None:
     for name, size in (("a", 10), ("b/c", 20), (".hasys/notes", 1000)):
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).write_bytes(bytes(size))
-    assert measure_trees([str(tmp_path)]) == TreeSize(30, 2)
+    assert estimate_tree_size([str(tmp_path)]) == TreeSize(30, 2)
 
 
 def test_size_of_very_many_files_is_estimated_by_sampling(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("hasys.directories.worker.resync_progress.MAX_EXACT_FILES", 10)
     for number in range(10 + 3 * SAMPLE_INTERVAL):
         (tmp_path / str(number)).write_bytes(b"12345")
-    assert measure_trees([str(tmp_path)]) == TreeSize(5 * (10 + 3 * SAMPLE_INTERVAL), 10 + 3 * SAMPLE_INTERVAL)
+    assert estimate_tree_size([str(tmp_path)]) == TreeSize(5 * (10 + 3 * SAMPLE_INTERVAL), 10 + 3 * SAMPLE_INTERVAL)

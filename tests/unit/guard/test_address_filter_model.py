@@ -75,7 +75,7 @@ class FakeElements:
         return self.expiry(address) > self.clock.now
 
     def expiry(self, address: str) -> float:
-        set_name = address_filter_ruleset.permitted_set(address_filter_ruleset.Permission.ALL, address)
+        set_name = address_filter_ruleset.permitted_set_name(address_filter_ruleset.Permission.ALL, address)
         return self.expiries.get((set_name, address_filter_ruleset.address_key(address)), 0.0)
 
 
@@ -271,7 +271,7 @@ def allowing_sets(kernel: FakeElements, address: str) -> set[str]:
         for (name, key), end in kernel.expiries.items()
         if key == address_filter_ruleset.address_key(address) and end > kernel.clock.now
     }
-    return names - {address_filter_ruleset.filtered_set(address)}
+    return names - {address_filter_ruleset.filtered_set_name(address)}
 
 
 def test_farm_instance_and_relay_permissions_are_independent(clock: PausingClock) -> None:

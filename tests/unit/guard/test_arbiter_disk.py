@@ -33,7 +33,7 @@ from hasys.guard.state_file import AgentProcess, PersistentState
 from hasys.lease.disk_lock import ClaimBlock, ClaimTable, DiskRound, LockClaim
 from hasys.lease.group_hold_rules import LOCK_LIFETIME_TTLS
 from hasys.model.errors import Refused
-from hasys.model.timing import with_drift
+from hasys.model.timing import add_clock_drift_margin
 from tests.proofs import proves
 from tests.support.guard.fakes import TIMING, GuardHarness
 from tests.support.guard.token_harness import DeferredWriter
@@ -181,19 +181,19 @@ def test_contested_claim_waits_for_lock_lifetime_and_overrun_with_drift(claim_ta
     assert claim_table.claims["web"].ballot == 5
     unchanged = peer_block(1, web=LockClaim(4, owned=True))
     run_round(claim_table, 10.0, unchanged)
-    run_round(claim_table, 10.0 + with_drift(7.0) - 0.01, unchanged)
-    assert not claim_table.is_owned("web")
-    run_round(claim_table, 10.0 + with_drift(7.0), unchanged)
-    assert claim_table.is_owned("web")
-    assert claim_table.valid_until("web") == 10.0 + with_drift(7.0) + 5.0
+    run_round(claim_table, 10.0 + add_clock_drift_margin(7.0) - 0.01, unchanged)
+    assert not claim_table.is_lock_held("web")
+    run_round(claim_table, 10.0 + add_clock_drift_margin(7.0), unchanged)
+    assert claim_table.is_lock_held("web")
+    assert claim_table.valid_until("web") == 10.0 + add_clock_drift_margin(7.0) + 5.0
 
 
 def test_claim_is_owned_immediately_when_peer_has_no_claim(claim_table: ClaimTable) -> None:
     claim_table.claim("web")
     run_round(claim_table, 1.0, peer_block(1, web=LockClaim(4, owned=True)))
-    assert not claim_table.is_owned("web")
+    assert not claim_table.is_lock_held("web")
     run_round(claim_table, 2.0, peer_block(2))
-    assert claim_table.is_owned("web")
+    assert claim_table.is_lock_held("web")
 
 
 @pytest.mark.parametrize(("ballot", "lost"), [(4, False), (5, True), (6, True)])
@@ -206,7 +206,7 @@ def test_higher_ballot_wins_and_node_name_breaks_ties(claim_table: ClaimTable, b
 def test_all_claims_end_when_own_block_does_not_read_back(claim_table: ClaimTable) -> None:
     claim_table.claim("db")
     run_round(claim_table, 1.0, peer_block(1))
-    assert claim_table.is_owned("db")
+    assert claim_table.is_lock_held("db")
     written = claim_table.next_block()
     assert claim_table.on_round(DiskRound(written, 2.0, None, peer_block(1)), 2.0) == []
     assert not claim_table.claims
@@ -355,7 +355,7 @@ def test_takeover_starts_after_peer_block_stalls_and_claim_has_waited(standby: A
     standby.run_for(LOCK_LIFETIME_SECONDS + 1.5, leader=False, peer=False)
     assert "web" in standby.arbiter_disk.blocks["n1"].claims
     assert dict(standby.sockets.sent[-1].retained or ()) == {"web": 0}
-    standby.run_for(with_drift(LOCK_LIFETIME_SECONDS + TIMING.ttl) - 1.5, leader=False, peer=False)
+    standby.run_for(add_clock_drift_margin(LOCK_LIFETIME_SECONDS + TIMING.ttl) - 1.5, leader=False, peer=False)
     assert not standby.guard.persistent.overrides
     standby.run_for(3.0, leader=False, peer=False)
     override = standby.guard.persistent.overrides["web"]
@@ -389,7 +389,9 @@ def test_no_takeover_when_peer_was_never_seen_on_disk() -> None:
 def test_takeover_waits_for_unmount_that_outlives_lock(standby: ArbiterHarness) -> None:
     standby.guard.takeover.standbys = {"web": StandbyGroup(9, outlives=30.0)}
     standby.run_for(
-        LOCK_LIFETIME_SECONDS + with_drift(LOCK_LIFETIME_SECONDS + TIMING.ttl) + 10.0, leader=False, peer=False
+        LOCK_LIFETIME_SECONDS + add_clock_drift_margin(LOCK_LIFETIME_SECONDS + TIMING.ttl) + 10.0,
+        leader=False,
+        peer=False,
     )
     assert not standby.guard.persistent.overrides
     standby.run_for(30.0, leader=False, peer=False)

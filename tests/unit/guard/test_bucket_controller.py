@@ -8,7 +8,7 @@ import pytest
 
 from hasys.guard.address_filter import FilterModified, LeaseExpired
 from hasys.guard.core import Guard
-from hasys.guard.fence_plan_entries import RelayEntry, SharedEntry
+from hasys.guard.fence_plan_entries import RelayEntry, SharedAddressEntry
 from hasys.guard.protocol import Plan
 from hasys.guard.request_handler import AgentChannel, RequestHandler
 from hasys.guard.state_file import PersistentState
@@ -26,7 +26,7 @@ from tests.support.messages import english, pattern
 pytestmark = proves("E1")
 
 INSTANCE = "web@n1"
-VIP = SharedEntry("eth0", "10.77.0.100", "vip", 77)
+VIP = SharedAddressEntry("eth0", "10.77.0.100", "vip", 77)
 PLAN = Plan(INSTANCE, 1, 7, (VIP,))
 LOW, HIGH = (1 << 128) - 1, ALL_BUCKETS & ~((1 << 128) - 1)
 

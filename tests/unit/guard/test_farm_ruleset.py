@@ -11,20 +11,20 @@ from dataclasses import replace
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hasys.guard.farm.ruleset import bucket_sets, distribution_commands, relay_commands
-from hasys.guard.fence_plan_entries import RelayEntry, SharedEntry
+from hasys.guard.farm.ruleset import bucket_set_names, distribution_commands, relay_commands
+from hasys.guard.fence_plan_entries import RelayEntry, SharedAddressEntry
 from hasys.model.farm_names import multicast_mac
 from hasys.model.icmp import checksum
 
-SHARED_ENTRY = SharedEntry("eth0", "fd77::100", "vip", 7)
+SHARED_ENTRY = SharedAddressEntry("eth0", "fd77::100", "vip", 7)
 macs = st.binary(min_size=6, max_size=6)
 
 
 def test_bucket_sets_differ_by_hash_settings_and_instance() -> None:
     """A changed hash uses new sets, so its buckets start closed."""
     entries = [SHARED_ENTRY, replace(SHARED_ENTRY, seed=8), replace(SHARED_ENTRY, sticky=True)]
-    assert len({bucket_sets("web@n1", entry).mine for entry in entries}) == 3
-    assert bucket_sets("web@n1", SHARED_ENTRY) != bucket_sets("web@n2", SHARED_ENTRY)
+    assert len({bucket_set_names("web@n1", entry).mine for entry in entries}) == 3
+    assert bucket_set_names("web@n1", SHARED_ENTRY) != bucket_set_names("web@n2", SHARED_ENTRY)
 
 
 def test_balanced_farm_has_no_distribution_or_relay_rules() -> None:

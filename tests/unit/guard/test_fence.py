@@ -15,7 +15,7 @@ from hasys.guard.fence_plan_entries import (
     MountEntry,
     PlanEntry,
     RelayEntry,
-    SharedEntry,
+    SharedAddressEntry,
 )
 from hasys.guard.protocol import Plan, plan_from_json, plan_to_json
 from hasys.guard.state_file import AgentProcess, StoredPlan
@@ -225,7 +225,7 @@ def test_released_disk_is_not_released_again_and_shutdown_message_is_kept(machin
 @proves("S1b")
 @pytest.mark.parametrize("kind", get_args(PlanEntry))
 def test_fence_continues_while_any_kind_of_plan_entry_remains(machine: FakeMachine, kind: type[PlanEntry]) -> None:
-    farm = SharedEntry("eth0", "10.0.0.1", "vip", 7), RelayEntry("eth0", "10.0.0.1", "vip")
+    farm = SharedAddressEntry("eth0", "10.0.0.1", "vip", 7), RelayEntry("eth0", "10.0.0.1", "vip")
     entry = {type(entry): entry for entry in (*WITH_DISK.entries, FuseEntry("/srv/data", "data"), *farm)}[kind]
     machine.kills_needed = dict.fromkeys(("10.0.0.1", "/cg/web", "/srv/data"), 2)
     plan = plan_from_json(plan_to_json(Plan("web", 1, 1, (entry,))))

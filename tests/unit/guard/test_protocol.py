@@ -12,14 +12,14 @@ from hasys.guard import protocol
 from hasys.guard.fence_plan_entries import Address, AddressEntry, CgroupEntry, MountEntry, parse_address
 from hasys.guard.json_fields import MAX_LINE_BYTES, MAX_NUMBER, BadMessage, encode
 from hasys.guard.protocol import (
-    Alive,
     FilterAddresses,
     Hello,
-    Networks,
     Permit,
+    PingReply,
     Plan,
     Release,
-    Serving,
+    ReportNetworkFaults,
+    ReportServing,
     Status,
     StoreEndpoint,
     Stores,
@@ -58,16 +58,16 @@ faults = st.lists(
     max_size=3,
 ).map(tuple)
 requests = st.one_of(
-    st.builds(Networks, faults),
+    st.builds(ReportNetworkFaults, faults),
     plans,
     filter_requests,
     store_lists,
     st.builds(Hello, numbers, paths | st.just(""), st.none() | faults),
     st.builds(Permit, names, numbers),
     st.builds(Release, names, numbers),
-    st.builds(Serving, names | st.builds(instance_name, names, names), numbers, st.booleans()),
+    st.builds(ReportServing, names | st.builds(instance_name, names, names), numbers, st.booleans()),
     st.just(Status()),
-    st.just(Alive()),
+    st.just(PingReply()),
 )
 json_values = st.recursive(
     st.none() | st.booleans() | st.integers() | st.floats() | st.text(),

@@ -13,14 +13,14 @@ from hasys.guard.state_file import AgentProcess, PersistentState, StateFile, Sto
 from hasys.guard.undelivered_reports import OverrideReport
 from hasys.lease.holder_state import PlannedGroup
 from hasys.model.errors import Refused
-from hasys.model.timing import with_drift
+from hasys.model.timing import add_clock_drift_margin
 from tests.support.guard.fakes import TIMING, GuardHarness
 from tests.support.messages import english, pattern
 
 IP = AddressEntry("eth0", "10.77.0.100", "web-ip")
 APP = CgroupEntry("/cg/groups/web/web-app", "web-app")
 PLAN = Plan("web", 5, 7, (IP, APP))
-START_DELAY_SECONDS = with_drift(TIMING.ttl) + TIMING.keepalive
+START_DELAY_SECONDS = add_clock_drift_margin(TIMING.ttl) + TIMING.keepalive
 """The seconds after which a group under an override is permitted."""
 
 

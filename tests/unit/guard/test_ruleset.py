@@ -19,7 +19,7 @@ LISTING = """table netdev x {
 
 
 def test_elements_are_parsed_with_remaining_time() -> None:
-    assert address_filter_ruleset.parse_elements(LISTING) == {
+    assert address_filter_ruleset.parse_element_expiries(LISTING) == {
         "10.77.0.100": 873,
         "10.77.0.101": 59_004,
         "10.77.0.102": None,
@@ -28,17 +28,22 @@ def test_elements_are_parsed_with_remaining_time() -> None:
 
 def test_ipv6_addresses_are_parsed_from_integers() -> None:
     text = "elements = { 0xfd770000000000000000000000000100 timeout 992ms expires 992ms }"
-    assert address_filter_ruleset.parse_elements(text) == {"fd77::100": 992}
+    assert address_filter_ruleset.parse_element_expiries(text) == {"fd77::100": 992}
 
 
 def test_empty_set_has_no_elements() -> None:
-    assert address_filter_ruleset.parse_elements("table netdev x {\n\tset live4 {\n\t\ttype ipv4_addr\n\t}\n}\n") == {}
+    assert (
+        address_filter_ruleset.parse_element_expiries("table netdev x {\n\tset live4 {\n\t\ttype ipv4_addr\n\t}\n}\n")
+        == {}
+    )
 
 
 @given(st.ip_addresses(v=6))
 def test_formatted_element_round_trips(address: object) -> None:
     assert list(
-        address_filter_ruleset.parse_elements(f"elements = {{ {address_filter_ruleset.format_element(str(address))} }}")
+        address_filter_ruleset.parse_element_expiries(
+            f"elements = {{ {address_filter_ruleset.format_element(str(address))} }}"
+        )
     ) == [str(address)]
 
 

@@ -10,7 +10,7 @@ from hasys.lease.farm_grants import FarmGrantor
 from hasys.lease.holder_actions import Extend, Permit, Revoke, SetBuckets
 from hasys.lease.wire import KeepAlive
 from hasys.model.buckets import ALL_BUCKETS
-from hasys.model.timing import with_drift
+from hasys.model.timing import add_clock_drift_margin
 from tests.proofs import proves
 from tests.sim.grants.manual_farm import FIRST_EIGHT_BUCKETS, HIGH_BUCKETS, LOW_BUCKETS, TIMING, ManualFarm
 
@@ -40,12 +40,12 @@ def test_moved_bucket_opens_only_after_old_owner_confirms_closing_it() -> None:
     assert farm.open_buckets() == {"n1": LOW_BUCKETS & ~FIRST_EIGHT_BUCKETS, "n2": HIGH_BUCKETS, "n3": 0}
     assert farm.push() == []
     assert farm.nodes["n1"].holder.schedule.is_due(farm.now), "the word goes out at once"
-    farm.grantor.take_facts_changed()
+    farm.grantor.pop_facts_changed()
     assert farm.grantor.take_freed() == set()
     assert farm.grantor.facts(farm.now)["n1"].open_buckets["web@n1"] == LOW_BUCKETS
     farm.exchange("n1")
     assert farm.grantor.take_freed() == {"n2"}
-    assert farm.grantor.take_facts_changed(), "placement may have waited for the end of the change"
+    assert farm.grantor.pop_facts_changed(), "placement may have waited for the end of the change"
     assert farm.push() == ["n2"]
     assert farm.open_buckets()["n2"] == HIGH_BUCKETS | FIRST_EIGHT_BUCKETS
     assert farm.grantor.facts(farm.now)["n1"].open_buckets == {"web@n1": LOW_BUCKETS & ~FIRST_EIGHT_BUCKETS}
@@ -86,7 +86,7 @@ def test_node_with_failed_application_closes_all_buckets_and_gets_none() -> None
     farm.nodes["n1"].set_ready(ready=False)
     assert farm.open_buckets()["n1"] == 0
     farm.exchange("n1")
-    assert farm.grantor.take_facts_changed()
+    assert farm.grantor.pop_facts_changed()
     assert farm.grantor.facts(farm.now)["n1"].serving == frozenset()
     farm.set_shares(n2=ALL_BUCKETS)
     assert farm.push() == ["n2"], "the word that nothing is open is enough"
@@ -103,7 +103,7 @@ def test_buckets_of_dead_node_are_pushed_to_others_when_its_lease_expires() -> N
     while not (pushed := farm.push()):
         due = farm.grantor.next_due(farm.now, farm.assignments)
         assert due is not None
-        assert farm.now < due <= last_grant + with_drift(TIMING.ttl)
+        assert farm.now < due <= last_grant + add_clock_drift_margin(TIMING.ttl)
         farm.now = due
     assert pushed == ["n1"]
     assert farm.open_buckets()["n1"] == ALL_BUCKETS
@@ -159,7 +159,7 @@ def test_given_up_instance_opens_nothing_from_its_last_grant() -> None:
     assert holder.give_up("web@n1", "test") == [Revoke("web@n1", 1, "test")]
     assert holder.instances.allowed_buckets("web@n1") == (0, 0)
     assert holder.instances.report() == (("web@n1", LOW_BUCKETS, 0, False),), "open until the kernel has closed it"
-    holder.instances.record_open("web@n1", 0, 0)
+    holder.instances.record_open_buckets("web@n1", 0, 0)
     assert holder.instances.report() == ()
 
 

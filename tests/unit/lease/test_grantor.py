@@ -11,7 +11,7 @@ from hasys.lease.assignments import Assignments, GroupAssignment
 from hasys.lease.grantor import Grantor
 from hasys.lease.heartbeat_alignment import aligned_period
 from hasys.lease.wire import DatagramRefused, Grant, GuardHealth, KeepAlive
-from hasys.model.timing import LEGACY_PROFILES, PROFILES, RHO, with_drift
+from hasys.model.timing import LEGACY_PROFILES, PROFILES, RHO, add_clock_drift_margin
 from hasys.store.interfaces import LeadershipProof
 from hasys.store.leader.view_conversion import observation_of
 from tests.proofs import proves
@@ -144,7 +144,7 @@ def test_new_leader_waits_for_earlier_grants_unless_group_is_reported_held() -> 
     leader = make_leader(web=assigned_to("n1"), db=assigned_to("n1"))
     leader.silent_since = LATE
     assert granted(leader.receive("n1", LATE + 0.5, held={"db": 1})) == [("db", 1)]
-    ready = LATE + with_drift(TIMING.ttl)
+    ready = LATE + add_clock_drift_margin(TIMING.ttl)
     assert leader.grantor.next_due(LATE + 0.5, leader.assignments) == pytest.approx(ready)
     leader.receive("n1", ready - 0.001, held={"db": 1})
     assert leader.due_grants(ready - 0.001) == []
@@ -162,7 +162,7 @@ def test_next_holder_waits_until_last_grant_of_revoked_holder_expires() -> None:
     leader = make_leader(web=assigned_to("n1"))
     leader.receive("n1", LATE)
     leader.assign(web=moved_to_n2(revoked=True))
-    expires_at = LATE - 0.01 + with_drift(TIMING.ttl)
+    expires_at = LATE - 0.01 + add_clock_drift_margin(TIMING.ttl)
     assert granted(leader.receive("n2", expires_at - 0.01)) == []
     assert leader.grantor.next_due(expires_at - 0.01, leader.assignments) == pytest.approx(expires_at)
     assert leader.grantor.possible_holders("web", expires_at - 0.01) == {"n1"}
@@ -231,7 +231,7 @@ def test_watchdog_overrun_delays_next_holder() -> None:
     leader.receive("n1", LATE)
     leader.assign(web=replace(moved_to_n2(revoked=True), overrun=5.5))
     assert granted(leader.receive("n2", LATE + 5.4)) == []
-    assert granted(leader.receive("n2", LATE - 0.01 + with_drift(5.5))) == [("web", 2)]
+    assert granted(leader.receive("n2", LATE - 0.01 + add_clock_drift_margin(5.5))) == [("web", 2)]
 
 
 def test_overrun_of_lost_node_delays_next_holder_but_its_own_does_not() -> None:
@@ -239,14 +239,14 @@ def test_overrun_of_lost_node_delays_next_holder_but_its_own_does_not() -> None:
     leader.receive("n1", LATE)
     leader.assign(web=replace(moved_to_n2(revoked=True), node_overruns={"n1": 5.5, "n2": 3600.0}))
     assert granted(leader.receive("n2", LATE + 5.4)) == []
-    assert granted(leader.receive("n2", LATE - 0.01 + with_drift(5.5))) == [("web", 2)]
+    assert granted(leader.receive("n2", LATE - 0.01 + add_clock_drift_margin(5.5))) == [("web", 2)]
 
 
 @proves("S1b")
 def test_new_leader_waits_for_overrun_of_unseen_node_unless_it_is_fenced() -> None:
     leader = make_leader(web=replace(moved_to_n2(revoked=True), node_overruns={"n1": 3600.0, "n2": 3600.0}))
     leader.silent_since = LATE
-    later = LATE + with_drift(TIMING.ttl)
+    later = LATE + add_clock_drift_margin(TIMING.ttl)
     assert granted(leader.receive("n2", later)) == []
     leader.assignments = Assignments(leader.assignments.groups, {"n1": ""})  # confirmed off or fenced; boot unknown
     assert granted(leader.receive("n2", later - 0.1)) == [], (
@@ -271,15 +271,17 @@ def moved_twice() -> GroupAssignment:
 def test_new_leader_waits_for_overrun_of_holder_before_the_previous_one() -> None:
     leader = make_leader(web=moved_twice())
     leader.silent_since = LATE
-    assert granted(leader.receive("n3", LATE + with_drift(10.5) - 0.1)) == []
-    assert leader.grantor.possible_holders("web", LATE + with_drift(10.5) - 0.1) == {"n1"}, "the lease of n2 is over"
-    assert leader.grantor.next_due(LATE + 5.0, leader.assignments) == LATE + with_drift(10.5)
-    assert granted(leader.receive("n3", LATE + with_drift(10.5))) == [("web", 3)]
-    assert leader.grantor.possible_holders("web", LATE + with_drift(10.5)) == {"n3"}
+    assert granted(leader.receive("n3", LATE + add_clock_drift_margin(10.5) - 0.1)) == []
+    assert leader.grantor.possible_holders("web", LATE + add_clock_drift_margin(10.5) - 0.1) == {"n1"}, (
+        "the lease of n2 is over"
+    )
+    assert leader.grantor.next_due(LATE + 5.0, leader.assignments) == LATE + add_clock_drift_margin(10.5)
+    assert granted(leader.receive("n3", LATE + add_clock_drift_margin(10.5))) == [("web", 3)]
+    assert leader.grantor.possible_holders("web", LATE + add_clock_drift_margin(10.5)) == {"n3"}
 
 
 def test_overrun_of_earlier_holder_ends_with_its_release_or_fence() -> None:
-    later = LATE + with_drift(TIMING.ttl)
+    later = LATE + add_clock_drift_margin(TIMING.ttl)
     for released, epoch, fenced, freed in (
         ({}, 0, {}, False),
         ({"n1": 1}, 0, {}, False),
@@ -298,7 +300,7 @@ def test_release_reported_in_earlier_term_does_not_end_overrun() -> None:
     leader = make_leader(web=moved_twice())
     leader.silent_since = LATE
     leader.receive("n1", LATE + 0.2, released={"web": 1}, term=4)
-    assert granted(leader.receive("n3", LATE + with_drift(TIMING.ttl))) == []
+    assert granted(leader.receive("n3", LATE + add_clock_drift_margin(TIMING.ttl))) == []
 
 
 def test_revoking_one_group_leaves_the_others_granted() -> None:
@@ -351,9 +353,9 @@ def test_facts_changed_is_set_only_for_changes_that_affect_placement() -> None:
         (True, {"released": {"web": 1}, "health": GuardHealth(agent_connected=True)}),
         (False, {"released": {"web": 1}, "health": GuardHealth(agent_connected=True, lag=0.3)}),
     ):
-        leader.grantor.take_facts_changed() if changed and not report else None
+        leader.grantor.pop_facts_changed() if changed and not report else None
         leader.receive("n1", LATE, **report)
-        assert leader.grantor.take_facts_changed() is changed, report
+        assert leader.grantor.pop_facts_changed() is changed, report
 
 
 @proves("row-40")
@@ -362,7 +364,7 @@ def test_timing_change_settles_only_after_grants_with_old_ttl_expire() -> None:
     leader.receive("n1", LATE)
     assert leader.grantor.is_timing_settled(LATE)
     leader.grantor.set_timing(PROFILES["fast"], TIMING.ttl)
-    expires_at = LATE - 0.01 + with_drift(TIMING.ttl)
+    expires_at = LATE - 0.01 + add_clock_drift_margin(TIMING.ttl)
     assert leader.receive("n1", LATE + 0.3, held={"web": 1}).ttl == PROFILES["fast"].ttl
     assert not leader.grantor.is_timing_settled(expires_at - 0.001)
     assert leader.grantor.is_timing_settled(expires_at)
@@ -374,7 +376,7 @@ def test_empty_grants_also_delay_settling_of_timing_change() -> None:
     leader.receive("n1", LATE)
     leader.grantor.set_timing(PROFILES["fast"], TIMING.ttl)
     assert not leader.grantor.is_timing_settled(LATE + 0.1)
-    assert leader.grantor.is_timing_settled(LATE + with_drift(TIMING.ttl))
+    assert leader.grantor.is_timing_settled(LATE + add_clock_drift_margin(TIMING.ttl))
 
 
 def test_keepalive_period_is_aligned_to_just_before_heartbeat() -> None:
@@ -399,7 +401,7 @@ def test_guard_on_old_longer_period_is_granted_until_old_grants_expire() -> None
 def test_wait_covers_worst_case_clock_drift() -> None:
     """A guard whose clock is slow by RHO holds for ttl / (1 - RHO), and a leader with a fast clock waits least."""
     held = TIMING.ttl / (1 - RHO)
-    waited = with_drift(TIMING.ttl) / (1 + RHO)
+    waited = add_clock_drift_margin(TIMING.ttl) / (1 + RHO)
     assert waited >= held - 1e-12
     assert TIMING.ttl * (1 + 2 * RHO) / (1 + RHO) < held
 
@@ -457,14 +459,14 @@ def test_lingering_report_from_restarted_guard_is_honored() -> None:
 def test_overrun_counts_from_last_report_of_node_lost_during_unmount() -> None:
     leader = leader_after_revocation(overrun=7.0)
     leader.receive("n1", LATE + 50, lingering={"web": True})
-    end = LATE + 50 + with_drift(7.0)
+    end = LATE + 50 + add_clock_drift_margin(7.0)
     assert granted(leader.receive("n2", end - 0.01)) == []
     assert granted(leader.receive("n2", end)) == [("web", 2)]
 
 
 def test_lost_node_with_only_processes_is_waited_for_one_ttl() -> None:
     leader = leader_after_revocation()
-    end = LATE - 0.01 + with_drift(TIMING.ttl)
+    end = LATE - 0.01 + add_clock_drift_margin(TIMING.ttl)
     assert granted(leader.receive("n2", end - 0.02)) == []
     assert granted(leader.receive("n2", end)) == [("web", 2)]
 
@@ -474,7 +476,7 @@ def test_lingering_report_received_as_follower_is_honored() -> None:
     keepalive = KeepAlive("c", "n1", "b1", 1, 1, (4, 1), 0.0, lingering=(("web", 1, True),))
     assert leader.grantor.on_keepalive(keepalive, LATE, None, leader.assignments) is None
     assert granted(leader.receive("n2", LATE + 0.1)) == []
-    assert granted(leader.receive("n2", LATE + with_drift(TIMING.ttl))) == [("web", 2)]
+    assert granted(leader.receive("n2", LATE + add_clock_drift_margin(TIMING.ttl))) == [("web", 2)]
 
 
 def test_fence_confirmation_overrides_lingering_report() -> None:

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from hasys.lease.holder import LeaseHolder
-from hasys.lease.holder_actions import Extend, GrantIgnored, LeaseChanged, Permit, Revoke, StaleEpoch
+from hasys.lease.holder_actions import Extend, GrantIgnored, LeaseValidityChanged, Permit, Revoke, StaleEpoch
 from hasys.lease.holder_state import HolderState, PlannedGroup
 from hasys.lease.wire import MAX_DATAGRAM_BYTES, Grant, KeepAlive, LeaderHint, encode
 from hasys.model.timing import LEGACY_PROFILES
@@ -63,7 +63,7 @@ def test_expiry_counts_from_keepalive_send_time_minus_grant_age() -> None:
 @proves("S3")
 def test_nothing_is_permitted_without_plan_of_granted_version() -> None:
     holder = make_holder()
-    assert holder.on_grant(grant_for(send_keepalive(holder, 10.0), ("web", 1, 7)), 10.0) == [LeaseChanged(True)]
+    assert holder.on_grant(grant_for(send_keepalive(holder, 10.0), ("web", 1, 7)), 10.0) == [LeaseValidityChanged(True)]
     assert holder.register_plan("web", 1, 6, 10.1) == ("pending", [])
     assert holder.permit_state("web", 1, 10.1) == "pending"
     state, effects = holder.register_plan("web", 1, 7, 10.2)
@@ -132,10 +132,10 @@ def test_holder_that_woke_late_revokes_before_accepting_new_grant() -> None:
     holder = holder_with_web()
     keepalive = send_keepalive(holder, 10.5)
     effects = holder.on_grant(grant_for(keepalive, ("web", 1, 7)), 12.0)
-    assert [type(e) for e in effects] == [Revoke, LeaseChanged]
+    assert [type(e) for e in effects] == [Revoke, LeaseValidityChanged]
     assert isinstance(effects[0], Revoke)
     assert has_message(effects[0].reason, "lease.late_wakeup", duration="1.15s")
-    assert holder.on_grant(grant_for(send_keepalive(holder, 12.1), ("web", 1, 7)), 12.1) == [LeaseChanged(True)]
+    assert holder.on_grant(grant_for(send_keepalive(holder, 12.1), ("web", 1, 7)), 12.1) == [LeaseValidityChanged(True)]
 
 
 def test_revoked_group_is_never_permitted_again_at_same_epoch() -> None:
@@ -282,7 +282,7 @@ def test_restarted_holder_keeps_groups_live_in_kernel_and_revokes_the_rest() -> 
     assert send_keepalive(holder, 10.0).held == (("web", 1),)
     assert holder.permit_state("web", 1, 10.0) == "permitted"
     assert holder.on_grant(grant_for(send_keepalive(holder, 10.1), ("web", 1, 7)), 10.1) == [
-        LeaseChanged(True),
+        LeaseValidityChanged(True),
         Extend({"web": approx(11.05)}),
     ]
     with pytest.raises(StaleEpoch):
@@ -325,10 +325,10 @@ def test_give_up_revokes_one_group_or_all() -> None:
 
 def test_lease_changed_is_emitted_when_lease_starts_and_ends() -> None:
     holder = make_holder()
-    assert holder.on_grant(grant_for(send_keepalive(holder, 10.0)), 10.0) == [LeaseChanged(True)]
+    assert holder.on_grant(grant_for(send_keepalive(holder, 10.0)), 10.0) == [LeaseValidityChanged(True)]
     holder.make_keepalive(10.9)
     assert holder.next_wakeup(10.94) == approx(10.95)
-    assert holder.expire(10.95) == [LeaseChanged(False)]
+    assert holder.expire(10.95) == [LeaseValidityChanged(False)]
     assert holder.schedule.leader == "n2"
 
 

@@ -14,18 +14,18 @@ import pytest
 from hasys.lease.assignments import Assignments, GroupAssignment
 from hasys.lease.grantor import Grantor
 from hasys.lease.holder import LeaseHolder
-from hasys.lease.holder_actions import Extend, OverrideBounded, Permit, Revoke, StaleEpoch
+from hasys.lease.holder_actions import Extend, OverrideRenewalStopped, Permit, Revoke, StaleEpoch
 from hasys.lease.holder_state import HolderState, PlannedGroup, QuorumOverride
 from hasys.lease.wire import Grant, KeepAlive, decode, encode
 from hasys.model.errors import Refused
-from hasys.model.timing import LEGACY_PROFILES, with_drift
+from hasys.model.timing import LEGACY_PROFILES, add_clock_drift_margin
 from hasys.store.interfaces import LeadershipProof
 from tests.support.messages import pattern
 
 TIMING = LEGACY_PROFILES["default"]
 """Round numbers that never change, so that the times written out in these tests stay correct."""
 
-PERMITTED_AT = 10.0 + with_drift(TIMING.ttl)
+PERMITTED_AT = 10.0 + add_clock_drift_margin(TIMING.ttl)
 """The time at which an override that was started at 10.0 is permitted."""
 
 
@@ -142,7 +142,7 @@ def test_first_reply_from_leader_ends_self_renewal() -> None:
     holder = holder_with_override()
     keepalive = tick(holder, 11.2)
     effects = holder.on_grant(grant_for(keepalive, continued=(("web", 5),), probe=True), 11.25)
-    assert OverrideBounded("web", 5) in effects
+    assert OverrideRenewalStopped("web", 5) in effects
     assert not [e for e in effects if isinstance(e, Revoke)]
     run_keepalives(holder, 11.3, 12.0)
     assert holder.holdings()["web"].until == 11.2 + TIMING.ttl
@@ -314,7 +314,7 @@ def test_override_lasts_for_renewal_ttl_of_guard_that_never_reached_leader(seed_
     leader.receive("n1", LATE, override=5, term=None)
     leader.assign(replace(WEB, candidates=frozenset({"n2"})))
     leader.receive("n1", LATE + 0.1, override=5)
-    expires_at = LATE + 0.1 + with_drift(max(TIMING.ttl, seed_ttl))
+    expires_at = LATE + 0.1 + add_clock_drift_margin(max(TIMING.ttl, seed_ttl))
     assert leader.receive("n2", expires_at - 0.01).groups == ()
     assert leader.receive("n2", expires_at + 0.01).groups == (("web", 4, 7),)
 
@@ -323,7 +323,7 @@ def test_adopted_override_expires_with_its_last_grant() -> None:
     leader = LeaderHarness()
     leader.receive("n1", LATE, override=5, term=None)
     leader.receive("n1", LATE + 0.1, override=5)
-    expires_at = LATE + 0.1 + with_drift(TIMING.ttl)
+    expires_at = LATE + 0.1 + add_clock_drift_margin(TIMING.ttl)
     assert leader.receive("n2", expires_at - 0.01).groups == ()
     assert leader.receive("n2", expires_at + 0.01).groups == (("web", 4, 7),)
 
@@ -333,7 +333,7 @@ def test_overrun_is_waited_for_after_override_ends(candidates: set[str]) -> None
     leader = LeaderHarness(replace(WEB, node_overruns={"n1": 10.5}, candidates=frozenset(candidates)))
     leader.receive("n1", LATE, override=5, term=None)
     leader.receive("n1", LATE + 0.1, override=5)
-    expires_at = LATE + 0.1 + with_drift(10.5)
+    expires_at = LATE + 0.1 + add_clock_drift_margin(10.5)
     assert leader.receive("n2", expires_at - 0.01).groups == ()
     assert leader.receive("n2", expires_at + 0.01).groups == (("web", 4, 7),)
 

@@ -6,7 +6,7 @@ import pytest
 
 from hasys.api.client.status_stream import StatusMerger
 from hasys.api.schema.prose_fields import set_prose
-from hasys.manager.cluster_state import ClusterState, SentState
+from hasys.manager.cluster_state import ClusterState, SentRevisions
 from hasys.manager.outages.no_quorum_polling import merge_responses
 from hasys.manager.outages.tracker import OutageTracker
 from hasys.model.text import encode_codes, msg
@@ -24,7 +24,7 @@ def test_outage_start_is_time_of_stop_and_not_of_assignment() -> None:
     cluster_state, tracker = ClusterState(), OutageTracker(0.0, T0)
     for second in range(200):
         tracker.observe(with_majority() if second <= 100 else without_majority("n2"), second)
-    cluster_state.apply_status(merge_responses(tracker.recent_responses()), tracker.change_times())
+    cluster_state.apply_status(merge_responses(tracker.recent_responses()), tracker.serving_change_times())
     assert cluster_state.groups()[0].since.ToSeconds() == T0 + 100
 
     failed = objects.Group(metadata=objects.Metadata(name="web"), status=objects.GroupStatus(phase="Failed"))
@@ -66,7 +66,7 @@ def test_live_update_does_not_name_hidden_group() -> None:
     cluster_state.apply_status(status)
     events = [event(1, "NodeDrained", cause="for payroll"), event(2, "OperationFailed", cause="payroll stays on n1")]
     _add_objects(cluster_state, *(objects.Object(event=item) for item in events))
-    update = cluster_state.changes_since(SentState(), lambda group: group.view.name == "web")
+    update = cluster_state.take_unsent_changes(SentRevisions(), lambda group: group.view.name == "web")
     assert update is not None
     assert [item.reason for item in update.events] == ["NodeDrained"]
     assert "payroll" not in str(update)
@@ -80,7 +80,7 @@ def test_node_metrics_list_unmet_requirements_of_visible_groups_only() -> None:
     set_prose(status.nodes[0].figures, unable={"web": visible, "payroll": hidden, "payroll@n1": hidden})
     cluster_state = ClusterState()
     cluster_state.apply_status(status)
-    update = cluster_state.changes_since(SentState(), lambda group: group.view.name == "web")
+    update = cluster_state.take_unsent_changes(SentRevisions(), lambda group: group.view.name == "web")
     assert update is not None
     metrics = update.nodes[0].figures
     assert dict(metrics.unable) == {"web": visible}

@@ -21,7 +21,7 @@ def test_cluster_keeps_its_id_when_manager_enrolls_again(tmp_path: Path, monkeyp
 
     async def join(token: str, directory_for: Callable[[str], Path]) -> Path:
         directory, (ca, name) = directory_for("shop"), next(enrollments)
-        write_client_dir(directory, ca, ca.issue_manager(name), "shop", ["127.0.0.1:1"])
+        write_client_dir(directory, ca, ca.issue_manager_certificate(name), "shop", ["127.0.0.1:1"])
         return directory
 
     async def enroll() -> None:

@@ -148,5 +148,5 @@ async def test_abrupt_browser_disconnect_raises_no_error(tmp_path: Path) -> None
     routes = Routes(accounts, sessions, ClusterRegistry(tmp_path, lambda: 0.0), {}, lambda: 0.0, tmp_path)
     headers = [(b"cookie", f"{SESSION_COOKIE}=secret".encode())]
     scope = {"type": "websocket", "path": "/api/live", "headers": headers, "client": ("192.0.2.1", 1)}
-    await routes._serve_live(WebSocket(scope, receive, send))
+    await routes._serve_live_updates(WebSocket(scope, receive, send))
     assert sent_types == ["websocket.accept", "websocket.send", "websocket.send"]

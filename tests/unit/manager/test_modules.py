@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from hasys.api.schema.manifest import load
-from hasys.manager.services.modules import module_message, render_module
+from hasys.manager.services.modules import module_to_proto, validate_and_render_command
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.modules.builtin import builtin_modules
 
@@ -17,10 +17,10 @@ def _render(**answers: str) -> pb.Made:
     request = pb.MakeRequest(module="mariadb", group="db", nodes=["n1", "n2"])
     defaults = {
         question.name: "" if question.found else question.default
-        for question in module_message(builtin_modules()["mariadb"]).questions
+        for question in module_to_proto(builtin_modules()["mariadb"]).questions
     }
     request.answers.update(defaults | answers)
-    return render_module(builtin_modules()["mariadb"], request)
+    return validate_and_render_command(builtin_modules()["mariadb"], request)
 
 
 def test_answers_are_rendered_as_manifest_with_preparation_steps() -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from hasys.api.schema.kinds import KINDS
 from hasys.api.schema.user_roles import Role
-from hasys.manager.cluster_state import ClusterState, SentState
+from hasys.manager.cluster_state import ClusterState, SentRevisions
 from hasys.manager.v1 import manager_pb2 as manager_pb
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
@@ -22,7 +22,7 @@ def test_user_has_only_permissions_of_own_access_object(cluster_state: ClusterSt
 def test_every_user_is_viewer_while_cluster_level_predates_access(cluster_state: ClusterState) -> None:
     old = pb.ClusterStatus(level=KINDS["Access"].level - 1)
     apply_objects(cluster_state, pb.Cluster(metadata=pb.Metadata(name="c"), status=old))
-    assert (cluster_state.is_legacy, cluster_state.rights("park").global_role) == (True, Role.VIEWER)
+    assert (cluster_state.lacks_per_user_permissions, cluster_state.rights("park").global_role) == (True, Role.VIEWER)
 
 
 def test_events_without_group_need_global_access_except_node_events(cluster_state: ClusterState) -> None:
@@ -34,7 +34,7 @@ def test_events_without_group_need_global_access_except_node_events(cluster_stat
 
     def visible_kinds(user: str) -> list[str]:
         rights = cluster_state.rights(user)
-        update = cluster_state.changes_since(SentState(), lambda group: rights.can_view(group.view.name))
+        update = cluster_state.take_unsent_changes(SentRevisions(), lambda group: rights.can_view(group.view.name))
         assert isinstance(update, manager_pb.ClusterNews)
         return [event.regarding.kind for event in update.events]
 
@@ -50,4 +50,4 @@ def test_directory_group_grants_permissions_and_others_are_not_forwarded(cluster
     directory_groups = ("canteen", "operators")
     assert cluster_state.rights("park", directory_groups).group_roles == {"db": Role.OPERATOR}
     assert cluster_state.rights("park", ("canteen",)).highest_role == Role.NOBODY
-    assert cluster_state.relevant_groups(directory_groups) == ["operators"]
+    assert cluster_state.user_groups_with_permissions(directory_groups) == ["operators"]

@@ -123,7 +123,7 @@ async def test_live_stream_uses_the_requested_language(routes: Routes, query: by
         return {"type": "websocket.connect"}
 
     scope = {"type": "websocket", "query_string": query, "headers": [(b"cookie", f"{SESSION_COOKIE}=x".encode())]}
-    await routes._serve_live(WebSocket(scope, receive, send))
+    await routes._serve_live_updates(WebSocket(scope, receive, send))
     assert [message.trouble for message in received] == [expected]
 
 

@@ -17,7 +17,7 @@ from hasys.model.in_sync_set import (
     Report,
     Settle,
     apply_change,
-    apply_offline,
+    apply_change_without_store,
     initial_set,
     merge_offline_changes,
     resolve_divergence,
@@ -66,13 +66,13 @@ def test_replica_that_may_lack_changes_cannot_become_primary(node: str, incarnat
 
 def test_permitted_rebooted_replica_starts_new_timeline_when_peer_was_unreachable() -> None:
     for incarnations, timeline in (({"n2": "later"}, "new"), ({"n1": "later", "n2": "later"}, "old")):
-        updated = _apply(Begin("later", "new"), RECORD.permit_primary("n2", incarnations), "n2", 5)
+        updated = _apply(Begin("later", "new"), RECORD.permit_out_of_sync_primary("n2", incarnations), "n2", 5)
         assert (updated.line, updated.members["n2"], updated.permitted) == (timeline, "later", "")
 
 
 def test_replica_outside_set_cannot_be_permitted_as_primary() -> None:
     with pytest.raises(Refused, match=pattern("in_sync_set.replica_lacks_writes", names="n1, n2")):
-        RECORD.permit_primary("n3", {"n3": "c"})
+        RECORD.permit_out_of_sync_primary("n3", {"n3": "c"})
 
 
 def test_operator_can_force_any_replica_as_primary_on_new_timeline() -> None:
@@ -85,7 +85,7 @@ def test_begin_under_quorum_override_starts_new_timeline() -> None:
 
 
 def test_reported_offline_change_supersedes_late_store_change() -> None:
-    offline = apply_offline(RECORD, Drop(("n2",)), "n1", 4)
+    offline = apply_change_without_store(RECORD, Drop(("n2",)), "n1", 4)
     store = _apply(Add("n3", "c"))  # Requested before quorum was lost.
     updated = apply_change(store, Report(offline, RECORD.begun), "n1", 4, offline.generation)
     assert set(updated.members) == {"n1"}
@@ -93,7 +93,7 @@ def test_reported_offline_change_supersedes_late_store_change() -> None:
 
 
 def test_diverged_replicas_are_not_merged() -> None:
-    offline = apply_offline(RECORD, Drop(("n2",)), "n1", 4)
+    offline = apply_change_without_store(RECORD, Drop(("n2",)), "n1", 4)
     other = _apply(Begin("b", "new", on_oath=True), node="n2", epoch=5)
     with pytest.raises(Refused, match=pattern("in_sync_set.two_primaries")):
         apply_change(other, Report(offline, RECORD.begun), "n1", 4, offline.generation)
@@ -105,7 +105,7 @@ TWO_NODE_RECORD = replace(RECORD, kept=True)
 def test_two_node_peer_cannot_begin_until_primary_returns_set() -> None:
     with pytest.raises(Refused, match=pattern("in_sync_set.primary_may_have_continued", node="n1")):
         _apply(Begin("b", "new", keeps=True), TWO_NODE_RECORD, "n2", 5)
-    offline = apply_offline(TWO_NODE_RECORD, Drop(("n2",)), "n1", 4)
+    offline = apply_change_without_store(TWO_NODE_RECORD, Drop(("n2",)), "n1", 4)
     returned = apply_change(TWO_NODE_RECORD, TWO_NODE_RECORD.give_back(ReplicaMetadata("d", offline)), "n1", 0, 0)
     assert (set(returned.members), returned.kept) == ({"n1"}, False)
     with pytest.raises(Refused, match=pattern("in_sync_set.replica_may_lack_writes")):
@@ -128,11 +128,11 @@ def test_late_return_of_set_is_refused_after_primary_has_begun_again() -> None:
 
 
 def test_only_last_primary_can_begin_without_store_even_after_reboot() -> None:
-    updated = apply_offline(TWO_NODE_RECORD, Begin("rebooted", "new", keeps=True), "n1", 6)
+    updated = apply_change_without_store(TWO_NODE_RECORD, Begin("rebooted", "new", keeps=True), "n1", 6)
     assert (updated.members["n1"], updated.line, updated.kept) == ("rebooted", "new", True)
     for record, node in ((TWO_NODE_RECORD, "n2"), (RECORD, "n1")):
         with pytest.raises(Refused, match=pattern("in_sync_set.not_last_primary")):
-            apply_offline(record, Begin("b", "new", keeps=True), node, 6)
+            apply_change_without_store(record, Begin("b", "new", keeps=True), node, 6)
 
 
 def test_lost_record_is_rebuilt_from_newest_metadata_with_higher_generation() -> None:
@@ -160,20 +160,20 @@ def test_metadata_from_two_timelines_requires_operator_decision() -> None:
 
 
 def test_offline_changes_of_failed_primary_supersede_stored_record() -> None:
-    offline = apply_offline(RECORD, Drop(("n2",)), "n1", 4)
+    offline = apply_change_without_store(RECORD, Drop(("n2",)), "n1", 4)
     updated = merge_offline_changes(RECORD, [ReplicaMetadata("d", RECORD), ReplicaMetadata("d", offline)])
     assert (set(updated.members), updated.generation) == ({"n1"}, offline.generation + 1)
     assert merge_offline_changes(updated, [ReplicaMetadata("d", RECORD), ReplicaMetadata("d", offline)]) == updated
 
 
 def test_offline_changes_are_not_merged_when_another_primary_has_begun() -> None:
-    offline = apply_offline(RECORD, Drop(("n2",)), "n1", 4)
+    offline = apply_change_without_store(RECORD, Drop(("n2",)), "n1", 4)
     with pytest.raises(Refused, match=pattern("in_sync_set.two_primaries", primary="n2", node="n1")):
         merge_offline_changes(_apply(Begin("b", "new"), node="n2", epoch=5), [ReplicaMetadata("d", offline)])
 
 
 def test_forced_primary_takes_precedence_over_offline_changes() -> None:
-    offline = apply_offline(RECORD, Drop(("n2",)), "n1", 4)
+    offline = apply_change_without_store(RECORD, Drop(("n2",)), "n1", 4)
     chosen = RECORD.force_primary("n2")
     assert merge_offline_changes(chosen, [ReplicaMetadata("d", offline)]) is chosen
     with pytest.raises(Refused, match=pattern("in_sync_set.two_primaries")):
@@ -181,22 +181,24 @@ def test_forced_primary_takes_precedence_over_offline_changes() -> None:
 
 
 def test_assigned_node_wins_after_divergence() -> None:
-    on_n1 = apply_offline(RECORD, Drop(("n2",)), "n1", 4)
-    on_n2 = apply_offline(apply_offline(RECORD, Begin("b", "new", on_oath=True), "n2", 5), Drop(("n1",)), "n2", 5)
+    on_n1 = apply_change_without_store(RECORD, Drop(("n2",)), "n1", 4)
+    on_n2 = apply_change_without_store(
+        apply_change_without_store(RECORD, Begin("b", "new", on_oath=True), "n2", 5), Drop(("n1",)), "n2", 5
+    )
     assert on_n2.line != on_n1.line
     with pytest.raises(Refused, match=pattern("in_sync_set.group_reassigned", assigned="n1")):
         apply_change(RECORD, Report(on_n2, RECORD.begun), "n2", 5, 0, assigned="n1")
     updated = apply_change(RECORD, Report(on_n1, RECORD.begun), "n1", 4, 0, assigned="n1")
     assert set(updated.members) == {"n1"}
     loser_metadata = ReplicaMetadata("d", on_n2, since=RECORD.generation)
-    assert loser_metadata.newest_set(updated) is updated
+    assert loser_metadata.newest_in_sync_set(updated) is updated
     assert not loser_metadata.is_in_sync("n2", "b", updated)
 
 
 def test_idle_divergence_is_resolved_from_metadata_in_favor_of_last_primary() -> None:
-    on_n1 = ReplicaMetadata("d", apply_offline(RECORD, Drop(("n2",)), "n1", 4), since=RECORD.generation)
-    on_n2 = apply_offline(RECORD, Begin("b", "new", on_oath=True), "n2", 5)
-    on_n2 = ReplicaMetadata("d", apply_offline(on_n2, Drop(("n1",)), "n2", 5), since=RECORD.generation)
+    on_n1 = ReplicaMetadata("d", apply_change_without_store(RECORD, Drop(("n2",)), "n1", 4), since=RECORD.generation)
+    on_n2 = apply_change_without_store(RECORD, Begin("b", "new", on_oath=True), "n2", 5)
+    on_n2 = ReplicaMetadata("d", apply_change_without_store(on_n2, Drop(("n1",)), "n2", 5), since=RECORD.generation)
     assert resolve_divergence(RECORD, [ReplicaMetadata("d", RECORD)]) is RECORD
     assert resolve_divergence(RECORD, [ReplicaMetadata("d", RECORD), on_n2]).writer == "n2"
     assert resolve_divergence(RECORD, [on_n1, on_n2]).writer == "n1"
@@ -204,8 +206,8 @@ def test_idle_divergence_is_resolved_from_metadata_in_favor_of_last_primary() ->
 
 def test_arbiter_disk_winner_stays_on_same_timeline() -> None:
     with pytest.raises(Refused, match=pattern("in_sync_set.not_last_primary", node="n2")):
-        apply_offline(replace(RECORD, kept=True), Begin("b", "new"), "n2", 5)
-    assert apply_offline(replace(RECORD, kept=True), Begin("b", "new", won=True), "n2", 5).line == "old"
+        apply_change_without_store(replace(RECORD, kept=True), Begin("b", "new"), "n2", 5)
+    assert apply_change_without_store(replace(RECORD, kept=True), Begin("b", "new", won=True), "n2", 5).line == "old"
 
 
 def test_stale_first_copy_does_not_override_only_replica_modified_since_deletion() -> None:

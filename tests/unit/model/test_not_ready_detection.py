@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from hasys.model.not_ready_detection import is_not_ready
+from hasys.model.not_ready_detection import is_temporarily_not_ready
 
 PG_ISREADY = "/usr/lib/postgresql/15/bin/pg_isready"
 
@@ -32,7 +32,7 @@ PG_ISREADY = "/usr/lib/postgresql/15/bin/pg_isready"
     ],
 )
 def test_starting_or_recovering_service_is_classified_as_not_ready(command: list[str], code: int, output: str) -> None:
-    assert is_not_ready(command, code, output)
+    assert is_temporarily_not_ready(command, code, output)
 
 
 @pytest.mark.parametrize(
@@ -49,4 +49,4 @@ def test_starting_or_recovering_service_is_classified_as_not_ready(command: list
     ],
 )
 def test_other_results_are_not_classified_as_not_ready(command: list[str], code: int | None, output: str) -> None:
-    assert not is_not_ready(command, code, output)
+    assert not is_temporarily_not_ready(command, code, output)

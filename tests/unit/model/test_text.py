@@ -10,14 +10,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from hasys.model.errors import Refused
-from hasys.model.log_format import one_line
+from hasys.model.log_format import escape_to_one_line
 from hasys.model.text import (
     MAX_CODES_CHARS,
     CodedText,
     concat,
     encode_codes,
+    iter_coded_messages,
     join_texts,
-    messages_in,
     msg,
     restore_codes,
 )
@@ -36,7 +36,7 @@ TEXTS = st.recursive(
 
 
 def summary(text):
-    return [(message.code, message.arguments) for message in messages_in(text)]
+    return [(message.code, message.arguments) for message in iter_coded_messages(text)]
 
 
 def test_message_is_the_formatted_english_string():
@@ -58,7 +58,7 @@ def test_message_is_the_formatted_english_string():
         lambda text: concat(Refused(text), "."),
         lambda text: (" " + text + "\n").strip(),
         lambda text: ("a: " + text + ".").removeprefix("a: ").removesuffix("."),
-        lambda text: one_line(text + "\n"),
+        lambda text: escape_to_one_line(text + "\n"),
         lambda text: text[:1000],
         copy.deepcopy,
         lambda text: pickle.loads(pickle.dumps(text)),

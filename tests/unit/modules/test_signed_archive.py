@@ -43,4 +43,4 @@ def test_directory_saved_on_windows_is_normalized(tmp_path: Path) -> None:
     (tmp_path / "scripts").mkdir()
     for name, text in FILES.items():
         (tmp_path / name).write_bytes(b"\xef\xbb\xbf" + text.replace("\n", "\r\n").encode())
-    assert signed_archive.read_directory(tmp_path) == FILES
+    assert signed_archive.read_module_files(tmp_path) == FILES

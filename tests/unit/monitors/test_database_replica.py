@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from hasys.monitors.check_factory import with_defaults
-from hasys.monitors.database_replica import ReplicaCheck
+from hasys.monitors.database_replica import ReplicaLagCheck
 from hasys.resources.postgresql.interfaces import ReplicaState, ReplicaStatus
 from hasys.v1 import monitors_pb2 as mpb
 from tests.proofs import proves
@@ -41,5 +41,5 @@ async def test_replica_serves_reads_when_streaming_with_low_lag(
     agent, lookups = FakeAgentState(), []
     agent.replica_status = lambda group, name: lookups.append((group, name)) or status
     spec = with_defaults(mpb.MonitorSpec(copy=mpb.CopyMonitor(group="db", database="pg")))
-    assert (await ReplicaCheck(spec.copy, agent).run()).error == expected_error
+    assert (await ReplicaLagCheck(spec.copy, agent).run()).error == expected_error
     assert lookups == [("db", "pg")]

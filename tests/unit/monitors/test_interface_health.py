@@ -29,7 +29,7 @@ def fault_after_probes(
         for neighbor in neighbors:
             health.record_probe(neighbor)
         for neighbor in replying:
-            health.record_reply(neighbor.address)
+            health.record_packet_from(neighbor.address)
     return health.evaluate("", neighbors, 10.0)
 
 
@@ -67,9 +67,9 @@ def test_reply_clears_missed_probes_only_for_its_address() -> None:
     health = InterfaceHealth("eth0")
     for _ in range(MAX_MISSED_PROBES + 1):
         health.record_probe(N2)
-    health.record_reply("10.9.9.9")
+    health.record_packet_from("10.9.9.9")
     assert health.evaluate("", [N2], 10.0) is not None
-    health.record_reply(N2.address)
+    health.record_packet_from(N2.address)
     assert health.evaluate("", [N2], 20.0) is None
 
 

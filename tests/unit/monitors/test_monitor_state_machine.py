@@ -8,8 +8,8 @@ from hypothesis import strategies as st
 from hasys.monitors.base import CheckResult
 from hasys.monitors.monitor_state_machine import (
     RETRY_RESTARTS_SECONDS,
+    CheckResultEvaluator,
     EvaluationPolicy,
-    Evaluator,
     FailureAction,
     MonitorState,
     RestartPolicy,
@@ -19,7 +19,7 @@ from hasys.v1 import monitors_pb2 as mpb
 BAD, GOOD, INCONCLUSIVE = CheckResult("gone"), CheckResult(), CheckResult("no name service", inconclusive=True)
 
 
-def states(evaluator: Evaluator, results: str, *, begin: float = 0.0) -> str:
+def states(evaluator: CheckResultEvaluator, results: str, *, begin: float = 0.0) -> str:
     """Evaluate one result per second and return the first letter of each resulting state.
 
     In ``results``, ``x`` is a failure, ``?`` is inconclusive, and any other character is a success.
@@ -31,35 +31,35 @@ def states(evaluator: Evaluator, results: str, *, begin: float = 0.0) -> str:
 
 
 def test_consecutive_failures_fail_monitor_and_one_success_recovers_it() -> None:
-    evaluator = Evaluator(EvaluationPolicy(failure_threshold=3, action=FailureAction.FAILOVER), 0.0)
+    evaluator = CheckResultEvaluator(EvaluationPolicy(failure_threshold=3, action=FailureAction.FAILOVER), 0.0)
     assert states(evaluator, ".xx.xxxx.x") == "OOOOOOFFOO"
 
 
 def test_verdict_has_action_only_when_failed() -> None:
-    evaluator = Evaluator(EvaluationPolicy(failure_threshold=1, action=FailureAction.FAILOVER), 0.0)
+    evaluator = CheckResultEvaluator(EvaluationPolicy(failure_threshold=1, action=FailureAction.FAILOVER), 0.0)
     assert evaluator.evaluate(GOOD, 0.0).action is None
     assert evaluator.evaluate(BAD, 1.0).action is FailureAction.FAILOVER
     assert evaluator.evaluate(GOOD, 2.0).action is None
 
 
 def test_failures_count_while_waiting_for_first_success() -> None:
-    evaluator = Evaluator(EvaluationPolicy(failure_threshold=3), 0.0)
+    evaluator = CheckResultEvaluator(EvaluationPolicy(failure_threshold=3), 0.0)
     assert states(evaluator, "xxx") == "WWF"
 
 
 def test_remaining_start_delay_counts_down_to_zero() -> None:
-    evaluator = Evaluator(EvaluationPolicy(start_delay=5.0), 10.0)
+    evaluator = CheckResultEvaluator(EvaluationPolicy(start_delay=5.0), 10.0)
     assert evaluator.remaining_start_delay(12.0) == 3.0
     assert evaluator.remaining_start_delay(15.0) == 0.0
 
 
 def test_check_result_can_override_action() -> None:
-    evaluator = Evaluator(EvaluationPolicy(failure_threshold=1, action=FailureAction.ALERT), 0.0)
+    evaluator = CheckResultEvaluator(EvaluationPolicy(failure_threshold=1, action=FailureAction.ALERT), 0.0)
     assert evaluator.evaluate(CheckResult("crashed", action=mpb.MonitorSpec.Stop), 0.0).action is FailureAction.STOP
 
 
 def test_inconclusive_results_cause_at_most_an_alert() -> None:
-    evaluator = Evaluator(EvaluationPolicy(failure_threshold=3, action=FailureAction.FAILOVER), 0.0)
+    evaluator = CheckResultEvaluator(EvaluationPolicy(failure_threshold=3, action=FailureAction.FAILOVER), 0.0)
     assert states(evaluator, ".??") == "OOO"
     assert evaluator.evaluate(INCONCLUSIVE, 3.0).action is FailureAction.ALERT
     assert states(evaluator, "xx") == "FF"
@@ -68,7 +68,7 @@ def test_inconclusive_results_cause_at_most_an_alert() -> None:
 
 
 def test_inconclusive_results_neither_end_failure_nor_reset_count() -> None:
-    evaluator = Evaluator(EvaluationPolicy(failure_threshold=2, action=FailureAction.FAILOVER), 0.0)
+    evaluator = CheckResultEvaluator(EvaluationPolicy(failure_threshold=2, action=FailureAction.FAILOVER), 0.0)
     assert states(evaluator, ".x?x????.") == "OOOFFFFFO"
     evaluator = restarting_evaluator()
     states(evaluator, "xx")
@@ -79,8 +79,8 @@ def test_inconclusive_results_neither_end_failure_nor_reset_count() -> None:
 RESTART_POLICY = RestartPolicy(start_time=3.0, retries=2, backoff=1.5, fallback=FailureAction.STOP)
 
 
-def restarting_evaluator() -> Evaluator:
-    return Evaluator(
+def restarting_evaluator() -> CheckResultEvaluator:
+    return CheckResultEvaluator(
         EvaluationPolicy(failure_threshold=2, action=FailureAction.RESTART, restart_policy=RESTART_POLICY), 0.0
     )
 
@@ -115,7 +115,7 @@ def test_restart_count_resets_only_after_stable_period() -> None:
 
 
 def test_abandoned_restarts_are_retried_after_long_delay() -> None:
-    evaluator = Evaluator(
+    evaluator = CheckResultEvaluator(
         EvaluationPolicy(failure_threshold=1, action=FailureAction.RESTART, restart_policy=RestartPolicy(0.0, 1, 0.0)),
         0.0,
     )
@@ -131,7 +131,7 @@ def test_no_result_sequence_exceeds_restart_limit_or_fails_early(
     looks: list[bool], failures: int, retries: int, start_time: float
 ) -> None:
     restarts = RestartPolicy(start_time, retries, 0.0)
-    evaluator = Evaluator(EvaluationPolicy(failures, 0.0, FailureAction.RESTART, restarts), 0.0)
+    evaluator = CheckResultEvaluator(EvaluationPolicy(failures, 0.0, FailureAction.RESTART, restarts), 0.0)
     bad = requested = 0
     for second, good in enumerate(looks):  # too short for the restart count to reset
         verdict = evaluator.evaluate(GOOD if good else BAD, float(second))

@@ -9,7 +9,7 @@ import pytest
 
 from hasys.cli.witness import USAGE, main
 from hasys.node.init_validation import parse_member, plan_cluster
-from hasys.node.member_directories import write_cluster
+from hasys.node.member_directories import write_cluster_directories
 from tests.support.messages import english
 
 
@@ -17,7 +17,9 @@ def test_non_witness_config_is_refused_with_hint_to_use_node_run(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     members = [parse_member("n1=10.0.0.1", "Voter"), parse_member("n2=10.0.0.2", "Voter")]
-    write_cluster(plan_cluster("demo", [*members, parse_member("w=10.0.0.3", "Witness")], "default"), tmp_path / "out")
+    write_cluster_directories(
+        plan_cluster("demo", [*members, parse_member("w=10.0.0.3", "Witness")], "default"), tmp_path / "out"
+    )
     node = tmp_path / "out" / "n1" / "node.yaml"
     monkeypatch.setattr(sys, "argv", ["hasys-witness", "--config", str(node)])
 

@@ -161,7 +161,7 @@ def test_forced_failover_to_inconsistent_replica_needs_second_flag() -> None:
     assert "--accept-loss" in decide_for(lagging, force, unreachable="n1").operations["f"].message
     assert "--accept-mixture" in decide_for(lagging, lossy, unreachable="n1").operations["f"].message
     view = make_view(lagging, unreachable="n1")
-    assert [what_if.find_required_flag(operation, view) for operation in (force, lossy)] == [
+    assert [what_if.find_required_force_flag(operation, view) for operation in (force, lossy)] == [
         "acceptLoss",
         "acceptMixture",
     ]

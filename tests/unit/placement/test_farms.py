@@ -8,7 +8,7 @@ import pytest
 
 from hasys.model.buckets import ALL_BUCKETS
 from hasys.model.cluster_view import ClusterView, ResourceState
-from hasys.model.monitor_failures import Finding, MonitorAction
+from hasys.model.monitor_failures import MonitorAction, MonitorFailure
 from hasys.model.placement_records import Phase
 from hasys.placement import farms
 from hasys.placement.bucket_distribution import distribute_buckets
@@ -70,7 +70,7 @@ def test_one_node_keeps_serving_when_monitors_fail_on_all_nodes() -> None:
     view = make_view(EVEN_SHARES)
     groups = dict(view.groups)
     for name in NODES:
-        finding = Finding("page", name, MonitorAction.FAILOVER, "500", 1, since=0.0)
+        finding = MonitorFailure("page", name, MonitorAction.FAILOVER, "500", 1, since=0.0)
         groups[f"web@{name}"] = replace(groups[f"web@{name}"], findings=(finding,))
         counts = bucket_counts(replace(view, groups=dict(groups)))
         assert (counts.get(name, 0) == 0) is (name != "n3")
@@ -78,13 +78,13 @@ def test_one_node_keeps_serving_when_monitors_fail_on_all_nodes() -> None:
 
 def test_node_with_flapping_monitor_gets_buckets_back_with_growing_backoff() -> None:
     """Otherwise a third of the clients would move back and forth with the monitor."""
-    failures = (Finding("page", "n2", MonitorAction.FAILOVER, "500", 1),)
+    failures = (MonitorFailure("page", "n2", MonitorAction.FAILOVER, "500", 1),)
     now, instance, waits = NOW, make_instance("n2"), []
     for _ in range(12):
         instance = replace(instance, findings=failures).with_change_times(instance, now, 0)
         instance = replace(instance, findings=()).with_change_times(instance, now := now + 2, 0)
         view = replace(make_view(EVEN_SHARES), now=now)
-        waits.append(max(0.0, farms.stable_at(instance, view) - now))
+        waits.append(max(0.0, farms.flap_hold_down_end(instance, view) - now))
         now += 3
     assert waits == [0, 5, 10, 20, 40, 80, 160, 300, 300, 300, 300, 300]
     view = replace(make_view(EVEN_SHARES), now=now, groups={**make_view(EVEN_SHARES).groups, "web@n2": instance})
@@ -93,7 +93,7 @@ def test_node_with_flapping_monitor_gets_buckets_back_with_growing_backoff() -> 
     assert bucket_counts(view) == {"n1": 128, "n3": 128}
     assert has_message(farms.explain_no_clients(instance, view), "placement.instance_flapping")
     assert decide(view, now).next_check is not None
-    assert farms.stable_at(instance, replace(view, now=now + farms.FLAP_WINDOW_SECONDS)) < now, (
+    assert farms.flap_hold_down_end(instance, replace(view, now=now + farms.FLAP_WINDOW_SECONDS)) < now, (
         "in the end it is forgotten"
     )
 
@@ -113,7 +113,7 @@ def test_change_degrades_farm_only_when_it_fails(state: ResourceState) -> None:
 def test_buckets_leave_node_whose_processes_are_about_to_restart(monitors_fail: bool) -> None:
     """This also holds when monitors fail on the other nodes, because the restart would otherwise wait forever."""
     view = make_view(EVEN_SHARES)
-    findings = (Finding("page", name, MonitorAction.FAILOVER, "500", 1, since=0.0) for name in NODES)
+    findings = (MonitorFailure("page", name, MonitorAction.FAILOVER, "500", 1, since=0.0) for name in NODES)
     failing = {
         f"web@{finding.node}": replace(view.groups[f"web@{finding.node}"], findings=(finding,)) for finding in findings
     }

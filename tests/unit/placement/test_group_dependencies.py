@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from hasys.model.cluster_view import Candidate, ClusterView, Group, Node, Resource, ResourceState
-from hasys.model.monitor_failures import Finding, MonitorAction
+from hasys.model.monitor_failures import MonitorAction, MonitorFailure
 from hasys.model.placement_records import Assignment, GroupRecord, Phase, boot_hash
 from hasys.model.timing import PROFILES
 from hasys.placement import group_dependencies
@@ -74,7 +74,7 @@ def test_group_is_blocked_with_reason_when_dependency_does_not_exist() -> None:
 
 
 def test_monitor_does_not_move_group_while_dependency_is_down_or_just_back() -> None:
-    page = Finding("page", "n1", MonitorAction.FAILOVER, "HTTP 500", since=NOW - 50)
+    page = MonitorFailure("page", "n1", MonitorAction.FAILOVER, "HTTP 500", since=NOW - 50)
     web = make_group("web", "n1", needs=("db",), findings=(page,))
     degraded = decide_for(web, stopped_group("db")).groups["web"]
     assert (degraded.assignment, degraded.phase) == (web.assignment, Phase.DEGRADED)

@@ -56,7 +56,7 @@ def test_stopped_group_can_be_forced_only_when_no_node_could_start_it() -> None:
     assert has_message(refused.operations["f"].message, "placement.group_is_stopped", group="shop")
     forced = decide_for(make_group(reports={"n1": MODIFIED, "n2": MODIFIED}, record=stopped), force).groups["shop"]
     assert forced.assignment.node == "n1"
-    assert forced.directories.is_chosen("n1")
+    assert forced.directories.is_forced_by_user("n1")
 
 
 def test_report_from_before_resync_is_ignored_once_replica_is_in_sync() -> None:

@@ -7,8 +7,8 @@ from dataclasses import replace
 import pytest
 
 from hasys.model.cluster_view import Candidate, ClusterView, Group, GroupObservation, Resource, ResourceState
-from hasys.model.monitor_failures import Finding, MonitorAction
-from hasys.model.placement_records import Assignment, Failure, GroupRecord, Phase
+from hasys.model.monitor_failures import MonitorAction, MonitorFailure
+from hasys.model.placement_records import Assignment, GroupFailureRecord, GroupRecord, Phase
 from hasys.model.timing import PROFILES
 from hasys.placement import node_selection
 from hasys.placement.redundancy import explain_not_redundant
@@ -19,11 +19,11 @@ from tests.support.placement.decisions import DecisionSummary, decide
 
 NOW = 100.0
 APP = Resource("Application", "app", "n1", 3, ResourceState.RUNNING)
-BUSY = Finding("busy", "n1", MonitorAction.FAILOVER, "CPU usage is at or above 90 %", epoch=3, since=NOW)
-GATEWAY = Finding("gateway", "n1", MonitorAction.FAILOVER, "no answer", since=NOW - 1, grace_period=8.0)
+BUSY = MonitorFailure("busy", "n1", MonitorAction.FAILOVER, "CPU usage is at or above 90 %", epoch=3, since=NOW)
+GATEWAY = MonitorFailure("gateway", "n1", MonitorAction.FAILOVER, "no answer", since=NOW - 1, grace_period=8.0)
 
 
-def make_view(*findings: Finding, **changes: object) -> ClusterView:
+def make_view(*findings: MonitorFailure, **changes: object) -> ClusterView:
     """Return a view in which ``web`` runs on n1 and n2 could take it over."""
     nodes = [make_node(n, NOW) for n in ("n1", "n2")]
     web = Group(
@@ -57,13 +57,13 @@ def test_failover_monitor_moves_group_gracefully_and_records_node_failure() -> N
 
 
 @pytest.mark.parametrize("finding", [replace(BUSY, epoch=2), replace(BUSY, node="n2"), replace(GATEWAY, node="n2")])
-def test_finding_from_other_epoch_or_node_moves_nothing(finding: Finding) -> None:
+def test_finding_from_other_epoch_or_node_moves_nothing(finding: MonitorFailure) -> None:
     assert move_targets(decide(make_view(finding), NOW)) == []
 
 
 @proves("L3")
 def test_group_stays_degraded_with_reason_after_each_node_was_tried() -> None:
-    decision = decide(make_view(BUSY, failures={"n2": Failure(2, "the same")}), NOW)
+    decision = decide(make_view(BUSY, failures={"n2": GroupFailureRecord(2, "the same")}), NOW)
     assert move_targets(decision) == []
     reason = english(
         "placement.no_better_node", cause=english("placement.monitor_failed", monitor="busy", message=BUSY.message)
@@ -117,7 +117,7 @@ def test_alert_monitor_changes_neither_node_nor_phase() -> None:
     assert phases(decision) == []
 
 
-PREFERS = Finding("near", "n1", MonitorAction.PREFER, "the primary is here", since=NOW - 3)
+PREFERS = MonitorFailure("near", "n1", MonitorAction.PREFER, "the primary is here", since=NOW - 3)
 
 
 @pytest.mark.parametrize(
@@ -129,11 +129,11 @@ PREFERS = Finding("near", "n1", MonitorAction.PREFER, "the primary is here", sin
         ((PREFERS, replace(GATEWAY, node="n2")), {}, []),
         ((PREFERS,), {"manual": True}, []),
         ((PREFERS,), {"paused": True}, []),
-        ((PREFERS,), {"failures": {"n2": Failure(2, "exit code 1")}}, []),
+        ((PREFERS,), {"failures": {"n2": GroupFailureRecord(2, "exit code 1")}}, []),
     ],
 )
 def test_group_moves_to_preferred_node_without_recording_failure(
-    findings: tuple[Finding, ...], changes: dict[str, object], targets: list[str]
+    findings: tuple[MonitorFailure, ...], changes: dict[str, object], targets: list[str]
 ) -> None:
     view = make_view(*findings, **changes)
     decision = decide(view, NOW)

@@ -7,7 +7,7 @@ import pytest
 from hasys.model.cluster_view import ClusterView, Node, Role
 from hasys.model.placement_records import NodeState
 from hasys.model.timing import PROFILES, Timing
-from hasys.placement.node_conditions import boot_grace, discovery_timeout, lost_at
+from hasys.placement.node_conditions import cold_start_grace_seconds, discovery_timeout, node_loss_deadline
 from tests.support.messages import english
 from tests.support.placement.builders import make_node, with_changes
 from tests.support.placement.decisions import condition_at
@@ -39,7 +39,7 @@ def test_node_is_declared_lost_before_its_grant_expires(timing: Timing) -> None:
 @ALL_PROFILES
 def test_node_that_receives_nothing_is_timed_from_last_confirmation(timing: Timing) -> None:
     node = node_seen_at(60.0, confirmed=60.0 - timing.leader_fallback - 0.01)
-    assert lost_at(node, leader_view(timing)) == pytest.approx(
+    assert node_loss_deadline(node, leader_view(timing)) == pytest.approx(
         60.0 - timing.leader_fallback - 0.01 + timing.suspicion_timeout
     )
 
@@ -47,7 +47,7 @@ def test_node_that_receives_nothing_is_timed_from_last_confirmation(timing: Timi
 @ALL_PROFILES
 def test_node_that_confirms_is_timed_from_last_keepalive(timing: Timing) -> None:
     assert (
-        lost_at(node_seen_at(60.0, confirmed=60.0 - timing.keepalive), leader_view(timing))
+        node_loss_deadline(node_seen_at(60.0, confirmed=60.0 - timing.keepalive), leader_view(timing))
         == 60.0 + timing.suspicion_timeout
     )
 
@@ -59,19 +59,19 @@ SLOWER_PROFILES = pytest.mark.parametrize("profile", ["default", "wan"])
 @SLOWER_PROFILES
 def test_node_on_old_longer_periods_is_not_lost_under_new_timeouts(profile: str) -> None:
     old, new = PROFILES[profile], PROFILES["fast"]
-    view = leader_view(new.relaxed_for(old.ttl))
+    view = leader_view(new.relaxed_for_max_ttl(old.ttl))
     node = node_seen_at(60.0, confirmed=60.0 - old.keepalive)  # confirms the previous keep-alive's grant
     assert condition_at(node, 60.0 + old.keepalive + old.retry, view).is_ready
-    elected = leader_view(new.relaxed_for(old.ttl), since=90.0, silent_since=10.0)
+    elected = leader_view(new.relaxed_for_max_ttl(old.ttl), since=90.0, silent_since=10.0)
     assert condition_at(node_seen_at(9.0), 90.0 + old.keepalive + 3 * old.retry, elected).is_ready
-    assert new.relaxed_for(new.ttl) == new
+    assert new.relaxed_for_max_ttl(new.ttl) == new
 
 
 @ALL_PROFILES
 def test_new_leader_waits_for_discovery_timeout_before_declaring_node_lost(timing: Timing) -> None:
     """The wait does not depend on how long the election took."""
     view = leader_view(timing, since=90.0, silent_since=10.0)
-    assert lost_at(Node("n1"), view) == pytest.approx(90.0 + discovery_timeout(view))
+    assert node_loss_deadline(Node("n1"), view) == pytest.approx(90.0 + discovery_timeout(view))
     assert condition_at(Node("n1"), 90.0, view).state is NodeState.NOT_READY
 
 
@@ -80,14 +80,14 @@ def test_losing_leader_and_active_together_needs_one_suspicion_timeout(timing: T
     """The time without contact counts from the old leader's last heartbeat round, not from the election."""
     election = timing.election_max + 2 * timing.rtt
     view = leader_view(timing, since=election, silent_since=0.0)
-    assert lost_at(Node("n1"), view) <= max(timing.suspicion_timeout, election + discovery_timeout(view))
-    assert lost_at(Node("n1"), view) < timing.grant_expiry + timing.keepalive + 2 * timing.rtt
+    assert node_loss_deadline(Node("n1"), view) <= max(timing.suspicion_timeout, election + discovery_timeout(view))
+    assert node_loss_deadline(Node("n1"), view) < timing.grant_expiry + timing.keepalive + 2 * timing.rtt
 
 
 @ALL_PROFILES
 def test_absent_node_gets_boot_grace_after_cold_start(timing: Timing) -> None:
     view = leader_view(timing, cold=True)
-    assert lost_at(Node("n1"), view) == pytest.approx(boot_grace(view))
+    assert node_loss_deadline(Node("n1"), view) == pytest.approx(cold_start_grace_seconds(view))
 
 
 def test_not_ready_condition_has_reason() -> None:

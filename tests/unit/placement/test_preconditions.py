@@ -30,7 +30,7 @@ def make_view(group: Group) -> ClusterView:
 def test_node_with_unmet_precondition_is_ineligible_and_group_not_redundant() -> None:
     view = make_view(WEB)
     assert node_selection.eligible_nodes(WEB, view) == ["n1"]
-    assert node_selection.describe_obstacles(WEB, view, without=["n1"]) == "n2: precondition replica: 3"
+    assert node_selection.describe_ineligible_nodes(WEB, view, without=["n1"]) == "n2: precondition replica: 3"
     assert explain_not_redundant(WEB, view)
 
 
@@ -44,14 +44,14 @@ def test_group_that_never_ran_ignores_unmet_preconditions() -> None:
 
 
 def test_stopped_group_remembers_last_node_until_placed_elsewhere() -> None:
-    stopped = WEB.assignment.move_to("", "it was shut down", revoke=False).drop_released(frozenset())
-    assert (stopped.node, stopped.latest_node) == ("", "n1")
+    stopped = WEB.assignment.move_to("", "it was shut down", revoke=False).without_released_holders(frozenset())
+    assert (stopped.node, stopped.current_or_last_node) == ("", "n1")
     again = stopped.move_to("", "deleted", revoke=True)
-    assert again.latest_node == "n1"
+    assert again.current_or_last_node == "n1"
     group = with_changes(
         WEB,
         assignment=stopped,
         unmet_preconditions={"n1": "precondition replica: idle", "n2": "precondition replica: 3"},
     )
     assert node_selection.eligible_nodes(group, make_view(group)) == ["n1"]
-    assert stopped.move_to("n2", "forced", revoke=True).latest_node == "n2"
+    assert stopped.move_to("n2", "forced", revoke=True).current_or_last_node == "n2"

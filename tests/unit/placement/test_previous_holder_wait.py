@@ -15,10 +15,10 @@ MOVES = st.lists(st.tuples(st.sampled_from((*NODES, "")), st.booleans(), st.sets
 def test_earlier_holder_stays_recorded_until_released() -> None:
     twice = Assignment("n1", 1).move_to("n2", "lost", revoke=True).move_to("n3", "lost", revoke=True)
     assert twice.previous_holders == (("n2", 2), ("n1", 1))
-    assert twice.drop_released(frozenset({"n1", "n2"})) == twice
-    assert twice.drop_released(frozenset({"n2"})).previous_holders == (("n2", 2),)
-    assert twice.drop_released(frozenset({"n1"})).previous_holders == (("n1", 1),)
-    assert twice.drop_released(frozenset()).previous_holders == ()
+    assert twice.without_released_holders(frozenset({"n1", "n2"})) == twice
+    assert twice.without_released_holders(frozenset({"n2"})).previous_holders == (("n2", 2),)
+    assert twice.without_released_holders(frozenset({"n1"})).previous_holders == (("n1", 1),)
+    assert twice.without_released_holders(frozenset()).previous_holders == ()
 
 
 def test_unassigned_group_keeps_its_previous_holder() -> None:
@@ -30,8 +30,8 @@ def test_unassigned_group_keeps_its_previous_holder() -> None:
 
 def test_earlier_holder_promoted_to_previous_holder_is_revoked() -> None:
     moving = Assignment("n1", 1).move_to("n2", "lost", revoke=True).move_to("n3", "switchover", revoke=False)
-    assert not moving.drop_released(frozenset({"n1", "n2"})).revoked
-    remaining = moving.drop_released(frozenset({"n1"}))
+    assert not moving.without_released_holders(frozenset({"n1", "n2"})).revoked
+    remaining = moving.without_released_holders(frozenset({"n1"}))
     assert (remaining.previous_node, remaining.previous_epoch, remaining.revoked, remaining.earlier) == (
         "n1",
         1,
@@ -50,7 +50,7 @@ def test_previous_holders_are_bounded_and_include_every_possible_holder(
         assignment = assignment.move_to(node, "test", revoke=revoke or node == assignment.node)
         may_hold |= {node} - {""}
         may_hold -= released - {node}
-        assignment = assignment.drop_released(may_hold)
+        assignment = assignment.without_released_holders(may_hold)
         previous = dict(assignment.previous_holders)
         assert set(previous) == may_hold - {assignment.node}
         assert len(previous) == len(assignment.previous_holders) < len(NODES) + (not assignment.node)

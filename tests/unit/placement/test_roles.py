@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from hasys.model.cluster_view import Candidate, ClusterView, Group
-from hasys.model.placement_records import Assignment, Failure, GroupRecord, Phase
+from hasys.model.placement_records import Assignment, GroupFailureRecord, GroupRecord, Phase
 from hasys.model.timing import PROFILES
 from hasys.placement.roles import explain_not_standby, role_of
 from tests.support.messages import english
@@ -23,7 +23,7 @@ def test_active_and_standby_have_no_obstacle() -> None:
 
 
 def test_node_with_earlier_failure_reports_cause_and_expiry() -> None:
-    failed = with_changes(WEB, failures={"n2": Failure(2, "app failed on n2: exit code 7")})
+    failed = with_changes(WEB, failures={"n2": GroupFailureRecord(2, "app failed on n2: exit code 7")})
     assert role_of("n2", failed, VIEW) == "Failed"
     assert explain_not_standby("n2", failed, VIEW) == (
         english("placement.earlier_failure", message="app failed on n2: exit code 7", group="web", minutes=10)
@@ -32,7 +32,7 @@ def test_node_with_earlier_failure_reports_cause_and_expiry() -> None:
 
 def test_problem_of_node_takes_precedence_over_group_failure() -> None:
     agent_down = replace(VIEW, nodes={**NODES, "n2": with_changes(NODES["n2"], agent_alive=False)})
-    failed = with_changes(WEB, failures={"n2": Failure(2, "x")})
+    failed = with_changes(WEB, failures={"n2": GroupFailureRecord(2, "x")})
     assert explain_not_standby("n2", failed, agent_down) == english(
         "placement.node_state", state="NotReady", reason=english("node_condition.no_agent")
     )

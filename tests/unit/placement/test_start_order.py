@@ -6,26 +6,32 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hasys.placement.start_order import Progress, Step, explain_wait, startable, stoppable, topological_layers
+from hasys.placement.start_order import Step, StepState, explain_wait, startable, stoppable_steps, topological_layers
 from tests.proofs import proves
 from tests.support.messages import english
 
 pytestmark = proves("B7")
 
 
-def step(name: str, progress: Progress = Progress.WAITING, after: str = "", tolerated: bool = False) -> Step:
+def step(name: str, progress: StepState = StepState.WAITING, after: str = "", tolerated: bool = False) -> Step:
     return Step(name, progress, frozenset(after.split()), tolerated)
 
 
 def test_step_starts_only_when_all_dependencies_are_up() -> None:
-    steps = [step("a", Progress.UP), step("b", Progress.BUSY), step("c", after="a"), step("d", after="a b"), step("e")]
+    steps = [
+        step("a", StepState.UP),
+        step("b", StepState.BUSY),
+        step("c", after="a"),
+        step("d", after="a b"),
+        step("e"),
+    ]
     assert startable(steps) == ("c", "e")
 
 
 @proves("B8")
 def test_failed_step_blocks_dependents_unless_tolerated() -> None:
-    assert startable([step("a", Progress.FAILED), step("b", after="a")]) == ()
-    assert startable([step("a", Progress.FAILED, tolerated=True), step("b", after="a")]) == ("b",)
+    assert startable([step("a", StepState.FAILED), step("b", after="a")]) == ()
+    assert startable([step("a", StepState.FAILED, tolerated=True), step("b", after="a")]) == ("b",)
 
 
 def test_unknown_dependency_blocks_nothing() -> None:
@@ -33,13 +39,13 @@ def test_unknown_dependency_blocks_nothing() -> None:
 
 
 def test_step_stops_when_no_dependent_is_left() -> None:
-    steps = [step("a", Progress.UP), step("b", Progress.UP, after="a"), step("c", Progress.FAILED)]
-    assert stoppable(steps) == ("b", "c")
-    assert stoppable([steps[0], step("b", after="a")]) == ("a",)
+    steps = [step("a", StepState.UP), step("b", StepState.UP, after="a"), step("c", StepState.FAILED)]
+    assert stoppable_steps(steps) == ("b", "c")
+    assert stoppable_steps([steps[0], step("b", after="a")]) == ("a",)
 
 
 def test_wait_reason_names_failed_dependency_first() -> None:
-    steps = [step("a", Progress.FAILED), step("b", Progress.BUSY), step("c", after="a b"), step("d", after="b")]
+    steps = [step("a", StepState.FAILED), step("b", StepState.BUSY), step("c", after="a b"), step("d", after="b")]
     assert explain_wait("c", steps) == english("placement.step_dependency_failed", names="a")
     assert explain_wait("d", steps) == english("placement.step_waiting", names="b")
     assert explain_wait("b", steps) == ""
@@ -61,7 +67,9 @@ GRAPHS = st.builds(
 def test_flow_starts_every_step_after_its_dependencies(steps: list[Step]) -> None:
     up: list[str] = []
     while len(up) < len(steps):
-        ready = startable([step(s.name, Progress.UP if s.name in up else s.progress, " ".join(s.after)) for s in steps])
+        ready = startable(
+            [step(s.name, StepState.UP if s.name in up else s.progress, " ".join(s.after)) for s in steps]
+        )
         assert ready
         assert all(s.after <= set(up) for s in steps if s.name in ready)
         up += ready

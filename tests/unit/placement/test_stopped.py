@@ -53,7 +53,12 @@ def test_stop_is_refused_with_holder_name_when_disk_is_in_use() -> None:
 def test_unassigned_group_can_be_stopped() -> None:
     waiting = with_changes(WEB, record=GroupRecord(Assignment(epoch=2, last_node="n1")))
     assignment = decide_operation(OperationType.STOP, waiting).groups["web"].assignment
-    assert (assignment.node, assignment.epoch, assignment.stopped, assignment.latest_node) == ("", 3, True, "n1")
+    assert (assignment.node, assignment.epoch, assignment.stopped, assignment.current_or_last_node) == (
+        "",
+        3,
+        True,
+        "n1",
+    )
 
 
 @pytest.mark.parametrize(("wall", "expected_node"), [(899.0, ""), (900.0, "n1")])

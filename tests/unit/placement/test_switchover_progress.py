@@ -16,7 +16,7 @@ from hasys.model.cluster_view import (
 )
 from hasys.model.placement_records import (
     Assignment,
-    Failure,
+    GroupFailureRecord,
     GroupRecord,
     NodeState,
     OperationRecord,
@@ -79,15 +79,15 @@ def test_switchover_rolls_back_without_restart_when_disk_is_busy() -> None:
 
 def test_group_is_revoked_when_other_resource_does_not_stop() -> None:
     group = moving_group(disk_resource(ResourceState.RUNNING, ""), app_resource(ResourceState.STOPPING))
-    assert new_assignment(decide_for(group, SWITCHOVER)) == group.assignment.revoke_previous()
+    assert new_assignment(decide_for(group, SWITCHOVER)) == group.assignment.revoke_previous_holder()
 
 
 def test_automatic_move_is_not_rolled_back_to_failed_node() -> None:
     stuck = disk_resource(ResourceState.STOPPING, BUSY)
     failed_over = moving_group(stuck, operation="")
-    assert new_assignment(decide_for(failed_over)) == failed_over.assignment.revoke_previous()
-    broken = with_changes(moving_group(stuck), failures={"n1": Failure(1, "app is Failed")})
-    assert new_assignment(decide_for(broken, SWITCHOVER)) == broken.assignment.revoke_previous()
+    assert new_assignment(decide_for(failed_over)) == failed_over.assignment.revoke_previous_holder()
+    broken = with_changes(moving_group(stuck), failures={"n1": GroupFailureRecord(1, "app is Failed")})
+    assert new_assignment(decide_for(broken, SWITCHOVER)) == broken.assignment.revoke_previous_holder()
 
 
 def test_switchover_that_would_fail_is_refused_before_anything_stops() -> None:
@@ -113,7 +113,7 @@ def test_switchover_that_would_fail_is_refused_before_anything_stops() -> None:
 
 def test_node_that_cannot_release_is_rebooted_when_configured() -> None:
     failed_over = moving_group(disk_resource(ResourceState.STOPPING, BUSY))
-    failed_over = with_changes(failed_over, reboots=True, assignment=failed_over.assignment.revoke_previous())
+    failed_over = with_changes(failed_over, reboots=True, assignment=failed_over.assignment.revoke_previous_holder())
     reboot = Reboot("b", "db", 1, "app failed")
     decision = decide_for(failed_over, reboot=reboot, in_use=frozenset({"db"}))
     assert decision.nodes["n1"].reboot == replace(reboot, due=True)
@@ -123,7 +123,7 @@ def test_node_that_cannot_release_is_rebooted_when_configured() -> None:
 
 def test_node_that_cannot_release_is_named_as_blocker_after_grace_period() -> None:
     failed_over = moving_group(disk_resource(ResourceState.STOPPING, BUSY), operation="")
-    revoked = failed_over.assignment.revoke_previous()
+    revoked = failed_over.assignment.revoke_previous_holder()
     failed_over = with_changes(failed_over, assignment=revoked, phase=Phase.FAILING_OVER, phase_since=NOW - 1)
     report = {"in_use": frozenset({"db"}), "message": BUSY}
     assert all(record.phase is not Phase.BLOCKED for record in decide_for(failed_over, **report).groups.values())

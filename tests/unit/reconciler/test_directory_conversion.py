@@ -37,7 +37,7 @@ def test_d9_nfs_exported_directory_gets_stable_inode_numbers_from_next_start(
     directory = pb.ReplicatedDirectory(
         metadata=pb.Metadata(name="data"), spec=pb.ReplicatedDirectorySpec(path="/srv/files")
     )
-    settings = message_conversion.build_settings(LOCAL_NODE, cache, "shop", [directory])
+    settings = message_conversion.build_worker_settings(LOCAL_NODE, cache, "shop", [directory])
     assert [entry.exported for entry in settings.directories] == [exported]
     running = tuple(replace(entry, exported=False) for entry in settings.directories)
     assert (
@@ -85,5 +85,5 @@ def test_replica_accepts_remote_primary_only_when_own_cluster_names_it(assigned,
     cache.resources = lambda _group: {}
     status = cache.groups["shop"].status
     status.assignment.node, status.directories.writer = assigned, primary
-    peers = message_conversion.build_settings(replace(LOCAL_NODE, node="n2"), cache, "shop", []).peers
+    peers = message_conversion.build_worker_settings(replace(LOCAL_NODE, node="n2"), cache, "shop", []).peers
     assert {node for node, peer in peers.items() if peer.may_write} == accepted

@@ -32,7 +32,7 @@ FAILED, STARTING, TOLERATED = FakeRunner(has_given_up=True), FakeRunner(), FakeR
 
 async def update_routing(instance: InstanceHarness, *applications: FakeRunner, retrying: bool = False) -> None:
     runners = cast("list[ResourceRunner]", [FakeRunner(instance.driver, is_up=True), *applications])
-    await FarmReadiness("web@n1", RecordingGuard()).update_local_routing(runners, retrying=retrying)
+    await FarmReadiness("web@n1", RecordingGuard()).withdraw_addresses_if_failed(runners, retrying=retrying)
 
 
 async def test_address_is_withdrawn_after_failure_and_restored_before_retry() -> None:

@@ -7,7 +7,7 @@ from typing import cast
 
 import pytest
 
-from hasys.placement.start_order import Progress
+from hasys.placement.start_order import StepState
 from hasys.reconciler.farm_readiness import FarmReadiness
 from hasys.reconciler.resource_runner import ResourceRunner
 from tests.proofs import proves
@@ -20,13 +20,13 @@ pytestmark = [proves("E1"), pytest.mark.anyio]
 class FakeRunner:
     """The part of a resource runner on which readiness depends."""
 
-    progress: Progress = Progress.UP
+    progress: StepState = StepState.UP
     adopted: bool = False
     stopping: bool = False
 
     @property
     def is_up(self) -> bool:
-        return self.progress is Progress.UP
+        return self.progress is StepState.UP
 
 
 async def readiness_updates(*states: FakeRunner, group: str = "web@n1") -> list[tuple[int, bool]]:
@@ -39,8 +39,8 @@ async def readiness_updates(*states: FakeRunner, group: str = "web@n1") -> list[
 
 
 async def test_instance_is_ready_while_all_is_up_and_each_change_is_sent_once() -> None:
-    up, failed = FakeRunner(), FakeRunner(Progress.FAILED)
-    assert await readiness_updates(FakeRunner(Progress.BUSY), up, up, failed, failed, up) == [
+    up, failed = FakeRunner(), FakeRunner(StepState.FAILED)
+    assert await readiness_updates(FakeRunner(StepState.BUSY), up, up, failed, failed, up) == [
         (3, False),
         (3, True),
         (3, False),
@@ -51,9 +51,9 @@ async def test_instance_is_ready_while_all_is_up_and_each_change_is_sent_once() 
 
 
 async def test_new_agent_reports_nothing_until_adopted_resources_settle() -> None:
-    adopted = FakeRunner(Progress.WAITING, adopted=True)
-    assert await readiness_updates(adopted, FakeRunner(Progress.BUSY, adopted=True), FakeRunner(adopted=True)) == [
+    adopted = FakeRunner(StepState.WAITING, adopted=True)
+    assert await readiness_updates(adopted, FakeRunner(StepState.BUSY, adopted=True), FakeRunner(adopted=True)) == [
         (3, True)
     ]
-    assert await readiness_updates(adopted, FakeRunner(Progress.FAILED, adopted=True)) == [(3, False)]
-    assert await readiness_updates(FakeRunner(Progress.WAITING)) == [(3, False)], "it was not there"
+    assert await readiness_updates(adopted, FakeRunner(StepState.FAILED, adopted=True)) == [(3, False)]
+    assert await readiness_updates(FakeRunner(StepState.WAITING)) == [(3, False)], "it was not there"

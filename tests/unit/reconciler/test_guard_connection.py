@@ -10,15 +10,15 @@ import anyio
 import pytest
 
 from hasys.guard.client import (
+    FenceReportAvailable,
     GuardEvent,
     GuardSnapshot,
     GuardUnavailable,
-    LeaseChanged,
+    LeaseValidityChanged,
     Permitted,
-    ReportAvailable,
     Revoked,
 )
-from hasys.guard.protocol import AckOverrideReports, Networks, Plan, Serving
+from hasys.guard.protocol import AckOverrideReports, Plan, ReportNetworkFaults, ReportServing
 from hasys.model.errors import TimedOut
 from hasys.reconciler.guard_connection import RECONNECT_SECONDS, GuardConnection
 
@@ -37,7 +37,7 @@ class FakeGuardClient:
         self.hello_allowed.set()
         self.received_networks: list[object] = []
         self.timeouts_left = 0
-        self.received_serving: list[Serving] = []
+        self.received_serving: list[ReportServing] = []
         self.event_sender, self.events = anyio.create_memory_object_stream[GuardEvent](10)
 
     async def hello(self, pid: int, cgroup: str, networks: object = None) -> GuardSnapshot:
@@ -47,13 +47,13 @@ class FakeGuardClient:
 
     async def submit(self, request: object) -> None:
         if isinstance(request, AckOverrideReports):
-            await self.event_sender.send(ReportAvailable())  # A new report arrives just before the response.
+            await self.event_sender.send(FenceReportAvailable())  # A new report arrives just before the response.
             await anyio.sleep(0.001)
             return
-        if isinstance(request, Serving):
+        if isinstance(request, ReportServing):
             self.received_serving.append(request)
             return
-        assert isinstance(request, Networks)
+        assert isinstance(request, ReportNetworkFaults)
         if self.timeouts_left:
             self.timeouts_left -= 1
             raise TimedOut("guard: no answer")
@@ -145,7 +145,7 @@ async def test_permit_wakes_its_group_and_lost_lease_drops_all_permits() -> None
         await client.event_sender.send(Permitted("web", 3))
         await anyio.sleep(0.001)
         assert connection.is_permitted("web", 3)
-        await client.event_sender.send(LeaseChanged(False))
+        await client.event_sender.send(LeaseValidityChanged(False))
         await anyio.sleep(0.001)
         assert not connection.is_permitted("web", 3)
         assert woken == [None, "web", None]
@@ -164,10 +164,10 @@ async def test_revoked_epoch_counts_as_released() -> None:
 async def test_release_drops_plan_and_permit() -> None:
     async with running_connection(FakeConnector(FakeGuardClient(guard_snapshot()))) as (connection, _):
         assert await connection.send_plan(PLAN)
-        assert connection.planned_groups() == {"web"}
+        assert connection.groups_with_fence_plans() == {"web"}
         await connection.release("web", 3)
         assert connection.released_epoch("web") == 3
-        assert connection.planned_groups() == frozenset()
+        assert connection.groups_with_fence_plans() == frozenset()
         assert not connection.is_permitted("web", 3)
 
 
@@ -223,4 +223,4 @@ async def test_new_guard_receives_latest_readiness_of_each_unreleased_instance()
         await anyio.sleep(0.001)
         await connection.set_serving("db@n1", 2, True)  # while disconnected
         await anyio.sleep(2 * RECONNECT_SECONDS)
-        assert second.received_serving == [Serving("web@n1", 3, False), Serving("db@n1", 2, True)]
+        assert second.received_serving == [ReportServing("web@n1", 3, False), ReportServing("db@n1", 2, True)]

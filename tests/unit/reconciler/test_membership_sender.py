@@ -11,13 +11,13 @@ import pytest
 from hasys.api.schema import kinds
 from hasys.api.schema.supported_level import LEVEL
 from hasys.config import Member
-from hasys.config.member_conversion import spec_of
+from hasys.config.member_conversion import member_to_node_spec
 from hasys.guard.client import GuardUnavailable
 from hasys.guard.protocol import StoreEndpoint
 from hasys.model.cluster_level import BASE_LEVEL
 from hasys.model.errors import Refused
 from hasys.reconciler.cache import ObjectCache
-from hasys.reconciler.membership_sender import MemberSender
+from hasys.reconciler.membership_sender import StoreMembershipSender
 from hasys.reconciler.persistent_object_cache import DiskCache, read
 from hasys.reconciler.store_client import WatchBatch
 from hasys.v1 import objects_pb2 as pb
@@ -48,7 +48,7 @@ class RecordingGuard:
 
 
 def node_object(member: Member) -> pb.Object:
-    return kinds.wrap(pb.Node(metadata=pb.Metadata(name=member.name), spec=spec_of(member)))
+    return kinds.wrap(pb.Node(metadata=pb.Metadata(name=member.name), spec=member_to_node_spec(member)))
 
 
 class MemberHarness:
@@ -57,7 +57,7 @@ class MemberHarness:
     def __init__(self) -> None:
         self.cache, self.guard = ObjectCache(), RecordingGuard()
         self.servers: list[Sequence[str]] = []
-        self.sender = MemberSender(self.cache, self.guard, self.servers.append, N2)
+        self.sender = StoreMembershipSender(self.cache, self.guard, self.servers.append, N2)
 
     async def apply_members(self, *present: Member, gone: Sequence[Member] = ()) -> None:
         self.cache.apply(

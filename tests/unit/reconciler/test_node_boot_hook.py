@@ -7,7 +7,7 @@ from pathlib import Path
 import anyio
 import pytest
 
-from hasys.config import CommonStart
+from hasys.config import BootCommand
 from hasys.reconciler import node_boot_hook
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application import script_runner
@@ -41,7 +41,7 @@ class CommonStartHarness:
         """Run the common start and return the virtual seconds until the node may take a role."""
         outputs = OutputFiles(self.directory / "o")
         before = anyio.current_time()
-        config = CommonStart(("prepare",), **changes)  # type: ignore[arg-type]
+        config = BootCommand(("prepare",), **changes)  # type: ignore[arg-type]
         records = RuntimeRecords(self.directory / "r")
         await node_boot_hook.run_common_start(config, Cgroup(self.directory), records, outputs, self.causes.append)
         outputs.remove_group(node_boot_hook.RECORD_GROUP)

@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 import anyio
 import pytest
 
-from hasys.placement.start_order import Progress
+from hasys.placement.start_order import StepState
 from hasys.reconciler.resource_runner import ResourceRunner
 from hasys.resources.driver import (
     Driver,
@@ -89,7 +89,7 @@ async def test_driver_exception_becomes_failed_condition(failure: Exception, mes
         await anyio.sleep(0.1)
         assert (driver.condition.state, driver.condition.message) == (State.FAILED, message)
         assert runner.has_given_up
-        assert runner.progress is Progress.FAILED
+        assert runner.progress is StepState.FAILED
 
 
 async def test_runner_can_be_started_again_after_giving_up() -> None:
@@ -109,7 +109,7 @@ async def test_stop_is_retried_until_it_succeeds_and_reports_blocker() -> None:
         runner.stop(force=False)
         await anyio.sleep(0.01)
         assert (driver.condition.state, driver.condition.message) == (State.STOPPING, "process 7 does not die")
-        assert runner.progress is Progress.BUSY
+        assert runner.progress is StepState.BUSY
         await anyio.sleep(5)
         assert runner.gone
         assert driver.calls == ["run", *["stop in order"] * 4]

@@ -23,7 +23,7 @@ from hasys.reconciler.persistent_object_cache import DiskCache
 from hasys.reconciler.split_brain_record import SplitBrainRecorder
 from hasys.reconciler.state_sender_base import RETRY_SECONDS
 from hasys.reconciler.store_client import AgentReport, WatchBatch
-from hasys.reconciler.two_node_takeover_list import StandbySender, takeover_epoch
+from hasys.reconciler.two_node_takeover_list import StandbyGroupsSender, takeover_epoch
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.support.messages import has_message
@@ -116,7 +116,7 @@ def test_no_takeover_when_operator_decides_or_group_cannot_run_here(
 
 async def test_standby_groups_are_sent_on_change_and_to_new_guard() -> None:
     cache, guard = ObjectCache(), RecordingGuard()
-    sender = StandbySender(cache, guard, NODE)
+    sender = StandbyGroupsSender(cache, guard, NODE)
     guard.failures_left = 1
     async with anyio.create_task_group() as tasks:
         tasks.start_soon(sender.run)
@@ -142,7 +142,7 @@ async def test_drained_node_is_standby_for_no_group() -> None:
     node = pb.Node(metadata=pb.Metadata(name=NODE))
     node.spec.drained = True
     cache.apply(WatchBatch([(kinds.wrap(group_on_n2()), False), (kinds.wrap(node), False)], synced=True))
-    sender = StandbySender(cache, guard, NODE)
+    sender = StandbyGroupsSender(cache, guard, NODE)
     async with anyio.create_task_group() as tasks:
         tasks.start_soon(sender.run)
         sender.notify()
@@ -200,7 +200,7 @@ async def test_guard_receives_how_long_group_can_outlive_lease_of_lost_active(
     fencing = pb.Fencing(metadata=pb.Metadata(name="n2"))
     fencing.spec.wait.FromSeconds(wait)
     cache.apply(WatchBatch([(kinds.wrap(obj), False) for obj in (group_on_n2(), n2, fencing, *members)], synced=True))
-    sender = StandbySender(cache, guard, NODE)
+    sender = StandbyGroupsSender(cache, guard, NODE)
     async with anyio.create_task_group() as tasks:
         tasks.start_soon(sender.run)
         sender.notify()

@@ -19,7 +19,7 @@ from hasys.resources.application.process import CommandSpec
 from hasys.resources.application.script_runner import ScriptResult
 from hasys.resources.application.service_interface import ServicePaths
 from hasys.resources.config_file.driver import ConfigFileDriver
-from hasys.resources.config_file.managed_file import BACKUP_SUFFIX, SyncAction, choose_action
+from hasys.resources.config_file.managed_file import BACKUP_SUFFIX, SyncAction, choose_sync_action
 from hasys.resources.driver import DriverContext, ResourceInstance, State
 from hasys.util.quarantine import Quarantine
 from hasys.v1 import api_pb2
@@ -197,7 +197,7 @@ async def test_symlink_is_preserved(store: FakeStore) -> None:
 async def test_sync_action_depends_on_current_written_and_desired_content(
     current: str, written: str, desired: str, expected: SyncAction
 ) -> None:
-    assert choose_action(current, written, desired) is expected
+    assert choose_sync_action(current, written, desired) is expected
 
 
 class FakeScripts:

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from hasys.api.schema.protobuf_conversion import seconds_of
+from hasys.api.schema.protobuf_conversion import duration_field_seconds
 from hasys.resources import spec_defaults
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application import output_files, process
@@ -23,18 +23,18 @@ from tests.support.messages import english, pattern
 def test_absent_setting_has_schema_default() -> None:
     spec = pb.ApplicationSpec()
     assert spec_defaults.retries(spec.restart) == 3
-    assert seconds_of(spec.restart, "start_time") == 1.0
-    assert seconds_of(spec.restart, "backoff") == 0.5
-    assert seconds_of(spec.run, "stop_timeout") == 10.0
+    assert duration_field_seconds(spec.restart, "start_time") == 1.0
+    assert duration_field_seconds(spec.restart, "backoff") == 0.5
+    assert duration_field_seconds(spec.run, "stop_timeout") == 10.0
     assert spec_defaults.text(spec.run, "stop_signal") == "SIGTERM"
-    assert seconds_of(pb.DelaySpec(), "duration") == 0.0
+    assert duration_field_seconds(pb.DelaySpec(), "duration") == 0.0
 
 
 def test_explicit_zero_is_not_replaced_by_default() -> None:
     spec = pb.ApplicationSpec(restart=pb.Restart(retries=0))
     spec.restart.backoff.FromSeconds(0)
     assert spec_defaults.retries(spec.restart) == 0
-    assert seconds_of(spec.restart, "backoff") == 0.0
+    assert duration_field_seconds(spec.restart, "backoff") == 0.0
 
 
 @pytest.mark.parametrize("spelling", ["SIGUSR1", "usr1", "USR1", str(int(signal.SIGUSR1))])

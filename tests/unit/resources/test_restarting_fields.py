@@ -12,7 +12,7 @@ import anyio
 import pytest
 
 from hasys.api.schema.field_rules import FieldInfo, fields_of
-from hasys.api.schema.kinds import KINDS, RESOURCE_KINDS, copy_object, resource_in
+from hasys.api.schema.kinds import KINDS, RESOURCE_KINDS, copy_object, unwrap_resource
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.output_files import OutputFiles
@@ -30,7 +30,7 @@ SCRIPTS = ("start", "stop", "status")
 
 
 def spec_of(obj: pb.Object) -> Any:
-    resource = resource_in(obj)
+    resource = unwrap_resource(obj)
     assert resource is not None
     return resource.spec
 
@@ -42,7 +42,7 @@ def mutable_fields() -> list[tuple[str, FieldInfo]]:
 
 
 def make_driver(factory: DriverFactory, obj: pb.Object) -> Driver:
-    resource = resource_in(obj)
+    resource = unwrap_resource(obj)
     assert resource is not None
     instance = ResourceInstance("n1", "web", resource.metadata.name, 1)
     return factory.create(resource, DriverContext(instance, anyio.lowlevel.checkpoint, lambda: None, lambda *_: None))

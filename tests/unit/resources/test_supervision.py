@@ -32,5 +32,5 @@ def test_restart_count_text_uses_singular_and_plural() -> None:
     policy = RestartPolicy(retries=2, start_time=30, backoff=0.5)
     texts = []
     while policy.record_failure(0.1) is not None:
-        texts.append(policy.restarts_text)
+        texts.append(policy.restart_count_text)
     assert texts == ["1 restart", "2 restarts"]

@@ -47,7 +47,7 @@ def log() -> CommandLog:
 
 def try_raise_level(log: CommandLog, levels: Mapping[str, int], stores: tuple[Member, ...] | None = None) -> bool:
     """Return whether the leader raises the cluster's level when the members report ``levels``."""
-    command = cluster_object_sync.raise_level(config(), log.machine, stores, levels)
+    command = cluster_object_sync.build_raise_level_command(config(), log.machine, stores, levels)
     if command is None:
         return False
     log.index += 1
@@ -59,7 +59,9 @@ def test_only_original_kinds_and_operations_have_base_level() -> None:
     assert {kind for kind in KINDS if KINDS[kind].level == cluster_level.BASE_LEVEL} == BASE_KINDS, (
         "it needs a level of its own"
     )
-    assert {t for t in OPERATIONS if cluster_level.operation_level(t) == cluster_level.BASE_LEVEL} == BASE_OPERATIONS
+    assert {
+        t for t in OPERATIONS if cluster_level.required_level_for_operation(t) == cluster_level.BASE_LEVEL
+    } == BASE_OPERATIONS
 
 
 def test_each_new_feature_has_its_own_level() -> None:
@@ -76,7 +78,7 @@ def test_each_new_feature_has_its_own_level() -> None:
     ]
     needed = [
         *(KINDS[kind].level for kind in {*KINDS} - {"Manager", "ConfigFile", "Share", "LoadBalancer", "DnsName"}),
-        *map(cluster_level.operation_level, {*OPERATIONS} - {"Start", "Cancel", "Restart"}),
+        *map(cluster_level.required_level_for_operation, {*OPERATIONS} - {"Start", "Cancel", "Restart"}),
         *feature_levels,
     ]
     assert sorted(number for number in needed if number > 3) == list(range(4, supported_level.LEVEL + 1)), (
@@ -120,7 +122,7 @@ def test_new_cluster_starts_at_lowest_level_of_reachable_members() -> None:
         ({**ALL_UPGRADED, "w": cluster_level.BASE_LEVEL}, cluster_level.BASE_LEVEL),
     ):
         machine = ClusterStateMachine()
-        command = cluster_object_sync.sync_objects(config(), machine, None, levels)
+        command = cluster_object_sync.build_object_sync_command(config(), machine, None, levels)
         assert command is not None
         machine.apply(1, command.SerializeToString())
         assert machine.level == expected

@@ -153,7 +153,7 @@ async def test_larger_ttl_applies_until_older_grants_expire() -> None:
         assert changed.status.ttl_max == duration(LEGACY_PROFILES["default"].ttl)
         view = env.controllers.view(0.0)
         assert view is not None
-        assert view.timing == PROFILES["fast"].relaxed_for(LEGACY_PROFILES["default"].ttl), (
+        assert view.timing == PROFILES["fast"].relaxed_for_max_ttl(LEGACY_PROFILES["default"].ttl), (
             "guards still keep the longer periods"
         )
         await env.settle()
@@ -357,7 +357,7 @@ async def test_farm_rebalance_does_not_trigger_another_pass_by_itself(
                 builder.add_group_event("web", "ClientsShared", cause="n1 1 %")
             return iter(())
 
-        monkeypatch.setattr(controllers, "evaluate_in_steps", rebalance)
+        monkeypatch.setattr(controllers, "evaluate_placement_in_steps", rebalance)
         env.controllers.wake()
         await env.settle()
         assert len(passes) == 1
@@ -380,13 +380,13 @@ async def test_long_decision_yields_and_does_not_overwrite_concurrent_change(
         late = [wrap(pb.Group(metadata=pb.Metadata(name="g0"), spec=pb.GroupSpec(nodes=[pb.GroupNode(name="n2")])))]
 
         def evaluate_with_race(builder: DecisionBuilder) -> Iterator[None]:
-            for _ in decide.evaluate_in_steps(builder):
-                if late and builder.has_moved("g0"):
+            for _ in decide.evaluate_placement_in_steps(builder):
+                if late and builder.has_new_epoch("g0"):
                     command = store_pb2.Command(mutations=[store_pb2.Mutation(put_spec=late.pop())])
                     asyncio.get_running_loop().call_soon(env.engine.apply_now, command.SerializeToString())
                 yield
 
-        monkeypatch.setattr(controllers, "evaluate_in_steps", evaluate_with_race)
+        monkeypatch.setattr(controllers, "evaluate_placement_in_steps", evaluate_with_race)
         await env.write(*(store_pb2.Mutation(put_spec=group(f"g{number}", "n1")) for number in range(5)))
         await env.settle()
         assert not late

@@ -27,7 +27,7 @@ def farm_view() -> api.GroupView:
 def test_each_instance_shows_its_client_share_or_a_reason() -> None:
     shares = {"n1": EVEN_SHARES["n1"], "n3": ALL_BUCKETS & ~EVEN_SHARES["n1"]}
     cluster_view, farm = make_view(shares, "n2"), farm_view()
-    farm_status.add_instances(
+    farm_status.add_instance_statuses(
         farm,
         cluster_view.groups["web"],
         cluster_view,
@@ -43,7 +43,7 @@ def test_each_instance_shows_its_client_share_or_a_reason() -> None:
 
 def test_resource_is_running_if_it_runs_anywhere_and_failed_nodes_are_named() -> None:
     cluster_view, farm = make_view(EVEN_SHARES, "n2"), farm_view()
-    farm_status.add_instances(
+    farm_status.add_instance_statuses(
         farm, cluster_view.groups["web"], cluster_view, {"n1": instance_view("n1"), "n2": instance_view("n2", "Failed")}
     )
     (resource,) = farm.resources
@@ -54,7 +54,7 @@ def test_resource_is_running_if_it_runs_anywhere_and_failed_nodes_are_named() ->
 def test_new_node_without_instance_group_is_listed_as_stopped() -> None:
     cluster_view, farm = make_view(EVEN_SHARES), farm_view()
     groups = {name: group for name, group in cluster_view.groups.items() if name != "web@n3"}
-    farm_status.add_instances(
+    farm_status.add_instance_statuses(
         farm, cluster_view.groups["web"], replace(cluster_view, groups=groups), {"n1": instance_view("n1")}
     )
     assert [s.phase for s in farm.seats] == ["Running", "Stopped", "Stopped"]

@@ -6,7 +6,7 @@ import pytest
 
 from hasys.api.client.caller_authentication import NODE, Caller
 from hasys.api.schema.kinds import Ref
-from hasys.api.server.agent_reports import plan_report
+from hasys.api.server.agent_reports import plan_report_mutations
 from hasys.model.placement_records import FencingRecord, OperationState
 from hasys.placement.decision import Change, FenceRequest, RecordWrite
 from hasys.store.leader.decision_writer import build_command
@@ -79,6 +79,6 @@ def test_only_executing_node_can_report_fence_result(log: CommandLog) -> None:
         report = api_pb2.ReportRequest(
             node=node, runs=[api_pb2.RunReport(operation=operation(log).metadata.name, result=result)]
         )
-        refused, mutations = plan_report(report, Caller(NODE, node), log.machine)
+        refused, mutations = plan_report_mutations(report, Caller(NODE, node), log.machine)
         assert bool(mutations) is accepted
         assert bool(refused) is not accepted

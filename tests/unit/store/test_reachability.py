@@ -17,7 +17,7 @@ from hasys.store.leader.guard_reachability import (
     REPORT_MAX_AGE_SECONDS,
     LostPaths,
     PathReport,
-    ProbeTracker,
+    PathReportTracker,
     ReachabilityMonitor,
     decode_reports,
     find_better_leader,
@@ -124,7 +124,7 @@ def test_no_port_fault_for_store_that_is_unresponsive_to_leader() -> None:
 
 
 def test_newest_report_from_any_store_wins_and_old_reports_expire() -> None:
-    local, remote = ProbeTracker(), ProbeTracker()
+    local, remote = PathReportTracker(), PathReportTracker()
     local.on_probe(ProbeRequest("n1", 1, NetworkPath("w", 0)), 100.0)
     remote.on_probe(ProbeRequest("n1", 2, NetworkPath("n2", 0), frozenset({NetworkPath("w", 0)})), 900.5)
     reports = merge_reports(101.0, local.reports(), decode_reports(remote.encode_reports(900.6), 101.0))
@@ -134,7 +134,7 @@ def test_newest_report_from_any_store_wins_and_old_reports_expire() -> None:
 
 
 def test_lost_paths_of_reconnected_guard_are_ignored_at_first() -> None:
-    tracker, cut = ProbeTracker(), lost_paths("n2", "w").lost
+    tracker, cut = PathReportTracker(), lost_paths("n2", "w").lost
     for probe_time in (100.0, 100.5, 103.0, 103.9, 104.8, 105.0):
         tracker.on_probe(ProbeRequest("n1", 1, NetworkPath("w", 0), cut), probe_time)
         assert tracker.reports()["n1"].lost == (frozenset() if 103.0 <= probe_time < 105.0 else cut)
@@ -142,7 +142,7 @@ def test_lost_paths_of_reconnected_guard_are_ignored_at_first() -> None:
 
 def test_loss_reported_only_once_is_ignored() -> None:
     """After a one-second partition the guard has no replies, and its first probe on each network reports that."""
-    tracker, cut = ProbeTracker(), lost_paths("n2", "w").lost
+    tracker, cut = PathReportTracker(), lost_paths("n2", "w").lost
     probes = [(100.0, frozenset()), (101.0, cut), (101.001, cut), (101.1, frozenset()), (101.2, cut), (101.3, cut)]
     counted = []
     for probe_time, reported_lost in probes:
@@ -152,7 +152,7 @@ def test_loss_reported_only_once_is_ignored() -> None:
 
 
 def test_store_is_isolated_once_known_guards_stop_probing() -> None:
-    tracker = ProbeTracker()
+    tracker = PathReportTracker()
     assert not tracker.is_isolated(5.0)
     tracker.on_probe(ProbeRequest("n1", 1, NetworkPath("w", 0)), 5.0)
     assert not tracker.is_isolated(5.0 + REPORT_MAX_AGE_SECONDS - 0.1)
@@ -189,12 +189,12 @@ class FakeEngine:
 async def test_leader_transfers_once_and_immediately_only_if_a_lease_is_at_risk(
     serving: set[str], reports: dict[str, PathReport], delay: float, successor: str
 ) -> None:
-    remote = ProbeTracker()
+    remote = PathReportTracker()
     engine = FakeEngine({})
     monitor = ReachabilityMonitor(
         "w",
         cast(ReconfigurableEngine, engine),
-        ProbeTracker(),
+        PathReportTracker(),
         MEMBERS.values,
         may_transfer=True,
         get_serving=lambda: serving,
@@ -215,7 +215,7 @@ async def test_leader_transfers_once_and_immediately_only_if_a_lease_is_at_risk(
 async def test_removed_member_does_not_transfer_leadership() -> None:
     engine = FakeEngine({})
     monitor = ReachabilityMonitor(
-        "gone", cast(ReconfigurableEngine, engine), ProbeTracker(), MEMBERS.values, may_transfer=True
+        "gone", cast(ReconfigurableEngine, engine), PathReportTracker(), MEMBERS.values, may_transfer=True
     )
     await monitor._check(1.0)
     assert engine.transfers == []

@@ -41,7 +41,7 @@ def test_a25_remote_replica_lag_is_age_of_its_last_consistent_state() -> None:
         directory = pb.ReplicatedDirectory(status=pb.ResourceStatus(copies={"n1": primary, "dr1": remote}))
         views = list(replica_status.replica_views(group, directory, None))
         assert {view.node: view.state for view in views} == {"n1": "Writing", "dr1": "Following"}
-        return replica_status.summarize(views)
+        return replica_status.summarize_unhealthy_replicas(views)
 
     assert summary(20) == ""
     assert summary(1260) == "dr1 is 21m behind"

@@ -27,5 +27,5 @@ def test_replica_under_inspection_is_not_in_sync() -> None:
     ("reason", "suffix"), [("No space", " (No space)"), ("it is brought up to date", ""), ("", "")]
 )
 def test_resync_summary_names_what_blocks_it(reason: str, suffix: str) -> None:
-    summary = replica_status.summarize([api.CopyView(node="n2", state="Joining", why=reason)])
+    summary = replica_status.summarize_unhealthy_replicas([api.CopyView(node="n2", state="Joining", why=reason)])
     assert summary == english("replica_status.resyncing", node="n2", size="0 B") + suffix

@@ -8,7 +8,7 @@ from hasys.model.cluster_view import Candidate, ClusterView, Group
 from hasys.model.placement_records import Assignment, GroupRecord, Phase
 from hasys.model.timing import PROFILES
 from hasys.store.leader.assignment_cache import AssignmentCache
-from hasys.store.sites.switchover import build_final_entry, list_blockers
+from hasys.store.sites.switchover import build_end_of_generation_entry, list_blockers
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.support.messages import english, has_message
@@ -29,7 +29,7 @@ def log() -> CommandLog:
 def test_final_entry_is_refused_while_a_node_may_hold_a_group(log: CommandLog) -> None:
     for assignment in ({"node": "n1", "epoch": 1}, {"epoch": 2, "previous_node": "n1", "previous_epoch": 1}):
         log.assign(**assignment)
-        outcome = log.apply(*build_final_entry(log.machine, "dr1", "kim"))
+        outcome = log.apply(*build_end_of_generation_entry(log.machine, "dr1", "kim"))
         assert (outcome.code, outcome.message, log.machine.successor) == (
             "Conflict",
             english("transaction.group_still_held", node="n1", group="web"),
@@ -40,7 +40,7 @@ def test_final_entry_is_refused_while_a_node_may_hold_a_group(log: CommandLog) -
 def test_no_writes_or_grants_after_final_entry(log: CommandLog) -> None:
     cache = AssignmentCache(log.machine)
     assert set(cache().groups) == {"web"}
-    assert log.apply(*build_final_entry(log.machine, "dr1", "kim")).done
+    assert log.apply(*build_end_of_generation_entry(log.machine, "dr1", "kim")).done
     assert log.machine.successor == "dr1"
     assert cache().groups == {}
     assert has_message(log.put(group("other")).message, "transaction.site_switchover", node="dr1")

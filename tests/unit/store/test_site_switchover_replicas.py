@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from hasys.model.placement_records import Phase
-from hasys.store.sites.switchover import destinations_at, list_blockers, prepare_destinations
+from hasys.store.sites.switchover import build_destination_writes, destinations_at, list_blockers
 from tests.proofs import proves
 from tests.support.messages import english, has_message
 from tests.support.placement.decisions import decide
@@ -25,7 +25,7 @@ def blockers(sites: TwoSites, site: str, *, prepared: bool = False) -> list[str]
 
 
 def prepare(sites: TwoSites, site: str) -> None:
-    assert sites.apply(*prepare_destinations(sites.machine, site, sites.view())).done
+    assert sites.apply(*build_destination_writes(sites.machine, site, sites.view())).done
 
 
 def after_disaster() -> TwoSites:
@@ -90,8 +90,8 @@ def test_streaming_replica_blocks_move_until_it_is_synchronous_standby() -> None
     ]
     sites.change(copies={"pg": replace(sites.record.copies["pg"], partner="dr1")})
     assert blockers(sites, "busan") == []
-    assert prepare_destinations(sites.machine, "busan", sites.view()) == []
-    assert prepare_destinations(sites.machine, "busan", sites.view(at=NOW + 10)) != []
+    assert build_destination_writes(sites.machine, "busan", sites.view()) == []
+    assert build_destination_writes(sites.machine, "busan", sites.view(at=NOW + 10)) != []
 
 
 @pytest.mark.parametrize("state", ["Broken", "Copying", "Starting"])
@@ -99,7 +99,7 @@ def test_database_replica_that_does_not_stream_cannot_be_prepared(state: str) ->
     sites = TwoSites("n1", "n2", "dr1")
     sites.add_database("n2", dr1=state)
     assert blockers(sites, "busan", prepared=True) != []
-    assert prepare_destinations(sites.machine, "busan", sites.view()) == []
+    assert build_destination_writes(sites.machine, "busan", sites.view()) == []
 
 
 def test_last_directory_batch_goes_to_live_node_when_preferred_one_is_lost() -> None:

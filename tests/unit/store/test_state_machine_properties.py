@@ -11,7 +11,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from hasys.api.schema.cycle_detection import find_cycle
-from hasys.api.schema.kinds import RESOURCE_KINDS, Ref, copy_object, resource_in
+from hasys.api.schema.kinds import RESOURCE_KINDS, Ref, copy_object, unwrap_resource
 from hasys.store import state_machine as machine_module
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
@@ -45,7 +45,7 @@ def statuses(draw: st.DrawFn) -> Mutation:
     elif obj.HasField("operation"):
         obj.operation.status.state = draw(st.sampled_from(["Running", "Succeeded", "Failed"]))
     else:
-        resource = resource_in(obj)
+        resource = unwrap_resource(obj)
         assert resource is not None
         resource.status.CopyFrom(pb.ResourceStatus(node=node, epoch=epoch, gone=draw(st.booleans())))
     return Mutation(put_status=obj)
@@ -71,7 +71,7 @@ def check_invariants(machine: ClusterStateMachine) -> None:
         members = machine.members_of(name)
         assert not members or machine.group(name) is not None
         assert max(Counter(ref.name for ref in members).values(), default=1) == 1
-        resources = [resource for obj in members.values() if (resource := resource_in(obj)) is not None]
+        resources = [resource for obj in members.values() if (resource := unwrap_resource(obj)) is not None]
         graph = {
             resource.metadata.name: list(resource.spec.after)
             for resource in resources

@@ -6,7 +6,7 @@ import pytest
 
 from hasys.model.placement_records import NodeState
 from hasys.placement.node_conditions import NodeCondition
-from hasys.store.leader.status import mark_unconfirmed, network_advice
+from hasys.store.leader.status import mark_unknown_if_node_lost, partial_packet_loss_advice
 from hasys.v1 import api_pb2 as api
 from tests.support.messages import english
 
@@ -25,21 +25,21 @@ def test_running_resource_on_unreachable_node_is_shown_as_unknown(
     node: NodeCondition | None, message: str, expected: str
 ) -> None:
     view = api.ResourceView(state="Running", node="n1", message=message)
-    mark_unconfirmed(view, node)
+    mark_unknown_if_node_lost(view, node)
     assert (view.state, view.node, view.message) == ("Unknown", "n1", expected)
 
 
 @pytest.mark.parametrize("node", [LOST, None], ids=["lost", "no leader to ask"])
 def test_stopped_resource_on_unreachable_node_stays_stopped(node: NodeCondition | None) -> None:
     view = api.ResourceView(state="Stopped")
-    mark_unconfirmed(view, node)
+    mark_unknown_if_node_lost(view, node)
     assert view.state == "Stopped"
 
 
 def test_state_reported_by_reachable_node_is_kept() -> None:
     for state in (NodeState.READY, NodeState.NOT_READY, NodeState.DRAINED):
         view = api.ResourceView(state="Running", node="n1")
-        mark_unconfirmed(view, NodeCondition(state))
+        mark_unknown_if_node_lost(view, NodeCondition(state))
         assert view.state == "Running"
 
 
@@ -48,4 +48,4 @@ def test_state_reported_by_reachable_node_is_kept() -> None:
     [(["10.78.0.2"], ""), (["10.78.0.2 UDP port 7413"], "firewall"), (["10.78.0.2 with large packets"], "MTU")],
 )
 def test_partial_packet_loss_gets_firewall_or_mtu_advice(cut: list[str], advice: str) -> None:
-    assert advice in network_advice(cut)
+    assert advice in partial_packet_loss_advice(cut)

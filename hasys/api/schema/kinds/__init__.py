@@ -155,7 +155,7 @@ def wrap(message: ObjectMessage) -> pb.Object:
     return obj
 
 
-def executor_of(spec: pb.OperationSpec) -> str:
+def executing_node_of(spec: pb.OperationSpec) -> str:
     """Return the node whose agent executes the operation, or "" if the controllers execute it."""
     node_types = (pb.OperationSpec.Run, pb.OperationSpec.RestartProcess)
     return spec.node if spec.type in node_types else spec.by if spec.type == pb.OperationSpec.Fence else ""
@@ -167,7 +167,7 @@ def copy_object(obj: pb.Object) -> pb.Object:
     return new
 
 
-def resource_in(obj: pb.Object) -> Resource | None:
+def unwrap_resource(obj: pb.Object) -> Resource | None:
     """Return the resource in the envelope, or None if the envelope holds something else."""
     field = obj.WhichOneof("kind")
     if field is None or _BY_FIELD[field].name not in RESOURCES:

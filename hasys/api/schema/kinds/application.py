@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 from hasys.api.schema.kinds.base import RESTARTS_COLUMN, Column, ResourceKind, format_argv
-from hasys.api.schema.protobuf_conversion import seconds_of
+from hasys.api.schema.protobuf_conversion import duration_field_seconds
 from hasys.v1 import objects_pb2 as pb
 
 
 def _start_duration(application: pb.Application) -> float:
     spec = application.spec
-    return seconds_of(spec.restart, "start_time") if spec.HasField("run") else seconds_of(spec.start, "timeout")
+    return (
+        duration_field_seconds(spec.restart, "start_time")
+        if spec.HasField("run")
+        else duration_field_seconds(spec.start, "timeout")
+    )
 
 
 def _format_command(application: pb.Application) -> str:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from hasys.api.schema.kinds.base import Column, ResourceKind, format_argv
-from hasys.api.schema.protobuf_conversion import seconds_of
+from hasys.api.schema.protobuf_conversion import duration_field_seconds
 from hasys.v1 import objects_pb2 as pb
 
 KIND = ResourceKind[pb.CommandStep](
@@ -13,6 +13,6 @@ KIND = ResourceKind[pb.CommandStep](
     aliases=("cmd", "cmds"),
     message=pb.CommandStep,
     editable=("run.timeout", "undo.timeout"),
-    start_duration=lambda step: seconds_of(step.spec.run, "timeout"),
+    start_duration=lambda step: duration_field_seconds(step.spec.run, "timeout"),
     columns=(Column("COMMAND", lambda step: format_argv(step.spec.run.command)),),
 )

@@ -8,7 +8,7 @@ from hasys.model.text import msg
 from hasys.v1 import objects_pb2 as pb
 
 
-def _feature_level(file: pb.ConfigFile) -> tuple[str, int] | None:
+def _required_cluster_level(file: pb.ConfigFile) -> tuple[str, int] | None:
     return (
         (msg("feature.config_file_check", "checking a ConfigFile"), cluster_level.CONFIG_FILE_CHECKS)
         if file.spec.HasField("check")
@@ -23,8 +23,8 @@ KIND = ResourceKind[pb.ConfigFile](
     aliases=("file", "files", "config"),
     message=pb.ConfigFile,
     level=9,
-    feature_level=_feature_level,
-    check_in_state=lambda ref, file, state: state.check_exclusive(ref, file),
+    feature_level=_required_cluster_level,
+    check_in_state=lambda ref, file, state: state.check_no_conflicting_claims(ref, file),
     farm_obstacle=msg("validation.farm_config_file", "the file could differ between nodes"),
     claims=lambda file: {"path": file.spec.path},
     editable=("reload.timeout",),

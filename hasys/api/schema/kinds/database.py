@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from hasys.api.schema.kinds.base import RESTARTS_COLUMN, Column, ResourceKind, format_argv
-from hasys.api.schema.protobuf_conversion import seconds_of
+from hasys.api.schema.protobuf_conversion import duration_field_seconds
 from hasys.model.text import msg
 from hasys.v1 import objects_pb2 as pb
 
@@ -15,7 +15,7 @@ KIND = ResourceKind[pb.Database](
     message=pb.Database,
     farm_obstacle=msg("validation.farm_database", "every node would start it with its own data"),
     editable=("startTimeout", "stopTimeout", "statusTimeout", "checkInterval", "restart"),
-    start_duration=lambda database: seconds_of(database.spec, "start_timeout"),
+    start_duration=lambda database: duration_field_seconds(database.spec, "start_timeout"),
     columns=(
         Column("START", lambda database: format_argv(database.spec.start)),
         Column("USER", lambda database: database.spec.user),

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from hasys.api.schema.pending_apply_state import PendingState
 
 
-def _check_in_state(ref: Ref, dns_name: pb.DnsName, state: PendingState) -> Iterator[Problem]:
+def _check_against_state(ref: Ref, dns_name: pb.DnsName, state: PendingState) -> Iterator[Problem]:
     known = [member.name for member in state.resources(ref.group) if member.kind == "VirtualIP"]
     for index, name in enumerate(dns_name.spec.addresses):
         if name not in known:
@@ -27,7 +27,7 @@ def _check_in_state(ref: Ref, dns_name: pb.DnsName, state: PendingState) -> Iter
             )
             yield f"spec.addresses[{index}]", message
     for other, obj in state.objects(ref.kind):
-        if other != ref and _claims(obj.dns_name) == _claims(dns_name):
+        if other != ref and _exclusive_claims(obj.dns_name) == _exclusive_claims(dns_name):
             message = msg(
                 "validation.already_claimed",
                 "{value} is already used by {other} of group {group!r}",
@@ -38,7 +38,7 @@ def _check_in_state(ref: Ref, dns_name: pb.DnsName, state: PendingState) -> Iter
             yield "spec.name", message + state.prune_hint(other, ref)
 
 
-def _claims(dns_name: pb.DnsName) -> dict[str, str]:
+def _exclusive_claims(dns_name: pb.DnsName) -> dict[str, str]:
     return {"name": dns_name.spec.name.rstrip(".").lower()}
 
 
@@ -49,9 +49,9 @@ KIND = ResourceKind[pb.DnsName](
     aliases=("dns",),
     message=pb.DnsName,
     level=15,
-    check_in_state=_check_in_state,
+    check_in_state=_check_against_state,
     farm_obstacle=msg("validation.farm_dns_name", "its address is the same on every node"),
-    claims=_claims,
+    claims=_exclusive_claims,
     awaits_release=False,
     editable=("ttl", "addresses"),
     outlives_lease=False,  # An earlier writer never overwrites the name.

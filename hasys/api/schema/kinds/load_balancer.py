@@ -77,12 +77,12 @@ def _check_spec(spec: pb.LoadBalancerSpec) -> Iterator[Problem]:
                 )
 
 
-def _check_in_state(ref: Ref, balancer: pb.LoadBalancer, state: PendingState) -> Iterator[Problem]:
+def _check_against_state(ref: Ref, balancer: pb.LoadBalancer, state: PendingState) -> Iterator[Problem]:
     """Yield the conflicts between a load balancer and its group, the group's resources and the group's nodes."""
     spec, group = balancer.spec, state.group(ref.group)
     if group is None:
         return
-    yield from state.check_exclusive(ref, balancer)
+    yield from state.check_no_conflicting_claims(ref, balancer)
     if group.spec.mode == pb.GroupSpec.Farm:
         yield (
             "kind",
@@ -138,7 +138,7 @@ def _check_start_order(members: Mapping[Ref, Resource]) -> Iterator[tuple[Ref, s
         {ref: member for ref, member in members.items() if isinstance(member, pb.VirtualIP)} if balancers else {}
     )
     for ref, member in addresses.items():
-        predecessors = _predecessors(ref.name, members)
+        predecessors = _resources_started_before(ref.name, members)
         for balancer in balancers:
             name = balancer.metadata.name
             if _is_same_address(balancer.spec.address, member.spec.address) and name not in predecessors:
@@ -158,7 +158,7 @@ def _is_same_address(address: str, with_prefix: str) -> bool:
     return ipaddress.ip_address(address) == ipaddress.ip_interface(with_prefix).ip
 
 
-def _predecessors(name: str, members: Mapping[Ref, Resource]) -> set[str]:
+def _resources_started_before(name: str, members: Mapping[Ref, Resource]) -> set[str]:
     """Return the names of all resources that start, directly or indirectly, before this one."""
     after = {member.metadata.name: member.spec.after for member in members.values()}
     predecessors, pending = set[str](), [name]
@@ -169,7 +169,7 @@ def _predecessors(name: str, members: Mapping[Ref, Resource]) -> set[str]:
     return predecessors
 
 
-def _claims(balancer: pb.LoadBalancer) -> dict[str, str]:
+def _exclusive_claims(balancer: pb.LoadBalancer) -> dict[str, str]:
     spec = balancer.spec
     protocol = pb.LoadBalancerSpec.Protocol.Name(spec.protocol)
     return {"port": f"{protocol} {spec.port} of {ipaddress.ip_address(spec.address)}"}
@@ -198,9 +198,9 @@ KIND = ResourceKind[pb.LoadBalancer](
     message=pb.LoadBalancer,
     level=10,
     check_spec=lambda balancer: _check_spec(balancer.spec),
-    check_in_state=_check_in_state,
+    check_in_state=_check_against_state,
     check_group=_check_start_order,
-    claims=_claims,
+    claims=_exclusive_claims,
     awaits_release=False,
     editable=(
         "address", "port", "protocol", "forwarding", "scheduler", "persistence", "check.tcp", "check.http",

@@ -14,10 +14,10 @@ if TYPE_CHECKING:
     from hasys.api.schema.pending_apply_state import PendingState
 
 
-def _check_in_state(ref: Ref, database: pb.PostgreSQL, state: PendingState) -> Iterator[Problem]:
+def _check_against_state(ref: Ref, database: pb.PostgreSQL, state: PendingState) -> Iterator[Problem]:
     """Check that only one group opens a node's replica of the database for writing."""
-    yield from state.check_group_node(ref, database.spec.first_copy, "spec.firstCopy")
-    yield from state.check_exclusive(ref, database)
+    yield from state.check_node_in_group(ref, database.spec.first_copy, "spec.firstCopy")
+    yield from state.check_no_conflicting_claims(ref, database)
 
 
 def _format_replicas(database: pb.PostgreSQL) -> str:
@@ -31,7 +31,7 @@ KIND = ResourceKind[pb.PostgreSQL](
     aliases=("pg", "postgres"),
     message=pb.PostgreSQL,
     level=4,
-    check_in_state=_check_in_state,
+    check_in_state=_check_against_state,
     farm_obstacle=msg("validation.farm_postgresql", "a database has only one primary"),
     claims=lambda database: {"cluster": database.spec.cluster},
     has_replicas=True,

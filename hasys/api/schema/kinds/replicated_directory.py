@@ -14,9 +14,9 @@ if TYPE_CHECKING:
     from hasys.api.schema.pending_apply_state import PendingState
 
 
-def _check_in_state(ref: Ref, directory: pb.ReplicatedDirectory, state: PendingState) -> Iterator[Problem]:
-    yield from state.check_mount(ref, directory, "spec.path")
-    yield from state.check_group_node(ref, directory.spec.first_copy, "spec.firstCopy")
+def _check_against_state(ref: Ref, directory: pb.ReplicatedDirectory, state: PendingState) -> Iterator[Problem]:
+    yield from state.check_no_mount_conflict(ref, directory, "spec.path")
+    yield from state.check_node_in_group(ref, directory.spec.first_copy, "spec.firstCopy")
 
 
 def _format_replicas(directory: pb.ReplicatedDirectory) -> str:
@@ -47,7 +47,7 @@ KIND = ResourceKind[pb.ReplicatedDirectory](
     aliases=("directory", "directories", "dir", "dirs"),
     message=pb.ReplicatedDirectory,
     level=9,
-    check_in_state=_check_in_state,
+    check_in_state=_check_against_state,
     farm_obstacle=msg("validation.farm_directory", "every node would write to it"),
     mount_point=lambda directory: directory.spec.path,
     has_replicas=True,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from hasys.api.schema.kinds.base import Column, ResourceKind
-from hasys.api.schema.protobuf_conversion import seconds_of
+from hasys.api.schema.protobuf_conversion import duration_field_seconds
 from hasys.model.text import msg
 from hasys.v1 import objects_pb2 as pb
 
@@ -14,12 +14,12 @@ KIND = ResourceKind[pb.ReplicatedVolume](
     aliases=("volume", "volumes", "drbd"),
     message=pb.ReplicatedVolume,
     level=2,
-    check_in_state=lambda ref, volume, state: state.check_mount(ref, volume, "spec.mountPoint"),
+    check_in_state=lambda ref, volume, state: state.check_no_mount_conflict(ref, volume, "spec.mountPoint"),
     farm_obstacle=msg("validation.farm_mount", "every node would mount it"),
     claims=lambda volume: {"device": volume.spec.device, "drbdResource": volume.spec.drbd_resource},
     mount_point=lambda volume: volume.spec.mount_point,
     editable=("promoteTimeout", "checkTimeout", "mountTimeout", "killAfter", "unmountTimeout"),
-    unmount_timeout=lambda volume: seconds_of(volume.spec, "unmount_timeout"),
+    unmount_timeout=lambda volume: duration_field_seconds(volume.spec, "unmount_timeout"),
     columns=(
         Column("RESOURCE", lambda volume: volume.spec.drbd_resource),
         Column("DEVICE", lambda volume: volume.spec.device),

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from hasys.api.schema.kinds.base import Column, ResourceKind
-from hasys.api.schema.protobuf_conversion import seconds_of
+from hasys.api.schema.protobuf_conversion import duration_field_seconds
 from hasys.model.text import msg
 from hasys.v1 import objects_pb2 as pb
 
@@ -13,11 +13,11 @@ KIND = ResourceKind[pb.SharedDisk](
     plural="shareddisks",
     aliases=("disk", "disks"),
     message=pb.SharedDisk,
-    check_in_state=lambda ref, disk, state: state.check_mount(ref, disk, "spec.mountPoint"),
+    check_in_state=lambda ref, disk, state: state.check_no_mount_conflict(ref, disk, "spec.mountPoint"),
     farm_obstacle=msg("validation.farm_mount", "every node would mount it"),
     claims=lambda disk: {"device": disk.spec.device},
     mount_point=lambda disk: disk.spec.mount_point,
     editable=("checkTimeout", "mountTimeout", "killAfter", "unmountTimeout"),
-    unmount_timeout=lambda disk: seconds_of(disk.spec, "unmount_timeout"),
+    unmount_timeout=lambda disk: duration_field_seconds(disk.spec, "unmount_timeout"),
     columns=(Column("DEVICE", lambda disk: disk.spec.device), Column("MOUNTPOINT", lambda disk: disk.spec.mount_point)),
 )

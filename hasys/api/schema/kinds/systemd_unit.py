@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from hasys.api.schema.kinds.base import RESTARTS_COLUMN, Column, ResourceKind
-from hasys.api.schema.protobuf_conversion import seconds_of
+from hasys.api.schema.protobuf_conversion import duration_field_seconds
 from hasys.v1 import objects_pb2 as pb
 
 KIND = ResourceKind[pb.SystemdUnit](
@@ -14,7 +14,7 @@ KIND = ResourceKind[pb.SystemdUnit](
     message=pb.SystemdUnit,
     claims=lambda unit: {"unit": unit.spec.unit},
     editable=("startTimeout", "stopTimeout", "checkInterval", "restart"),
-    start_duration=lambda unit: seconds_of(unit.spec, "start_timeout"),
+    start_duration=lambda unit: duration_field_seconds(unit.spec, "start_timeout"),
     columns=(Column("UNIT", lambda unit: unit.spec.unit),),
     status_columns=(RESTARTS_COLUMN,),
 )

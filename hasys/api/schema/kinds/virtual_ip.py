@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from hasys.api.schema.kinds.base import Column, Ref, ResourceKind
 from hasys.model import cluster_level
-from hasys.model.addresses import strip_prefix
+from hasys.model.addresses import strip_prefix_length
 from hasys.model.text import msg
 from hasys.v1 import objects_pb2 as pb
 
@@ -17,14 +17,14 @@ if TYPE_CHECKING:
     from hasys.api.schema.pending_apply_state import PendingState
 
 
-def _check_in_state(ref: Ref, vip: pb.VirtualIP, state: PendingState) -> Iterator[Problem]:
+def _check_against_state(ref: Ref, vip: pb.VirtualIP, state: PendingState) -> Iterator[Problem]:
     if (group := state.group(ref.group)) is not None:
-        yield from check_nodes(vip.spec, group)
+        yield from check_nodes_against_group(vip.spec, group)
         yield from _check_interfaces(vip.spec, group, state)
-        yield from _check_address(ref, strip_prefix(vip.spec.address), state)
+        yield from _check_address_unused(ref, strip_prefix_length(vip.spec.address), state)
 
 
-def check_nodes(spec: pb.VirtualIPSpec, group: pb.Group) -> Iterator[Problem]:
+def check_nodes_against_group(spec: pb.VirtualIPSpec, group: pb.Group) -> Iterator[Problem]:
     """Yield the problems of a ``nodes`` list that is inconsistent with the group."""
     candidates = [node.name for node in group.spec.nodes]
     candidate_list = ", ".join(candidates)
@@ -78,7 +78,7 @@ def _check_interfaces(spec: pb.VirtualIPSpec, group: pb.Group, state: PendingSta
             )
 
 
-def _check_address(ref: Ref, address: str, state: PendingState) -> Iterator[Problem]:
+def _check_address_unused(ref: Ref, address: str, state: PendingState) -> Iterator[Problem]:
     for obj in state.stored.list("Node"):
         if any(_is_same_address(address, node_address) for node_address in obj.node.spec.addresses):
             yield (
@@ -125,8 +125,8 @@ KIND = ResourceKind[pb.VirtualIP](
         if vip.spec.nodes
         else None
     ),
-    check_in_state=_check_in_state,
-    claims=lambda vip: {"address": strip_prefix(vip.spec.address)},
+    check_in_state=_check_against_state,
+    claims=lambda vip: {"address": strip_prefix_length(vip.spec.address)},
     editable=("address", "interface", "announceInterval", "wayIn"),
     outlives_lease=False,  # The kernel blocks the address in time.
     columns=(Column("ADDRESS", lambda vip: vip.spec.address), Column("INTERFACE", _format_interface)),

@@ -26,7 +26,7 @@ from hasys.modules import builtin, signed_archive, templates
 from hasys.modules.definition import Module
 from hasys.modules.test_spec import parse_tests
 from hasys.modules.test_spec import values_for_test as lab_values
-from hasys.util.files import PUBLIC_MODE, write_new
+from hasys.util.files import PUBLIC_MODE, create_and_sync_file
 from hasys.workflows.modules import (
     SITE_ADDRESS_KEY,
     InstallPlan,
@@ -34,7 +34,7 @@ from hasys.workflows.modules import (
     installed_module,
     load_manifest,
     plan_install,
-    select_nodes,
+    select_nodes_and_saved_values,
 )
 
 
@@ -133,7 +133,7 @@ def install(
     Prompts for missing parameters, checks that every server is ready, shows the objects to be created, and applies
     them. Run this command on the server that currently has the service.
     """
-    definition = sources.load_module(name, partial(_confirm_signer, key))
+    definition = sources.load_module(name, partial(_confirm_trust_in_signer, key))
     _install(
         definition,
         group or definition.name,
@@ -186,7 +186,7 @@ def upgrade(
                 group=group,
             )
         )
-    definition = sources.load_module(name or installed.name, partial(_confirm_signer, key))
+    definition = sources.load_module(name or installed.name, partial(_confirm_trust_in_signer, key))
     if definition.name != installed.name:
         raise Refused(
             msg(
@@ -243,7 +243,7 @@ def check(name: str, settings: Sequence[str], times: int) -> int:
     """
     definition = sources.load_module(name, None)
     tests = parse_tests(definition)
-    explicit = parameters.parse_settings(settings, definition)
+    explicit = parameters.parse_set_arguments(settings, definition)
     for test in tests or (None,):
         test_values = lab_values(definition, test) if test else {}
         values = parameters.resolve_values(
@@ -269,13 +269,13 @@ def check(name: str, settings: Sequence[str], times: int) -> int:
 @context_option
 def pack(folder: Path, out: Path | None) -> None:
     """Package a module as a signed file for distribution."""
-    files = signed_archive.read_directory(folder)
+    files = signed_archive.read_module_files(folder)
     definition = builtin.parse_with_parts(files, str(folder))
     key = signed_archive.load_or_create_key(current_cluster_dir() / "module.key")
     file = out or Path(f"{definition.name}-{definition.version}.hasys")
     if file.exists():
         raise Refused(msg("cli_module.file_exists", "{path} already exists; choose another --out", path=file))
-    write_new(file, signed_archive.pack(files, key), PUBLIC_MODE)
+    create_and_sync_file(file, signed_archive.pack(files, key), PUBLIC_MODE)
     print_message(
         msg(
             "cli_module.signed",
@@ -292,7 +292,7 @@ def pack(folder: Path, out: Path | None) -> None:
     )
 
 
-def _confirm_signer(expected: str, module_name: str, signer: str) -> bool:
+def _confirm_trust_in_signer(expected: str, module_name: str, signer: str) -> bool:
     """Return whether the user trusts the signer of a module to run commands here.
 
     ``expected`` is the fingerprint given with ``--key``. Without one, the user is prompted if possible.
@@ -320,9 +320,11 @@ def _install(
         raise Refused(msg("cli_module.file_exists", "{path} already exists; choose another --out", path=out))
     local_node = "" if requested_nodes or is_upgrade else local_node_name()
     nodes, saved = run_with_client(
-        lambda cluster: select_nodes(cluster, group, requested_nodes, local_node, is_upgrade=is_upgrade)
+        lambda cluster: select_nodes_and_saved_values(
+            cluster, group, requested_nodes, local_node, is_upgrade=is_upgrade
+        )
     )
-    explicit = parameters.parse_settings(settings, definition)
+    explicit = parameters.parse_set_arguments(settings, definition)
     values = parameters.resolve_values(
         definition, explicit, saved, group, interactive=parameters.can_prompt() and not yes
     )
@@ -334,9 +336,9 @@ def _install(
         )
     )  # fmt: skip
     if plan.addresses is not None:
-        plan.addresses.report_hints(echo)
+        plan.addresses.report_site_address_hints(echo)
     if out is not None:
-        write_new(out, plan.manifest, PUBLIC_MODE)
+        create_and_sync_file(out, plan.manifest, PUBLIC_MODE)
         for step in plan.steps:
             print_message(msg("cli_module.step_on_every_server", "  on every server: {step}", step=step))
         print_message(msg("cli_module.now_apply", "  now: hasys apply -f {path} --wait", path=out))
@@ -355,7 +357,7 @@ def _install(
         )
     )  # fmt: skip
     if definition.notes:
-        print_message(localized(templates.render_notes(definition, plan.values, group)))
+        print_message(localized(templates.render_post_install_notes(definition, plan.values, group)))
 
 
 def _confirm_plan(plan: InstallPlan) -> None:

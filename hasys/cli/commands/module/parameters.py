@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 
 import click
 
-from hasys.api.schema.manifest_hints import suggest_name
+from hasys.api.schema.manifest_hints import did_you_mean_suffix
 from hasys.cli.commands.module.sources import localized
 from hasys.cli.output.printing import print_message
 from hasys.model.errors import Refused
@@ -20,7 +20,7 @@ DETECT_TIMEOUT_SECONDS = 10.0
 """The timeout for a command that detects a parameter's value."""
 
 
-def parse_settings(settings: Sequence[str], module: Module) -> dict[str, str]:
+def parse_set_arguments(settings: Sequence[str], module: Module) -> dict[str, str]:
     """Parse the ``name=value`` arguments of ``--set``. Raises :class:`Refused`."""
     values = {}
     names = [parameter.name for parameter in module.parameters]
@@ -36,7 +36,7 @@ def parse_settings(settings: Sequence[str], module: Module) -> dict[str, str]:
                     setting=setting,
                     module=module.name,
                     name=name,
-                    suggestion=suggest_name(name, names),
+                    suggestion=did_you_mean_suffix(name, names),
                 )
             )
         values[name] = value
@@ -120,7 +120,7 @@ def detect_value(parameter: Parameter, values: Mapping[str, str]) -> str:
     if not parameter.find:
         return ""
     try:
-        argv = [templates.substitute(argument, values) for argument in parameter.find]
+        argv = [templates.substitute_placeholders(argument, values) for argument in parameter.find]
         result = subprocess.run(
             argv, capture_output=True, text=True, errors="replace", check=False, cwd="/", stdin=subprocess.DEVNULL,
             timeout=DETECT_TIMEOUT_SECONDS,

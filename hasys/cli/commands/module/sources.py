@@ -7,7 +7,7 @@ import sys
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
-from hasys.api.schema.manifest_hints import suggest_name
+from hasys.api.schema.manifest_hints import did_you_mean_suffix
 from hasys.cli.context import current_cluster_dir
 from hasys.cli.language import is_korean_selected
 from hasys.model.errors import Refused
@@ -28,14 +28,14 @@ def load_module(name: str, confirm_signer: Callable[[str, str], bool] | None) ->
     if name in builtin_modules():
         return builtin_modules()[name]
     if path.is_dir():
-        return parse_with_parts(signed_archive.read_directory(path), name)
+        return parse_with_parts(signed_archive.read_module_files(path), name)
     if not path.is_file():
         raise Refused(
             msg(
                 "cli_module.not_found",
                 "no module, directory or file named {name!r}{suggestion}",
                 name=name,
-                suggestion=suggest_name(name, builtin_modules()),
+                suggestion=did_you_mean_suffix(name, builtin_modules()),
             )
         )
     files, key = signed_archive.unpack(path.read_bytes(), name)

@@ -15,8 +15,8 @@ from hasys.cli.language import echo
 from hasys.model.errors import Refused
 from hasys.model.text import msg
 from hasys.resources.replicated_directory import mount_points
-from hasys.util.files import PUBLIC_MODE, write_new
-from hasys.workflows.new_services.directory import allows_both_to_write, check_directory_nodes, render_manifest
+from hasys.util.files import PUBLIC_MODE, create_and_sync_file
+from hasys.workflows.new_services.directory import allows_split_brain, check_directory_nodes, render_manifest
 from hasys.workflows.per_site_virtual_ips import VirtualAddress, resolve_addresses
 from hasys.workflows.server_selection import select_replica_nodes
 
@@ -41,8 +41,8 @@ def prepare(
         else None
     )
     run_with_client(lambda cluster: check_directory_nodes(cluster, nodes, path, unit))
-    both_may_write = run_with_client(allows_both_to_write)
-    write_new(
+    both_may_write = run_with_client(allows_split_brain)
+    create_and_sync_file(
         file, render_manifest(file, path, group, nodes, unit, addresses, both_may_write=both_may_write), PUBLIC_MODE
     )
     echo(
@@ -64,7 +64,7 @@ def prepare(
                 path=given_path,
             )
         )
-    if users := mount_points.describe_bypassers([path]):
+    if users := mount_points.describe_bypassing_writers([path]):
         stop_hint = (
             msg("cli_new.disable_unit", "run 'systemctl disable --now {unit}' on every server", unit=unit)
             if unit
@@ -72,5 +72,5 @@ def prepare(
         )
         echo(msg("cli_new.stop_users_first", "  first: {cause}; {advice}", cause=users, advice=stop_hint))
     if addresses is not None:
-        addresses.report_hints(echo, file)
+        addresses.report_site_address_hints(echo, file)
     echo(msg("cli_new.now_apply", "  now: hasys apply -f {path} --wait", path=file))

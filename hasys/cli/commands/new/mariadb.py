@@ -10,7 +10,7 @@ from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.language import echo
 from hasys.model.text import msg
 from hasys.node.new_services import mariadb
-from hasys.util.files import PUBLIC_MODE, write_new
+from hasys.util.files import PUBLIC_MODE, create_and_sync_file
 from hasys.workflows.new_services.mariadb import check_volume_nodes, render_manifest
 from hasys.workflows.per_site_virtual_ips import VirtualAddress, resolve_addresses
 
@@ -22,12 +22,12 @@ def prepare(name: str, group: str, virtual_ip: VirtualAddress, file: Path, site_
     """
     mariadb.check_installed()
     volume = run_with_client(lambda cluster: check_volume_nodes(cluster, name, group, mariadb.mysql_uid))
-    directory = mariadb.choose_directory(volume)
+    directory = mariadb.choose_data_directory(volume)
     addresses = run_with_client(lambda cluster: resolve_addresses(cluster, volume.nodes, virtual_ip, site_addresses))
     password = secrets.token_urlsafe(12)
     mariadb.init_database(directory, "*" if addresses.remote_nodes else str(virtual_ip.ip), password)
-    write_new(file, render_manifest(file, volume, directory, addresses), PUBLIC_MODE)
-    login_file = mariadb.save_login(volume.group, str(virtual_ip.ip), password)
+    create_and_sync_file(file, render_manifest(file, volume, directory, addresses), PUBLIC_MODE)
+    login_file = mariadb.write_client_option_file(volume.group, str(virtual_ip.ip), password)
     echo(
         msg(
             "cli_new.mariadb_summary",
@@ -37,6 +37,6 @@ def prepare(name: str, group: str, virtual_ip: VirtualAddress, file: Path, site_
             group=volume.group,
         )
     )
-    addresses.report_hints(echo, file)
+    addresses.report_site_address_hints(echo, file)
     echo(msg("cli_new.now_apply", "  now: hasys apply -f {path} --wait", path=file))
     echo(msg("cli_new.then_mariadb", "  then: mariadb --defaults-file={login_file}", login_file=login_file))

@@ -14,10 +14,15 @@ from hasys.cli.language import echo, translate
 from hasys.model.errors import Refused
 from hasys.model.text import msg
 from hasys.node.machine_identity import load_local_members
-from hasys.node.new_services.postgresql import check_source, find_single_cluster, save_password, set_initial_password
+from hasys.node.new_services.postgresql import (
+    check_source_is_primary,
+    find_single_cluster,
+    save_password_to_pgpass,
+    set_initial_password,
+)
 from hasys.resources.postgresql import local_instance_discovery as clusters
 from hasys.resources.postgresql import unlogged
-from hasys.util.files import PUBLIC_MODE, write_new
+from hasys.util.files import PUBLIC_MODE, create_and_sync_file
 from hasys.workflows.new_services.replicated_postgresql import check_standbys, render_manifest
 from hasys.workflows.per_site_virtual_ips import parse_virtual_address, resolve_addresses
 from hasys.workflows.server_selection import select_replica_nodes
@@ -37,7 +42,7 @@ def prepare(
     local_node = local_node_name()
     name = cluster or find_single_cluster()
     installation = clusters.find_cluster(name)
-    check_source(installation)
+    check_source_is_primary(installation)
     virtual_ip = parse_virtual_address(address or prompt_address())
     read_ip = parse_virtual_address(read_address, "--read-address") if read_address else None
     if read_ip is not None and read_ip.ip == virtual_ip.ip:
@@ -48,11 +53,13 @@ def prepare(
                 address=read_ip.ip,
             )
         )
-    alone = alone or (_prompt_alone_policy() if sys.stdin.isatty() and address is None else ALONE_CHOICES[0])
+    alone = alone or (_prompt_no_standby_policy() if sys.stdin.isatty() and address is None else ALONE_CHOICES[0])
     nodes = run_with_client(lambda client: select_replica_nodes(client, local_node))
     addresses = run_with_client(lambda client: resolve_addresses(client, nodes, virtual_ip, site_addresses))
     run_with_client(lambda client: check_standbys(client, nodes, name, installation.version, installation.config))
-    write_new(file, render_manifest(file, group, nodes, name, virtual_ip, alone, read_ip, addresses), PUBLIC_MODE)
+    create_and_sync_file(
+        file, render_manifest(file, group, nodes, name, virtual_ip, alone, read_ip, addresses), PUBLIC_MODE
+    )
     echo(
         msg(
             "cli_new.postgresql_summary",
@@ -64,7 +71,7 @@ def prepare(
             names=", ".join(nodes[1:]),
         )
     )
-    addresses.report_hints(echo, file)
+    addresses.report_site_address_hints(echo, file)
     if unlogged.has_unlogged_relations(installation):
         echo(
             msg(
@@ -76,12 +83,16 @@ def prepare(
         echo(msg("cli_new.now_apply", "  now: hasys apply -f {path} --wait", path=file))
     password = set_initial_password(installation)
     password_hint = (
-        msg("cli_new.password_saved", "(the password is in {path})", path=save_password(virtual_ip.ip, password))
+        msg(
+            "cli_new.password_saved",
+            "(the password is in {path})",
+            path=save_password_to_pgpass(virtual_ip.ip, password),
+        )
         if password
         else msg("cli_new.existing_password", "(with its existing password)")
     )
     if password and read_ip is not None:
-        save_password(read_ip.ip, password)
+        save_password_to_pgpass(read_ip.ip, password)
     echo(
         msg(
             "cli_new.then_psql",
@@ -114,7 +125,7 @@ def prompt_address() -> str:
     )
 
 
-def _prompt_alone_policy() -> str:
+def _prompt_no_standby_policy() -> str:
     echo(
         msg(
             "cli_new.alone_policy_help",

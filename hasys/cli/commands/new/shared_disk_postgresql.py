@@ -7,9 +7,13 @@ from pathlib import Path
 from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.language import echo
 from hasys.model.text import msg
-from hasys.node.new_services.empty_disk import check_disk
-from hasys.node.new_services.postgresql import create_on_disk, newest_postgres_bin, save_password
-from hasys.util.files import PUBLIC_MODE, write_new
+from hasys.node.new_services.empty_disk import check_disk_empty_and_unused
+from hasys.node.new_services.postgresql import (
+    create_database_on_empty_disk,
+    newest_postgres_bin,
+    save_password_to_pgpass,
+)
+from hasys.util.files import PUBLIC_MODE, create_and_sync_file
 from hasys.workflows.new_services.shared_disk_postgresql import mount_point_of, render_manifest, select_servers
 from hasys.workflows.per_site_virtual_ips import VirtualAddress
 
@@ -17,10 +21,10 @@ from hasys.workflows.per_site_virtual_ips import VirtualAddress
 def prepare(disk: str, virtual_ip: VirtualAddress, group: str, file: Path, *, will_apply: bool = False) -> None:
     """Check the disk and the servers, create the database, and write the manifest. Raises :class:`Refused`."""
     bin_dir = newest_postgres_bin()
-    device = check_disk(disk)
+    device = check_disk_empty_and_unused(disk)
     nodes = run_with_client(lambda cluster: select_servers(cluster, device, bin_dir))
-    password = create_on_disk(device, bin_dir, str(virtual_ip.ip), mount_point_of(group))
-    write_new(file, render_manifest(file, group, nodes, device, f"{virtual_ip}", bin_dir), PUBLIC_MODE)
+    password = create_database_on_empty_disk(device, bin_dir, str(virtual_ip.ip), mount_point_of(group))
+    create_and_sync_file(file, render_manifest(file, group, nodes, device, f"{virtual_ip}", bin_dir), PUBLIC_MODE)
     echo(
         msg(
             "cli_new.shared_disk_summary",
@@ -39,7 +43,9 @@ def prepare(disk: str, virtual_ip: VirtualAddress, group: str, file: Path, *, wi
             "  then: psql -h {address} -U postgres      {hint}",
             address=virtual_ip.ip,
             hint=msg(
-                "cli_new.password_saved", "(the password is in {path})", path=save_password(virtual_ip.ip, password)
+                "cli_new.password_saved",
+                "(the password is in {path})",
+                path=save_password_to_pgpass(virtual_ip.ip, password),
             ),
         )
     )

@@ -63,7 +63,7 @@ _GROUP_OPTION = click.option(
 )
 
 
-def _parse_per_node(option: str, arguments: Sequence[str]) -> dict[str, str]:
+def _parse_per_node_values(option: str, arguments: Sequence[str]) -> dict[str, str]:
     """Parse arguments such as ``n1=/dev/sdb1`` into values by node. The key "" holds a value for every node."""
     values = {}
     for argument in arguments:
@@ -150,13 +150,13 @@ def create(
         )
     if not 1 <= reconnect <= 120:
         raise click.UsageError(msg("cli_volume.invalid_reconnect", "--reconnect must be between 1s and 2m"))
-    by_node = _parse_per_node("--address", addresses)
+    by_node = _parse_per_node_values("--address", addresses)
     if "" in by_node:
         raise click.UsageError(
             msg("cli_volume.address_per_node", "--address: specify one for each node, as in n1=192.0.2.11")
         )
     request = VolumeRequest(
-        name, group, mount, fs, _parse_per_node("--disk", disks), size or 0, by_node, int(reconnect)
+        name, group, mount, fs, _parse_per_node_values("--disk", disks), size or 0, by_node, int(reconnect)
     )
     run_with_client(lambda cluster: make(cluster, request, print_message))
 

@@ -44,7 +44,7 @@ async def print_status(cluster: ClusterClient, name: str, group: str, output: st
         COLUMNS, [row for volume, by_node in zip(matches, reports, strict=True) for row in table_rows(volume, by_node)]
     )
     for volume, report in zip(matches, reports, strict=True):
-        for line in hint_lines(volume, report):
+        for line in problem_and_fix_lines(volume, report):
             print_message(line)
 
 
@@ -60,7 +60,7 @@ def table_rows(volume: VolumeInfo, by_node: dict[str, Any]) -> Iterator[Sequence
             yield volume.name, node, state["role"], state["disk"], peer["state"], amount, time_left
 
 
-def hint_lines(volume: VolumeInfo, by_node: dict[str, Any]) -> Iterator[str]:
+def problem_and_fix_lines(volume: VolumeInfo, by_node: dict[str, Any]) -> Iterator[str]:
     """Yield the problems of a volume, with a suggested command where there is one."""
     for node, state in by_node.items():
         if "down" in state:

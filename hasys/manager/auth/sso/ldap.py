@@ -86,7 +86,7 @@ class LdapAuthenticator:
         is_dn = "=" in template
         bind_name = template.format(name=escape_rdn(name) if is_dn else name)
         connection = Connection(
-            self._server(), bind_name, password, auto_bind=AUTO_BIND_NONE, receive_timeout=_TIMEOUT_SECONDS,
+            self._create_server(), bind_name, password, auto_bind=AUTO_BIND_NONE, receive_timeout=_TIMEOUT_SECONDS,
             read_only=True, raise_exceptions=True, auto_referrals=False,
         )  # fmt: skip
         try:
@@ -136,7 +136,7 @@ class LdapAuthenticator:
         groups = [item["attributes"]["cn"] for item in connection.response if item["type"] == "searchResEntry"]
         return make_identity(name, (item for cn in groups for item in (cn if isinstance(cn, list) else [cn])))
 
-    def _server(self) -> Server:
+    def _create_server(self) -> Server:
         tls = _VerifiedTls(validate=ssl.CERT_REQUIRED, ca_certs_file=self._settings.authority or None)
         return Server(self._settings.server, tls=tls, get_info=NONE, connect_timeout=_TIMEOUT_SECONDS)
 

@@ -98,9 +98,9 @@ class OidcProvider:
             )
         groups = claims.get(self._settings.groups) or ()
         identity = make_identity(name, groups if isinstance(groups, list) else (groups,))
-        return replace(identity, warning=self._group_warning(identity, claims))
+        return replace(identity, warning=self._directory_groups_warning(identity, claims))
 
-    def _group_warning(self, identity: ExternalIdentity, claims: Mapping[str, Any]) -> str:
+    def _directory_groups_warning(self, identity: ExternalIdentity, claims: Mapping[str, Any]) -> str:
         """Explain why rights that are granted to directory groups by name will not apply to this user."""
         claim_names = claims.get("_claim_names")
         overage = isinstance(claim_names, dict) and self._settings.groups in claim_names

@@ -24,12 +24,12 @@ _MIN_FULL_TEXT_LIMIT = 1000
 
 
 def send(contact: pb.Contact, message: Message) -> str:
-    service = _create_service(contact.service.url.value)
+    service = _create_apprise_plugin(contact.service.url.value)
     use_brief = service.body_maxlen < _MIN_FULL_TEXT_LIMIT
     capture = _ThreadLogCapture()
     logger.addHandler(capture)
     try:
-        with _verify_argument(contact) as verify:
+        with _requests_verify_argument(contact) as verify:
             if service.verify_certificate:  # the services of Apprise pass this attribute on to requests
                 service.verify_certificate = verify
             sent = service.notify(
@@ -49,7 +49,7 @@ def send(contact: pb.Contact, message: Message) -> str:
 
 
 @contextmanager
-def _verify_argument(contact: pb.Contact) -> Iterator[str | bool]:
+def _requests_verify_argument(contact: pb.Contact) -> Iterator[str | bool]:
     """Provide the ``verify`` argument of requests, which takes a CA only as a file."""
     if not contact.authority:
         yield system_ca_bundle()
@@ -78,10 +78,10 @@ class _ThreadLogCapture(logging.Handler):
 
 def service_name(url: str) -> str:
     """Return the name of the URL's service, the only part that may be shown. Raises ``Refused`` if it is unknown."""
-    return str(_create_service(url).service_name)
+    return str(_create_apprise_plugin(url).service_name)
 
 
-def _create_service(url: str) -> Any:
+def _create_apprise_plugin(url: str) -> Any:
     """Create the Apprise plugin for a URL. Raises ``Refused`` if the service is unknown or the URL names a file."""
     import apprise  # the import takes half a second, so it is deferred until a contact needs it
 

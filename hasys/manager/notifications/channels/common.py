@@ -5,7 +5,7 @@ from __future__ import annotations
 import ssl
 
 from hasys.model.errors import HasysError
-from hasys.model.log_format import one_line
+from hasys.model.log_format import escape_to_one_line
 from hasys.model.text import msg
 
 TIMEOUT_SECONDS = 20.0
@@ -30,7 +30,7 @@ class PartialSendError(SendError):
 def format_response(text: bytes | str) -> str:
     """Return a server's response as one printable line of limited length."""
     decoded = text.decode("utf-8", "replace") if isinstance(text, bytes) else text
-    return one_line(" ".join(decoded.split()))[:_MAX_RESPONSE_LENGTH]
+    return escape_to_one_line(" ".join(decoded.split()))[:_MAX_RESPONSE_LENGTH]
 
 
 def create_tls_context(ca_pem: str) -> ssl.SSLContext:

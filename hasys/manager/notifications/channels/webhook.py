@@ -13,7 +13,7 @@ from google.protobuf.json_format import MessageToDict
 
 from hasys.manager.notifications.channels.http_request import send_request
 from hasys.manager.notifications.message_format import Message
-from hasys.manager.translation import without_codes
+from hasys.manager.translation import without_message_codes
 from hasys.manager.v1 import manager_pb2 as pb
 
 _KEY_PREFIX = "whsec_"
@@ -36,7 +36,7 @@ def build_payload(message: Message) -> dict[str, Any]:
         "grade": message.severity,
         "subject": message.subject,
         "text": message.text,
-        "incidents": [MessageToDict(without_codes(incident)) for incident in message.incidents],
+        "incidents": [MessageToDict(without_message_codes(incident)) for incident in message.incidents],
     }
 
 

@@ -112,7 +112,7 @@ class DirectoryContext:
         return self.leader_uptime() > 0
 
 
-def build_settings(
+def build_worker_settings(
     local: LocalNode, cache: ObjectCache, name: str, directories: Sequence[pb.ReplicatedDirectory]
 ) -> Settings:
     """Return the settings for the worker of the group ``name``."""
@@ -344,7 +344,7 @@ def find_lost_nodes(cache: ObjectCache, local_node: str) -> tuple[str, ...]:
     return tuple(name for name, node in cache.nodes.items() if node.status.state == "Lost" and name != local_node)
 
 
-def membership_events(
+def in_sync_membership_events(
     before: CopySet | None, answer: control_protocol.StoreReply, nodes: Mapping[str, PeerStatus]
 ) -> Iterator[tuple[str, int, str]]:
     """Yield the reason, epoch and cause of an event for each replica that joined or left the in-sync set."""

@@ -112,19 +112,19 @@ class StoreRequestHandler:
         try:
             response = await context.store.change_copy_set(request, message_conversion.STORE_TIMEOUT_SECONDS)
             if context.local.can_take_over and isinstance(change, Drop | Report) and not response.refused:
-                response = await self._settle(in_sync_set_of(response.copies), epoch)
+                response = await self._send_barrier_write(in_sync_set_of(response.copies), epoch)
         except HasysError as e:
             log.info("%s: cannot change the in-sync set: %s", self._group, e)
             return control_protocol.StoreReply(query.number)
         answer = control_protocol.StoreReply(
             query.number, in_sync_set_of(response.copies), get_prose(response, "refused")
         )
-        if isinstance(change, Begin) and await self._must_wait(change, answer, epoch):
+        if isinstance(change, Begin) and await self._is_refusal_temporary(change, answer, epoch):
             return control_protocol.StoreReply(query.number)
         if isinstance(change, Begin | Report) and not response.refused:
             self._may_have_local_changes = False
-            await to_thread.run_sync(self._remove_marker)
-        self._record_events(previous, answer, state)
+            await to_thread.run_sync(self._remove_give_back_marker)
+        self._record_membership_events(previous, answer, state)
         return answer
 
     # ------------------------------------------------------------ two nodes that may each continue without the other
@@ -157,7 +157,7 @@ class StoreRequestHandler:
                 await anyio.sleep(RETRY_SECONDS / 2)
         return False
 
-    async def _settle(self, in_sync_set: CopySet, epoch: int) -> api_pb2.ChangeCopySetResponse:
+    async def _send_barrier_write(self, in_sync_set: CopySet, epoch: int) -> api_pb2.ChangeCopySetResponse:
         """Send a second write to the store.
 
         When this write is acknowledged, the other node has received the first one and knows that it was left behind.
@@ -210,7 +210,7 @@ class StoreRequestHandler:
             log.info("%s: %s", self._group, e)
             self._may_be_standalone = True
 
-    async def _must_wait(self, begin: Begin, answer: control_protocol.StoreReply, epoch: int) -> bool:
+    async def _is_refusal_temporary(self, begin: Begin, answer: control_protocol.StoreReply, epoch: int) -> bool:
         """Return whether a refusal is temporary, because the last primary or the leader has yet to act."""
         in_sync_set, must_wait = answer.copies, False
         if answer.refused and in_sync_set is not None:
@@ -234,16 +234,16 @@ class StoreRequestHandler:
             self._first_refusal = epoch, anyio.current_time()
         return anyio.current_time() < self._first_refusal[1] + PEER_REPORT_SECONDS
 
-    def _remove_marker(self) -> None:
+    def _remove_give_back_marker(self) -> None:
         self._give_back_marker.unlink(missing_ok=True)
 
-    def _record_events(
+    def _record_membership_events(
         self, previous: CopySet | None, answer: control_protocol.StoreReply, state: State | None
     ) -> None:
         """Record an event for each replica that joined or left the in-sync set."""
         directories, nodes = self._directories(), state.nodes if state is not None else {}
         for reason, epoch, cause in (
-            message_conversion.membership_events(previous, answer, nodes) if directories else ()
+            message_conversion.in_sync_membership_events(previous, answer, nodes) if directories else ()
         ):
             self._context.reporter.record_event(reason, ref_of(directories[0]), epoch, cause)
 
@@ -254,12 +254,12 @@ class StoreRequestHandler:
             self._may_be_standalone = False
             self._context.tasks.start_soon(self._clear_standalone)
         if state is not None:
-            self._update_in_sync(state)
-        if not self._is_giving_back and self._pending_give_back(state) is not None:
+            self._update_local_in_sync_flag(state)
+        if not self._is_giving_back and self._pending_give_back_request(state) is not None:
             self._is_giving_back = True
-            self._context.tasks.start_soon(self._give_back, state)
+            self._context.tasks.start_soon(self._give_back_in_sync_set, state)
 
-    def _update_in_sync(self, state: State) -> None:
+    def _update_local_in_sync_flag(self, state: State) -> None:
         group, node = self._context.cache.groups.get(self._group), self._context.local.node
         record = in_sync_set_of(group.status.directories) if group is not None else CopySet()
         is_in_sync = state.notes is not None and state.notes.is_in_sync(node, state.life, record)
@@ -267,7 +267,7 @@ class StoreRequestHandler:
             self.is_in_sync = is_in_sync
             self._context.on_sync_change()
 
-    def _pending_give_back(self, state: State | None) -> GiveBack | None:
+    def _pending_give_back_request(self, state: State | None) -> GiveBack | None:
         """Return the request that gives the in-sync set back to the store, or None if none is due."""
         local, group = self._context.local, self._context.cache.groups.get(self._group)
         if not local.is_two_node or group is None or group.status.assignment.node in ("", local.node):
@@ -278,11 +278,11 @@ class StoreRequestHandler:
         metadata = state.notes if state is not None and state.role == Role.RECEIVING else None
         return record.give_back(metadata) if metadata is not None or not self._may_have_local_changes else None
 
-    async def _give_back(self, state: State | None) -> None:
+    async def _give_back_in_sync_set(self, state: State | None) -> None:
         try:
             if self._context.local.can_take_over:  # Let a node that took over report first.
                 await anyio.sleep(max(0.0, 2 * PEER_REPORT_SECONDS - self._context.leader_uptime()))
-            while (change := self._pending_give_back(state)) is not None:
+            while (change := self._pending_give_back_request(state)) is not None:
                 await to_thread.run_sync(self._write_marker)
                 query = control_protocol.StoreRequest(0, change, 0)
                 request = message_conversion.to_store_request(query, self._context.local.node, self._group, 0)

@@ -22,7 +22,7 @@ from hasys.directories import control_protocol
 from hasys.directories.control_protocol import Role, Settings, State
 from hasys.directories.fuse import mount
 from hasys.directories.storage import bypass_detection, uninstall_cleanup
-from hasys.directories.storage.local_replica import release_replica
+from hasys.directories.storage.local_replica import mark_replica_unmanaged
 from hasys.directories.worker_client import WorkerConnection, WorkerGone, connect, worker_command
 from hasys.model import compat
 from hasys.model.errors import HasysError, Refused
@@ -102,7 +102,7 @@ class LivenessProbe:
         )
 
 
-class Verification:
+class ReplicaVerification:
     """One byte-by-byte comparison of replicas, from the request until the last result has arrived."""
 
     def __init__(self, nodes: Collection[str]) -> None:
@@ -113,7 +113,7 @@ class Verification:
 
     def on_message(self, event: control_protocol.Event) -> None:
         """Record the result in a message from the worker. Unrelated messages are ignored."""
-        replica, verdict = (event.replica, event.verdict) if event.verdict else compat.parse_verdict(event.text)
+        replica, verdict = (event.replica, event.verdict) if event.verdict else compat.parse_replica_verdict(event.text)
         if replica in self._pending:
             self._pending.remove(replica)
             (self._same if verdict == SAME else self._different).append(event.text)
@@ -128,7 +128,7 @@ class Verification:
         return not self._different, "\n".join((*self._different, *self._same))
 
 
-class ReplicaChanged(Refused):
+class ReplicaChangedDuringFreeze(Refused):
     """The replica changed during the freeze, so the clone may be inconsistent."""
 
 
@@ -149,27 +149,27 @@ class ReplicaFreezer:
     async def freeze(self, connection: WorkerConnection, age: float) -> AsyncIterator[float]:
         """Keep the replica unchanged for the duration of the block, and yield ``age``, the data's age in seconds.
 
-        Raises :class:`ReplicaChanged` if the replica could not be frozen or did not stay frozen for long enough, and
-        ``Refused`` if the worker does not respond.
+        Raises :class:`ReplicaChangedDuringFreeze` if the replica could not be frozen or did not stay frozen for long
+        enough, and ``Refused`` if the worker does not respond.
         """
         sender, receiver = anyio.create_memory_object_stream[control_protocol.Event](math.inf)
         with sender, receiver:
             self._responses = sender
             try:
                 await connection.send(control_protocol.Freeze(MAX_FREEZE_SECONDS))
-                if (response := await _receive(receiver)).kind != "Holds":
-                    raise ReplicaChanged(response.text)
+                if (response := await _receive_worker_event(receiver)).kind != "Holds":
+                    raise ReplicaChangedDuringFreeze(response.text)
                 try:
                     yield age
                 finally:
                     await connection.send(control_protocol.Thaw())
-                if reason := (await _receive(receiver)).text:
-                    raise ReplicaChanged(reason)
+                if reason := (await _receive_worker_event(receiver)).text:
+                    raise ReplicaChangedDuringFreeze(reason)
             finally:
                 self._responses = None
 
 
-async def _receive(receiver: MemoryObjectReceiveStream[control_protocol.Event]) -> control_protocol.Event:
+async def _receive_worker_event(receiver: MemoryObjectReceiveStream[control_protocol.Event]) -> control_protocol.Event:
     try:
         with anyio.fail_after(RESPONSE_TIMEOUT_SECONDS):
             return await receiver.receive()
@@ -190,7 +190,7 @@ async def start_worker(
                 "agent_directory.previous_worker_blocked", "the previous directory worker is still waiting for the disk"
             )
         )
-    if writers := await to_thread.run_sync(bypass_detection.describe_writers, paths):
+    if writers := await to_thread.run_sync(bypass_detection.describe_bypassing_writers, paths):
         raise TemporaryError(writers)
     try:
         # The group's own output is removed whenever it leaves this node, but the worker keeps running.
@@ -244,7 +244,7 @@ class WorkerSupervisor:
         self._owners: Mapping[str, str] = {}
         self._inspected: tuple[str, int] = "", 0
         """The role and generation for which ``_has_files`` and ``_owners`` were determined."""
-        self._verification = Verification(())
+        self._verification = ReplicaVerification(())
         self._freezer = ReplicaFreezer()
         self._requests = StoreRequestHandler(context, group, self.directories, self._has_stopped_writing)
 
@@ -297,8 +297,8 @@ class WorkerSupervisor:
 
     async def _release_directories(self) -> None:
         local = self._context.local
-        await to_thread.run_sync(release_replica, local.data_dir, local.run_dir, self.group, sorted(self._paths))
-        await to_thread.run_sync(mount_points.uncover, sorted(self._paths))
+        await to_thread.run_sync(mark_replica_unmanaged, local.data_dir, local.run_dir, self.group, sorted(self._paths))
+        await to_thread.run_sync(mount_points.revert_to_plain_directories, sorted(self._paths))
 
     # ------------------------------------------------------------ primary role
     async def serve(self, name: str, epoch: int, on_status: Callable[[State | None, str], None]) -> str:
@@ -312,7 +312,7 @@ class WorkerSupervisor:
         self.ensure_running()
         while not self._end_reason:
             change_event = self._change_event
-            await self._order_write()
+            await self._promote_worker()
             on_status(
                 self.state,
                 self.error
@@ -322,14 +322,14 @@ class WorkerSupervisor:
             with anyio.move_on_after(PROBE_AFTER_SECONDS):
                 await change_event.wait()
                 continue
-            await self._check_liveness()
+            await self._abandon_worker_if_hung()
         await to_thread.run_sync(
             mount_points.disconnect, sorted(self._paths)
         )  # Unblock processes so they can be stopped.
         reason, self._epoch = self._end_reason, 0
         return reason
 
-    async def _check_liveness(self) -> None:
+    async def _abandon_worker_if_hung(self) -> None:
         """Give up a worker that hangs, provided that another replica can take over."""
         connection, state = self._connection, self.state
         if (
@@ -362,7 +362,7 @@ class WorkerSupervisor:
                     "no other replica is in sync; 'hasys directory status' shows why",
                 )
             )
-        verification = self._verification = Verification(others)
+        verification = self._verification = ReplicaVerification(others)
         await connection.send(control_protocol.Verify())
         while not verification.is_done:
             change_event = self._change_event
@@ -410,7 +410,7 @@ class WorkerSupervisor:
         members = group.status.directories.members if group is not None else {}
         return message_conversion.to_monitor_status(self.state, self.error, members, self._context.local.node)
 
-    async def _order_write(self) -> None:
+    async def _promote_worker(self) -> None:
         """Order the worker to become the primary, at most once per epoch."""
         state, connection = self.state, self._connection
         if not self._epoch or self._write_ordered or state is None or connection is None:
@@ -429,11 +429,11 @@ class WorkerSupervisor:
             order = control_protocol.Promote(
                 record, self._epoch, is_overridden, lost_nodes, context.local.is_two_node, has_won
             )
-            if order.is_refused(context.local.node, state.notes):
+            if order.is_blocked_by_external_change(context.local.node, state.notes):
                 self._end_reason = state.trouble or msg(
                     "agent_directory.modified_externally", "the replica on this node was modified outside hasys"
                 )
-                self._on_change()
+                self._notify_and_report_status()
                 return
             self._write_ordered = True
             try:
@@ -445,7 +445,7 @@ class WorkerSupervisor:
         elif state.trouble and any(map(self.is_serving, self._paths)):
             # A worker died while no agent was running, and processes keep its mount busy until the group restarts.
             self._end_reason = state.trouble
-            self._on_change()
+            self._notify_and_report_status()
 
     async def _request_stop(self, connection: WorkerConnection) -> None:
         target = message_conversion.find_final_batch_target(self._context.local.node, self._context.cache, self.group)
@@ -482,7 +482,7 @@ class WorkerSupervisor:
                 await self._change_event.wait()
             if self.state is not None and self.state.role != Role.ENDING and self.state.trouble:
                 is_overdue = anyio.current_time() > started_at + KILL_GRACE_SECONDS
-                users = await to_thread.run_sync(mount_points.describe_holders, paths, is_overdue)
+                users = await to_thread.run_sync(mount_points.describe_or_kill_mount_users, paths, is_overdue)
                 if anyio.current_time() > started_at + 2 * KILL_GRACE_SECONDS:
                     if users:
                         raise TemporaryError(msg("agent_directory.in_use", "in use by {processes}", processes=users))
@@ -491,7 +491,7 @@ class WorkerSupervisor:
     async def _kill(self) -> None:
         """Kill the worker. Its FUSE connections are aborted first, because blocked processes cannot be killed."""
         self._paths.update(directory.spec.path for directory in self.directories())
-        await to_thread.run_sync(mount_points.abort, sorted(self._paths))
+        await to_thread.run_sync(mount_points.abort_and_unmount, sorted(self._paths))
         await Cgroup(self.cgroup).destroy(allow_hung_after=ABANDON_SECONDS)
 
     # ------------------------------------------------------------ supervision
@@ -515,7 +515,7 @@ class WorkerSupervisor:
                     self._is_restarting = False
         finally:
             self._connection = self.state = None
-            self._on_change()
+            self._notify_and_report_status()
             done.set()
 
     def _is_exit_expected(self) -> bool:
@@ -533,7 +533,7 @@ class WorkerSupervisor:
                 await self._on_message(message)
 
     def _build_settings(self) -> Settings:
-        return message_conversion.build_settings(
+        return message_conversion.build_worker_settings(
             self._context.local, self._context.cache, self.group, self.directories()
         )
 
@@ -549,14 +549,14 @@ class WorkerSupervisor:
             self._recorded_paths = set(self._paths)
             with suppress(OSError):  # Only a removal of hasys needs the record.
                 await to_thread.run_sync(
-                    uninstall_cleanup.record_paths, self._context.local.run_dir, self.group, self._recorded_paths
+                    uninstall_cleanup.record_mount_paths, self._context.local.run_dir, self.group, self._recorded_paths
                 )
 
     def _on_exit(self) -> None:
         if self._epoch and self._write_ordered and not self._end_reason:
             self._end_reason = self.error or msg("agent_directory.worker_exited", "the directory worker exited")
         self._connection, self.state, self._sent_settings = None, None, None
-        self._on_change()
+        self._notify_and_report_status()
 
     # ------------------------------------------------------------ messages from the worker
     async def _on_message(self, message: control_protocol.ToAgent) -> None:
@@ -564,27 +564,27 @@ class WorkerSupervisor:
         match message:
             case control_protocol.State():
                 self.state, self.error = message, message.trouble
-                await self._uncover_removed(message)
-                await self._inspect_files(message)
+                await self._release_removed_directories(message)
+                await self._inspect_contents_and_owners(message)
                 self._requests.reconcile(message)
-                await self._order_write()
-                self._on_change()
+                await self._promote_worker()
+                self._notify_and_report_status()
             case control_protocol.StoreRequest():
-                self._context.tasks.start_soon(self._answer_request, message)
+                self._context.tasks.start_soon(self._answer_store_request, message)
             case control_protocol.Event():
                 if not self._freezer.on_message(message):
                     log.info("%s: %s: %s", self.group, message.kind, message.text)
                 self._verification.on_message(message)
-                self._on_change()
+                self._notify_and_report_status()
                 if message.kind in _REPORTED_EVENTS and (directories := self.directories()):
                     self._context.reporter.record_event(message.kind, ref_of(directories[0]), 0, message.text)
                 if message.kind == "DirectoriesEnded":
                     self.error = message.text
                     if self._epoch and self._write_ordered:  # A thread blocked on the disk can keep the process alive.
                         self._end_reason = message.text
-                        self._on_change()
+                        self._notify_and_report_status()
 
-    async def _uncover_removed(self, state: State) -> None:
+    async def _release_removed_directories(self, state: State) -> None:
         """Turn directories that are no longer part of the replica back into ordinary directories."""
         removed = (
             self._paths - {directory.path for directory in state.directories} if state.role == Role.RECEIVING else set()
@@ -592,9 +592,9 @@ class WorkerSupervisor:
         removed -= {directory.spec.path for directory in self.directories()}
         if removed and state.directories:
             self._paths -= removed
-            await to_thread.run_sync(mount_points.uncover, sorted(removed))
+            await to_thread.run_sync(mount_points.revert_to_plain_directories, sorted(removed))
 
-    async def _inspect_files(self, state: State) -> None:
+    async def _inspect_contents_and_owners(self, state: State) -> None:
         """Check whether the directories contain files and who owns them, if the role or generation has changed."""
         key = state.role, state.notes.copies.generation if state.notes is not None else 0
         if state.role != Role.IDLE and key != self._inspected:
@@ -603,14 +603,14 @@ class WorkerSupervisor:
             self._has_files = await to_thread.run_sync(mount_points.has_files, excluded)
             self._owners = await to_thread.run_sync(mount_points.owner_names, paths)
 
-    async def _answer_request(self, query: control_protocol.StoreRequest) -> None:
+    async def _answer_store_request(self, query: control_protocol.StoreRequest) -> None:
         answer = await self._requests.handle(query, self.state, self._epoch)
         connection = self._connection
         if connection is not None:
             with suppress(WorkerGone):
                 await connection.send(answer)
 
-    def _on_change(self) -> None:
+    def _notify_and_report_status(self) -> None:
         """Wake all waiters and report the replica's status to the store if it has changed."""
         change_event, self._change_event = self._change_event, anyio.Event()
         change_event.set()

@@ -125,7 +125,7 @@ def test_replica_gets_a_new_incarnation_after_its_node_left_the_group(tmp_path: 
         before = n2.state.life
         n2.kill()
         assert n2.settings is not None
-        local_replica.release_replica(Path(n2.settings.data_dir), n2.run_dir, "shop", [str(n2.path)])
+        local_replica.mark_replica_unmanaged(Path(n2.settings.data_dir), n2.run_dir, "shop", [str(n2.path)])
         standby_read_only_mount.unmount(str(n2.path))
         (n2.path / "mine").write_text("written meanwhile")
         n2.start()

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from hasys.directories.storage import standby_read_only_mount
-from hasys.directories.storage.local_replica import release_replica
+from hasys.directories.storage.local_replica import mark_replica_unmanaged
 from hasys.model.in_sync_set import CopySet
 from tests.proofs import proves
 from tests.support.directories.environment import GROUP, create_environment
@@ -33,7 +33,7 @@ def test_files_copied_while_the_group_was_deleted_are_replicated(tmp_path: Path)
         for node in env.nodes:
             standby_read_only_mount.unmount(str(node.path))
             assert node.settings is not None
-            release_replica(Path(node.settings.data_dir), node.run_dir, GROUP, [str(node.path)])
+            mark_replica_unmanaged(Path(node.settings.data_dir), node.run_dir, GROUP, [str(node.path)])
         subprocess.run(["cp", "-a", n1.path / "tree", n1.path / "again"], check=True)
         (n1.path / "again/deep/file").write_text("second")
         env.store.replica_set = CopySet(generation=env.store.replica_set.generation + 1)

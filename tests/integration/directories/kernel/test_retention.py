@@ -23,7 +23,7 @@ pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
 @contextmanager
 def _underlying_directory(node: Node) -> Iterator[Path]:
     """Yield the writable directory beneath the node's mounts."""
-    fd, _ = standby_read_only_mount.open_past_view(str(node.path))
+    fd, _ = standby_read_only_mount.open_underlying_directory(str(node.path))
     try:
         yield Path(f"/proc/self/fd/{fd}")
     finally:

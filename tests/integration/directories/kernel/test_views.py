@@ -84,7 +84,7 @@ def test_periodic_verification_stays_due_across_a_restart_of_the_group(tmp_path:
         env.wait_in_sync(n1, n2)
         assert "was compared" not in n1.event_log()
         n1.stop()
-        directory, _ = standby_read_only_mount.open_past_view(str(n1.path))
+        directory, _ = standby_read_only_mount.open_underlying_directory(str(n1.path))
         os.utime(".hasys/compared", (0, time.time() - 4000), dir_fd=directory)
         os.close(directory)
         n1.start()

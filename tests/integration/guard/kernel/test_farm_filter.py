@@ -11,7 +11,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from hasys.guard.fence_plan_entries import SharedEntry
+from hasys.guard.fence_plan_entries import SharedAddressEntry
 from hasys.model.buckets import ALL_BUCKETS
 from hasys.model.farm_names import multicast_mac
 from hasys.model.icmp import build_echo_request
@@ -123,7 +123,7 @@ def test_adjacent_addresses_expire_independently(farm: Farm) -> None:
     node = farm.nodes[0]
     first, second = ({"10.88.0.210"}, {"10.88.0.211"})
     for group, vips in (("a@n1", first), ("b@n1", second)):
-        node.set_plan(group, [SharedEntry("eth0", vip, "vip", SEED) for vip in vips])
+        node.set_plan(group, [SharedAddressEntry("eth0", vip, "vip", SEED) for vip in vips])
     node.address_filter.hold("a@n1", first, time.monotonic() + 0.2)
     node.address_filter.hold("b@n1", second, time.monotonic() + 60)
     until(lambda: not node.is_serving("10.88.0.210"), "end of the first")

@@ -300,7 +300,7 @@ def test_late_refresh_is_recomputed_to_end_with_lease(
     clock.freeze_after_read(2, lambda: is_fuse_expired(nft), skip=500)
     assert address_filter.extend({"web": time.monotonic() + 2000}) == {}
     assert address_filter.stats.expired_fuses > expired_before
-    remaining_ms = address_filter_ruleset.parse_elements(list_live_set(nft))[VIP4]
+    remaining_ms = address_filter_ruleset.parse_element_expiries(list_live_set(nft))[VIP4]
     assert remaining_ms is not None
     assert 1000 < remaining_ms / 1000 <= 1500, "the timeout must be computed from the time after the freeze"
 

@@ -11,7 +11,7 @@ import sqlalchemy as sa
 from hasys.api.schema.errors import Denied
 from hasys.manager.auth.accounts import User
 from hasys.manager.database import Database
-from hasys.manager.notifications.contacts import check_contact, restore_secrets, without_secrets
+from hasys.manager.notifications.contacts import check_contact, keep_unchanged_secrets, without_secrets
 from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.services.notifications import Notifications
 from hasys.manager.v1 import manager_pb2 as pb
@@ -227,7 +227,7 @@ def _invalid_contact(change: Callable[[pb.Contact], object]) -> pb.Contact:
 )
 def test_invalid_contact_is_refused_with_reason(contact: pb.Contact, expected_error: str) -> None:
     def validate() -> None:
-        restore_secrets(contact, None)
+        keep_unchanged_secrets(contact, None)
         check_contact(contact)
 
     with pytest.raises(Refused, match=expected_error):

@@ -63,7 +63,7 @@ async def test_a_crash_right_after_the_promotion_empties_unlogged_tables(
         return None
 
     with monkeypatch.context() as patch:
-        patch.setattr(unlogged, "finish_promotion", skip)
+        patch.setattr(unlogged, "restore_unlogged_after_promotion", skip)
         await env.promote(primary)
         await primary.power_off()
     await env.promote(primary)

@@ -40,7 +40,9 @@ async def test_yielding_site_quarantines_a_startable_database_with_wal_and_table
         await loser.start_standby()
         await env.wait_for_sync_standby(survivor, loser)
         # The node has recorded that its clone is complete.
-        await env.wait_until(lambda: control_data.read_marker(loser.cluster).note is control_data.MarkerKind.NONE)
+        await env.wait_until(
+            lambda: control_data.read_marker(loser.cluster).note is control_data.ReplicaMarkerKind.NONE
+        )
         await loser.power_off()
         await survivor.query("insert into r values (0)", timeout=60)  # The survivor drops its standby.
         await survivor.detach()

@@ -23,7 +23,7 @@ async def pair() -> AsyncIterator[Environment]:
     async with create_environment(2) as env:
         await env.settle()
         await env.wait_until(
-            lambda: control_data.read_marker(env.sync_standby.cluster).note is control_data.MarkerKind.NONE
+            lambda: control_data.read_marker(env.sync_standby.cluster).note is control_data.ReplicaMarkerKind.NONE
         )
         await env.primary.query("insert into r values (1)")
         yield env

@@ -8,7 +8,7 @@ from pathlib import Path
 from hasys.manager.cluster_state import ClusterState
 from hasys.manager.database import Database
 from hasys.manager.notifications.channels import SendError
-from hasys.manager.notifications.contacts import Vault
+from hasys.manager.notifications.contacts import SecretCipher
 from hasys.manager.notifications.dispatcher import Dispatcher
 from hasys.manager.notifications.message_format import Message
 from hasys.manager.notifications.state import NotificationState
@@ -70,7 +70,7 @@ class NotificationHarness:
         """Start the dispatcher. Calling this again simulates a restart after a crash: all in-memory state is lost."""
         for cluster in self.clusters:
             cluster.outages = OutageTracker(self.monotonic, self.now - self.monotonic)
-        self.store = NotificationState(self.database, Vault(self._directory / "key"))
+        self.store = NotificationState(self.database, SecretCipher(self._directory / "key"))
         await self.store.load()
         self.dispatcher = Dispatcher(self.store, self.clusters, lambda: self.now, lambda: self.monotonic, self._send)  # type: ignore[arg-type]
 

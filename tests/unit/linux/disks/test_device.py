@@ -94,4 +94,4 @@ def test_disk_is_replaced_when_same_number_has_newer_diskseq(sysfs: FakeSysfs) -
     assert not Disk("/dev/sdb", "8:16", 9).is_replaced
     assert not Disk("/dev/sdb", "8:16").is_replaced
     assert device.disk_at("/dev/sdb") == Disk("/dev/sdb", "8:16", 9)
-    assert Disk("/dev/sdb").current_number == "8:16"
+    assert Disk("/dev/sdb").current_device_number == "8:16"

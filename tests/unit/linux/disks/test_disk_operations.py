@@ -25,7 +25,7 @@ def mount_tables(monkeypatch: pytest.MonkeyPatch) -> list[tuple[Mount, ...]]:
         for number, table in enumerate(by_namespace):
             yield f"mnt:[{number}]", lambda table=table: table
 
-    monkeypatch.setattr(LinuxDiskOperations, "_namespaces", fake_namespaces)
+    monkeypatch.setattr(LinuxDiskOperations, "_enter_each_namespace", fake_namespaces)
     return by_namespace
 
 
@@ -56,7 +56,7 @@ def test_new_disk_with_same_device_number_is_not_touched(
     mount_tables: list[tuple[Mount, ...]], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(device, "is_in_use", lambda _: True)
-    monkeypatch.setattr(device, "seq_of", lambda _: 6)
+    monkeypatch.setattr(device, "disk_sequence_number", lambda _: 6)
     monkeypatch.setattr(disk_operations.mount_namespaces, "unmount", lambda _: pytest.fail("it is not ours"))
     mount_tables[0] = parse_mountinfo(
         "22 1 254:0 / / rw - ext4 /dev/vda rw\n30 22 8:9999 / /backup rw - ext4 /dev/sdb rw\n"

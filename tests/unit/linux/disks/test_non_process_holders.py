@@ -17,7 +17,7 @@ def test_attached_loop_image_is_reported_with_detach_command(tmp_path: Path, mon
         (tmp_path / loop / "loop").mkdir(parents=True)
         (tmp_path / loop / "loop/backing_file").write_text(f"{image}\n")
     monkeypatch.setattr(non_process_holders, "BLOCK", tmp_path)
-    assert list(non_process_holders.loop_devices("8:16", ["/srv/data"])) == [
+    assert list(non_process_holders.describe_loop_devices("8:16", ["/srv/data"])) == [
         english("disk_holder.loop_device", image="in.img", name="loop7")
     ]
 
@@ -27,10 +27,10 @@ def test_only_swap_files_on_the_disk_are_reported(tmp_path: Path, monkeypatch: p
     (tmp_path / "swaps").write_text(swaps)
     monkeypatch.setattr(non_process_holders, "SWAPS", tmp_path / "swaps")
     monkeypatch.setattr(non_process_holders, "stat_link", lambda path: OpenFile("8:16", 1, "0:0"))
-    assert list(non_process_holders.swap_files("8:16", ["/srv/data"])) == [
+    assert list(non_process_holders.describe_swap_files("8:16", ["/srv/data"])) == [
         english("disk_holder.swap_file", path="/srv/data/my swap")
     ]
-    assert list(non_process_holders.swap_files("8:32", ["/srv/data"])) == []
+    assert list(non_process_holders.describe_swap_files("8:32", ["/srv/data"])) == []
 
 
 @pytest.mark.parametrize(
@@ -53,14 +53,14 @@ def test_fstab_line_that_mounts_the_disk_is_reported(
     monkeypatch.setattr(non_process_holders, "FSTAB", fstab)
     numbers = {"/dev/sdb": "8:16", "/dev/disk/by-uuid/a-b": "8:16"}
     monkeypatch.setattr(non_process_holders, "number_of", lambda path: numbers.get(path, ""))
-    messages = list(non_process_holders.automatic_mounts("8:16", "/srv/data", ()))
+    messages = list(non_process_holders.describe_automatic_mounts("8:16", "/srv/data", ()))
     assert messages == ([english("disk_holder.in_fstab", source=source, path=fstab)] if source else [])
 
 
 def test_mount_point_with_space_is_found_in_fstab(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "fstab").write_text("LABEL=db /srv/my\\040data ext4 defaults\n")
     monkeypatch.setattr(non_process_holders, "FSTAB", tmp_path / "fstab")
-    assert list(non_process_holders.automatic_mounts("", "/srv/my data", ()))
+    assert list(non_process_holders.describe_automatic_mounts("", "/srv/my data", ()))
 
 
 def test_paths_that_may_be_on_a_file_server_are_not_accessed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -71,15 +71,15 @@ def test_paths_that_may_be_on_a_file_server_are_not_accessed(tmp_path: Path, mon
     (tmp_path / "swaps").write_text("Filename\n/net/swap file 1 0 -2\n/dev/sda2 partition 1 0 -3\n")
     monkeypatch.setattr(non_process_holders, "FSTAB", tmp_path / "fstab")
     monkeypatch.setattr(non_process_holders, "SWAPS", tmp_path / "swaps")
-    assert list(non_process_holders.automatic_mounts("8:16", "/srv/data", ())) == []
-    assert list(non_process_holders.swap_files("8:16", ["/srv/data"])) == []
+    assert list(non_process_holders.describe_automatic_mounts("8:16", "/srv/data", ())) == []
+    assert list(non_process_holders.describe_swap_files("8:16", ["/srv/data"])) == []
     assert accessed == ["/dev/sdb", "/dev/sda2"]
 
 
 def test_automount_at_mount_point_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(non_process_holders, "FSTAB", tmp_path / "none")
     table = parse_mountinfo("30 22 0:40 / /srv/data rw - autofs systemd-1 rw\n")
-    assert list(non_process_holders.automatic_mounts("8:16", "/srv/data", table)) == [
+    assert list(non_process_holders.describe_automatic_mounts("8:16", "/srv/data", table)) == [
         english("disk_holder.automount", path="/srv/data")
     ]
 

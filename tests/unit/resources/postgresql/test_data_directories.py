@@ -10,7 +10,7 @@ import pytest
 
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql import control_data, data_directories
-from hasys.resources.postgresql.control_data import MarkerKind
+from hasys.resources.postgresql.control_data import ReplicaMarkerKind
 from tests.support.messages import pattern
 
 
@@ -35,7 +35,7 @@ def test_tablespace_of_interrupted_clone_is_reused_by_next_clone(cluster, tmp_pa
     """The tablespace links are gone by then, so only the marker file records the directory."""
     partial = tmp_path / "half"
     control_data.set_marker(
-        cluster, MarkerKind.COPYING, tablespaces=data_directories.check_clone_target(cluster, [str(partial)], 0)
+        cluster, ReplicaMarkerKind.COPYING, tablespaces=data_directories.check_clone_target(cluster, [str(partial)], 0)
     )
     (partial / "PG_15_202209061").mkdir(parents=True)
     (cluster.data / "pg_tblspc/16400").unlink()

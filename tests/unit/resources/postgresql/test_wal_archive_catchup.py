@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from hasys.resources.postgresql import control_data, wal_archive_catchup
-from hasys.resources.postgresql.upstream import Upstream
+from hasys.resources.postgresql.primary_queries import UpstreamState
 
 SEGMENT = 1 << 20
 
@@ -25,9 +25,9 @@ def test_only_complete_segments_are_archived(tmp_path, monkeypatch, written, exp
         lambda _: control_data.ControlData("system", "in production", 1, 5 * SEGMENT + 40, 0, 0),
     )
     monkeypatch.setattr(
-        control_data, "read_marker", lambda _: control_data.ReplicaMarker(control_data.MarkerKind.PRIMARY, 1)
+        control_data, "read_marker", lambda _: control_data.ReplicaMarker(control_data.ReplicaMarkerKind.PRIMARY, 1)
     )
-    upstream = replace(Upstream(15, "system", 2, 2, "", 0, {1: 9 * SEGMENT + 40}), segment_size=SEGMENT)
+    upstream = replace(UpstreamState(15, "system", 2, 2, "", 0, {1: 9 * SEGMENT + 40}), segment_size=SEGMENT)
     assert wal_archive_catchup.pending_files(SimpleNamespace(data=tmp_path), upstream) == [
         names[number] for number in expected
     ]

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from hasys.resources.postgresql.wal_retention import WalSpace, default_settings, measure
+from hasys.resources.postgresql.wal_retention import WalSpace, default_settings, measure_wal_space
 
 MB, GB = 1 << 20, 1 << 30
 
@@ -42,4 +42,4 @@ def test_measure_follows_wal_symlink_and_counts_existing_wal_as_usable(tmp_path,
     (segment := wal / "000000010000000000000001").write_bytes(b"x" * MB)
     sizes = {data: SimpleNamespace(total=100 * GB, free=90 * GB), wal: SimpleNamespace(total=GB, free=500 * MB)}
     monkeypatch.setattr(shutil, "disk_usage", lambda path: sizes[path.resolve()])
-    assert measure(data) == WalSpace(GB, 500 * MB + segment.stat().st_blocks * 512)
+    assert measure_wal_space(data) == WalSpace(GB, 500 * MB + segment.stat().st_blocks * 512)

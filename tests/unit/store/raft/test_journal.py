@@ -43,14 +43,14 @@ def workload(journal: Journal) -> Iterator[None]:
     for index in range(2, 12):
         journal.append(b"\0entry %d" % index, index, 1)
         yield
-    journal.set_ballot(2, "n2")
+    journal.set_term_and_vote(2, "n2")
     journal.truncate(9)
     journal.append(b"\0other", 9, 2)
     yield
     journal.compact(SnapshotFile(8, 1, b"state at 8"), keep=2)
     yield
     journal.append(b"\0more", 10, 2)
-    journal.set_ballot(3, "")
+    journal.set_term_and_vote(3, "")
     yield
     journal.install(SnapshotFile(40, 3, b"state at 40"))
     yield
@@ -275,7 +275,7 @@ def test_real_directory_persists_term_vote_entries_and_voter_status(tmp_path: Pa
     directory = LogDirectory(tmp_path / "data")
     journal = open_journal(directory).journal
     journal.become_voter()
-    journal.set_ballot(7, "n2")
+    journal.set_term_and_vote(7, "n2")
     flush(journal)
     journal.append(b"\0a", 2, 7)
     flush(journal)
@@ -304,7 +304,7 @@ def test_unsynced_data_of_dead_process_is_durable_only_after_rewrite() -> None:
     journal = open_journal(disk).journal
     flush(journal)
     journal.append(b"\0entry", 2, 1)
-    journal.set_ballot(1, "n2")
+    journal.set_term_and_vote(1, "n2")
     job = journal.take_job()
     assert job is not None
     disk.operations_until_crash = 1  # the append happens, the sync does not

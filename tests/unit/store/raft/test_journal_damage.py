@@ -58,14 +58,14 @@ def build_files() -> JournalFiles:
     disk = SimulatedDisk()
     journal = open_journal(disk).journal
     journal.become_voter()
-    journal.set_ballot(1, "n1")
+    journal.set_term_and_vote(1, "n1")
     for index in range(2, 8):
         journal.append(b"\0entry %d" % index, index, 1)
         flush(journal)
     journal.compact(SnapshotFile(5, 1, b"the state at 5"), keep=1)
     flush(journal)
     for index in range(8, 11):
-        journal.set_ballot(index, "n2")
+        journal.set_term_and_vote(index, "n2")
         journal.append(b"\0entry %d" % index, index, 2)
         flush(journal)
     content = {name: disk.read(name) or b"" for name in (JOURNAL_FILE, SNAPSHOT_FILE, MARKERS_FILE)}

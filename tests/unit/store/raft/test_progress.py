@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from hasys.store.raft.progress import BATCH_BYTES, PIPELINE_DEPTH, Progress
+from hasys.store.raft.progress import BATCH_BYTES, PIPELINE_DEPTH, FollowerProgress
 
 
-def streaming_follower() -> Progress:
+def streaming_follower() -> FollowerProgress:
     """Return the progress of a follower that is known to have the log up to entry 9."""
-    progress = Progress(next_index=10, connected=True, probing=False)
+    progress = FollowerProgress(next_index=10, connected=True, probing=False)
     progress.on_ack(9)
     return progress
 

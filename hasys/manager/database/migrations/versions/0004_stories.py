@@ -5,7 +5,7 @@ from __future__ import annotations
 import sqlalchemy as sa
 from alembic import op
 
-from hasys.manager.history.failover_timelines import lifecycle_group
+from hasys.manager.history.failover_timelines import group_of_lifecycle_event
 from hasys.v1 import objects_pb2 as pb
 
 revision = "0004"
@@ -24,7 +24,7 @@ def upgrade() -> None:
     update = sa.update(_EVENTS).where(_EVENTS.c.id == sa.bindparam("own")).values(story=sa.bindparam("group"))
     while rows := connection.execute(batch.where(_EVENTS.c.id > last_id)).all():
         last_id = rows[-1].id
-        values = [{"own": row.id, "group": lifecycle_group(pb.Event.FromString(row.event))} for row in rows]
+        values = [{"own": row.id, "group": group_of_lifecycle_event(pb.Event.FromString(row.event))} for row in rows]
         if updates := [value for value in values if value["group"]]:
             connection.execute(update, updates)
     op.create_index("events_of_story", "events", ["cluster", "story", "id"])

@@ -78,7 +78,7 @@ class UpstreamUnavailable(HasysError):
 
 
 @dataclass(frozen=True, slots=True)
-class Upstream:
+class UpstreamState:
     """The state of a primary, as seen by a replica that wants to follow it."""
 
     version: int
@@ -109,7 +109,7 @@ class Upstream:
 
 async def query_state(
     cluster: PostgresCluster, peer: Peer, node: str, password: str, *, position: int = 0, release: bool = False
-) -> Upstream:
+) -> UpstreamState:
     """Return the state of the primary on ``peer``. Raise :class:`UpstreamUnavailable` on failure.
 
     ``position`` is where this replica needs WAL from. If ``release`` is true, also ask the primary to stop waiting for
@@ -126,7 +126,9 @@ async def query_size(cluster: PostgresCluster, peer: Peer, password: str) -> int
     return int(await to_thread.run_sync(_psql, cluster, peer, "hasys", password, sql, SIZE_TIMEOUT_SECONDS))
 
 
-async def compare_libraries(cluster: PostgresCluster, peer: Peer, password: str, local_json: str) -> str:
+async def compare_extensions_and_collations(
+    cluster: PostgresCluster, peer: Peer, password: str, local_json: str
+) -> str:
     """Describe the extensions and collations of the primary that clients would miss here after a failover.
 
     ``local_json`` is this server's result of :data:`LIBRARIES_QUERY`. Raise :class:`UpstreamUnavailable` on failure.
@@ -170,7 +172,7 @@ def conninfo(cluster: PostgresCluster, peer: Peer) -> str:
 
 def _query_state(
     cluster: PostgresCluster, peer: Peer, node: str, password: str, position: int, release: bool
-) -> Upstream:
+) -> UpstreamState:
     application_name = f"{RELEASE_REQUEST_PREFIX}{node}" if release else "hasys"
     sql = ("select pg_sleep(0.3);" if release else "") + _STATE_QUERY.replace("{reached}", str(position))
     reply = json.loads(_psql(cluster, peer, application_name, password, sql, QUERY_TIMEOUT_SECONDS))
@@ -211,10 +213,10 @@ def _psql(cluster: PostgresCluster, peer: Peer, application_name: str, password:
     return result.stdout.splitlines()[-1]
 
 
-def _parse_state(reply: Mapping[str, Any]) -> Upstream:
+def _parse_state(reply: Mapping[str, Any]) -> UpstreamState:
     oldest = str(reply["oldest"])
     segment_size = int(str(reply["segment"]))
-    return Upstream(
+    return UpstreamState(
         version=int(reply["version"]),
         system_id=str(reply["system"]),
         timeline=int(str(reply["line"]), 16),

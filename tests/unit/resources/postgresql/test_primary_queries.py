@@ -6,10 +6,10 @@ import json
 
 import pytest
 
-from hasys.resources.postgresql import upstream
+from hasys.resources.postgresql import primary_queries
 from hasys.resources.postgresql.decisions import is_wal_removed
 from hasys.resources.postgresql.interfaces import Peer
-from hasys.resources.postgresql.upstream import Upstream, UpstreamUnavailable
+from hasys.resources.postgresql.primary_queries import UpstreamState, UpstreamUnavailable
 from tests.support.messages import pattern
 
 QUERY_RESULT = {
@@ -32,9 +32,9 @@ QUERY_RESULT = {
 }
 
 
-def query_upstream(monkeypatch: pytest.MonkeyPatch, **overrides: object) -> Upstream:
-    monkeypatch.setattr(upstream, "_psql", lambda *args: json.dumps(QUERY_RESULT | overrides))
-    return upstream._query_state(None, Peer("n2", "192.0.2.2"), "n1", "", 0, release=False)
+def query_upstream(monkeypatch: pytest.MonkeyPatch, **overrides: object) -> UpstreamState:
+    monkeypatch.setattr(primary_queries, "_psql", lambda *args: json.dumps(QUERY_RESULT | overrides))
+    return primary_queries._query_state(None, Peer("n2", "192.0.2.2"), "n1", "", 0, release=False)
 
 
 def test_server_promoted_during_query_is_not_yet_primary(monkeypatch):
