@@ -103,7 +103,7 @@ def render_access() -> str:
     ]
     for (call, subject), rule in API_PERMISSIONS.items():
         cells = [rule.scope.value if role >= rule.role else "-" for role in roles]
-        lines.append(f"| `{call}` | {subject or 'all others'} | {' | '.join(cells)} | {rule.node.value} |")
+        lines.append(f"| `{call}` | {subject} | {' | '.join(cells)} | {rule.node.value} |")
     lines += [
         "",
         "## Fields that an editor may change",

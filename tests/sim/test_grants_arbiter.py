@@ -204,7 +204,7 @@ class IgnoresPeerReport(Grantor):
 class AlwaysRenewsHolder(Grantor):
     """Renews every held group, regardless of what the peer reports."""
 
-    def _may_continue(self, node: str, group: str) -> bool:
+    def _can_renew_grant(self, node: str, group: str) -> bool:
         return True
 
 

@@ -22,7 +22,7 @@ SEED_COUNT = 20
 class IgnoresLingeringMounts(Grantor):
     """Ignores what a running guard reports about its disks and considers only the expiry of its grant."""
 
-    def _lingering_until(self, node: str, group: str) -> float:
+    def _withheld_by_report_until(self, node: str, group: str) -> float:
         return float("-inf")
 
 

@@ -95,8 +95,8 @@ class FreesOnExpiry(Grantor):
 class AssumesUnreachableHasNoToken(Grantor):
     """Assumes that a guard that has not reported in this term holds nothing."""
 
-    def _is_absent(self, node: str, group: str) -> bool:
-        return self._guards[node].last is None or super()._is_absent(node, group)
+    def _is_group_absent_on(self, node: str, group: str) -> bool:
+        return self._guards[node].last is None or super()._is_group_absent_on(node, group)
 
 
 class RemembersEarlierTerms(Grantor):
@@ -115,15 +115,15 @@ class RemembersEarlierTerms(Grantor):
 class IgnoresGrantsInFlight(Grantor):
     """Does not count a grant that is still in flight."""
 
-    def _has_ended(self, node: str, boot: str, group: str, record: GrantRecord, now: float) -> bool:
+    def _has_grant_ended(self, node: str, boot: str, group: str, record: GrantRecord, now: float) -> bool:
         return True
 
 
 class ReportsTokenDroppedEarly(FastTokenHolder):
     """Reports a token as dropped before it has been removed from the disk."""
 
-    def _drop_tokens(self, grant: Grant) -> list[Effect]:
-        effects = super()._drop_tokens(grant)
+    def _drop_ungranted_tokens(self, grant: Grant) -> list[Effect]:
+        effects = super()._drop_ungranted_tokens(grant)
         for effect in effects:
             if isinstance(effect, TokenDropped):
                 self._tokens.owned.pop(effect.group, None)

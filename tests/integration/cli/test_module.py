@@ -29,12 +29,12 @@ def server_commands(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> li
     """Record the commands that are run on n1 and n2, as pairs of node and command. Every command succeeds."""
     commands: list[tuple[str, str]] = []
 
-    async def check_servers(
+    async def check_server_requirements(
         cluster: FakeCluster, nodes: Sequence[str], lacks: Mapping[str, str], limit: int = 0
     ) -> None:
         commands.extend((node, command) for node in nodes for command in lacks)
 
-    monkeypatch.setattr("hasys.workflows.modules.check_servers", check_servers)
+    monkeypatch.setattr("hasys.workflows.modules.check_server_requirements", check_server_requirements)
     monkeypatch.setattr("hasys.cli.commands.module.commands.local_node_name", lambda: "n2")
     for name, role in (("n1", pb.NodeSpec.Voter), ("n2", pb.NodeSpec.Voter), ("w", pb.NodeSpec.Witness)):
         node = pb.Node()

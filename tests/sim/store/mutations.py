@@ -175,9 +175,9 @@ class RefusesNewerMessages(RaftCore):
 class IgnoresResponseTerm(RaftCore):
     """Treats responses from an earlier term as if they belonged to the current one."""
 
-    def _accept_response(self, peer: str, message: pb.Message) -> FollowerProgress | None:
+    def _responder_progress_if_current(self, peer: str, message: pb.Message) -> FollowerProgress | None:
         message.term = max(message.term, self.term)
-        return super()._accept_response(peer, message)
+        return super()._responder_progress_if_current(peer, message)
 
 
 class CommitsByCount(LogReplicator):

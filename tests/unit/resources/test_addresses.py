@@ -121,7 +121,7 @@ class SlowAddressTable(AddressTable):
         self.written = anyio.Event()
         return operation(self.route)
 
-    async def _wait_for_hint(self) -> bool:
+    async def _wait_for_possible_change(self) -> bool:
         await self.written.wait()
         return False
 
@@ -190,7 +190,7 @@ async def test_cancellation_leaves_no_write_that_completes_later() -> None:
 async def test_netlink_library_is_preloaded_before_timeout_starts(monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise a slow disk looks like a slow kernel, and the agent exits and has to load everything again."""
     addresses, loaded = AddressTable(), []
-    monkeypatch.setattr("hasys.resources.virtual_ip.addresses.preload", lambda: loaded.append(True))
+    monkeypatch.setattr("hasys.resources.virtual_ip.addresses.preload_pyroute2", lambda: loaded.append(True))
 
     async def fake_call(operation: object, description: str) -> list[Any]:
         assert loaded, description
