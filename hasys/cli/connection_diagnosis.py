@@ -20,7 +20,7 @@ _TIMEOUT_SECONDS = 0.7
 
 
 def diagnose_unreachable(context: Context) -> str:
-    """Return a line that describes the first cause that is found, or "" if the servers simply do not answer."""
+    """Return a line with the first cause found for why no server is reachable, or "" if they just do not answer."""
     expiry_date = _expiry_date_if_expired(context.certificate)
     if expiry_date:
         return msg(

@@ -176,7 +176,7 @@ def _wrap_for_terminal(message: str) -> str:
 
 
 def _format_click_error(error: click.ClickException) -> str:
-    """Return the message of a click error with its codes, which ``BadParameter.format_message`` would lose."""
+    """Return a click error's message with its translation codes, which ``BadParameter.format_message`` loses."""
     if not isinstance(error, click.BadParameter) or isinstance(error, click.MissingParameter):
         return error.format_message()
     hint = error.param_hint or (error.param.get_error_hint(error.ctx) if error.param else None)

@@ -37,7 +37,7 @@ _KIND_ALIASES = {
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """One object name among a set of kinds. An empty name selects all objects of these kinds."""
+    """An object name from the command line, with the kinds to search. An empty name selects all their objects."""
 
     kinds: tuple[str, ...]
     name: str = ""

@@ -26,7 +26,9 @@ def control_socket_path(run_dir: Path, group: str) -> Path:
 
 
 def handoff_socket_path(run_dir: Path, group: str) -> Path:
-    """Return the path at which a worker receives connections from other nodes, one for each datagram.
+    """Return the path of the socket through which a directory worker is handed connections from other nodes.
+
+    Each datagram carries one connection.
 
     See :mod:`hasys.directories.listener`.
     """
@@ -100,7 +102,7 @@ class Settings:
 
 @dataclass(frozen=True, slots=True)
 class Promote:
-    """Tells the worker to become the primary, because the guard permits the start.
+    """Tells a directory worker to make its replica the primary, because the guard permits the group to start.
 
     A worker does this only once. :class:`State` reports when the directories are mounted.
     """
@@ -125,7 +127,9 @@ class Promote:
 
 @dataclass(frozen=True, slots=True)
 class StoreReply:
-    """The response to the :class:`StoreRequest` with this number.
+    """The store's response to a directory worker's request to change the in-sync set.
+
+    It answers the :class:`StoreRequest` with the same number.
 
     The other fields correspond to those of :class:`hasys.directories.protocol.environment_interfaces.StoreResponse`.
     """
@@ -173,7 +177,7 @@ class Freeze:
 
 @dataclass(frozen=True, slots=True)
 class Thaw:
-    """Ends a :class:`Freeze`."""
+    """Tells a secondary replica to resume applying changes after a :class:`Freeze`."""
 
     WIRE_NAME = "GoOn"
 
@@ -250,7 +254,7 @@ class State:
 
 @dataclass(frozen=True, slots=True)
 class StoreRequest:
-    """The primary's request to the store to change this generation of the in-sync set."""
+    """The primary's request to the store to change the set of in-sync replicas, given that set's generation."""
 
     WIRE_NAME = "Ask"
 

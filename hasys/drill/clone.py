@@ -64,7 +64,10 @@ class DirectoryClone:
         self._has_reflinks: bool | None = None
 
     def run_pass(self) -> int:
-        """Run one pass and return the number of files cloned. Raises :class:`Refused` or ``OSError``."""
+        """Clone the files that have changed since the previous pass, and return their number.
+
+        Raises :class:`Refused` or ``OSError``.
+        """
         self._hard_links.clear()
         count = self._clone_directory("", os.lstat(self.path))
         for name in self._last:

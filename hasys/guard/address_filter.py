@@ -254,7 +254,9 @@ class AddressFilter:
 
     # ---- Leases
     def hold(self, group: str, addresses: Collection[str], until: float, *, relays: bool = False) -> None:
-        """Hold a group until ``until``, unblock these addresses of the group, and block its other addresses.
+        """Unblock these addresses of a group until its lease ends at ``until``, and block its other addresses.
+
+        The group then counts as held.
 
         This is the only way to unblock an address. A farm instance may serve its addresses but not announce them. For
         the farm itself, which ``relays``, the reverse applies. May raise :class:`LeaseExpired` or
@@ -293,7 +295,9 @@ class AddressFilter:
         self.held[group] = desired
 
     def extend(self, until: Mapping[str, float]) -> dict[str, FilterError]:
-        """Extend each held group to its own time, which may be earlier than its current one.
+        """Extend the kernel's lease timer of each held group to that group's time in ``until``.
+
+        That time may be earlier than the group's current one.
 
         Never create an element.
 

@@ -35,7 +35,10 @@ from enum import StrEnum
 
 
 class Permission(StrEnum):
-    """What an address may do. The value is the prefix of the names of its sets."""
+    """The kind of traffic that the address filter permits for an address.
+
+    The value is the prefix of the names of its nftables sets.
+    """
 
     ALL = "live"
     SERVE = "served"

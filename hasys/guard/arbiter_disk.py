@@ -52,7 +52,7 @@ class ArbiterSlot:
     peer: str
 
     def area_offsets(self, node: str) -> tuple[int, int]:
-        """Return the byte offsets of the node's two areas."""
+        """Return the byte offsets of the two areas of the arbiter disk to which a node writes alternately."""
         first = 2 * sorted((self.node, self.peer)).index(node)
         return first * AREA_BYTES, (first + 1) * AREA_BYTES
 
@@ -88,7 +88,10 @@ class ArbiterDevice:
         os.close(self._fd)
 
     def write(self, block: ClaimBlock) -> None:
-        """Write the block. On return, it is durable and visible to every later read from any machine."""
+        """Write a node's block of lock claims to the arbiter disk.
+
+        On return, it is durable and visible to every later read from any machine.
+        """
         data = encode(self._slot.cluster, block)
         self._buffer[:] = data.ljust(AREA_BYTES, b"\0")
         offset = self._slot.area_offsets(block.node)[block.seq % 2]
@@ -96,7 +99,7 @@ class ArbiterDevice:
             raise OSError(5, msg("arbiter_disk.short_write", "the disk wrote only part of a block"))
 
     def read(self, node: str) -> ClaimBlock | None:
-        """Return the node's newest intact block, or None if the node has never written one."""
+        """Return a node's newest intact block of lock claims, or None if the node has never written one."""
         blocks: list[ClaimBlock] = []
         torn = 0
         for offset in self._slot.area_offsets(node):
@@ -156,7 +159,7 @@ def wipe_instructions(path: Path) -> str:
 
 
 def encode(cluster: str, block: ClaimBlock) -> bytes:
-    """Encode a block as the content of one area. Raise ``Refused`` if it does not fit."""
+    """Encode a node's lock claims for one area of the arbiter disk. Raise ``Refused`` if they do not fit."""
     claims = {g: [c.ballot, c.owned, *([True] if c.standalone else [])] for g, c in block.claims.items()}
     content = json.dumps([cluster, block.node, block.seq, block.max_ballot, block.lifetime, claims]).encode()
     if _HEADER.size + len(content) > AREA_BYTES:
@@ -167,7 +170,7 @@ def encode(cluster: str, block: ClaimBlock) -> bytes:
 
 
 def decode(slot: ArbiterSlot, area: bytes) -> ClaimBlock | None:
-    """Return the block in an area, or None if the area has never been written.
+    """Return the block of lock claims in an area of the arbiter disk, or None if it has never been written.
 
     Raise :class:`TornWrite` for a bad checksum, and ``Refused`` for content that is not this cluster's.
     """
@@ -219,14 +222,20 @@ def _parse_counter(value: Any) -> int:
 
 
 class DiskRoundRunner:
-    """Runs one disk round per call, which may hang. It opens the disk on first use and again after an error."""
+    """Writes this node's lock claims to the arbiter disk and reads those of both nodes, once per call.
+
+    Such a round may hang. The runner opens the disk on first use and again after an error.
+    """
 
     def __init__(self, slot: ArbiterSlot, clock: Callable[[], float]) -> None:
         self._slot, self._clock = slot, clock
         self._device: ArbiterDevice | None = None
 
     def __call__(self, block: ClaimBlock | None) -> DiskRound | Refused:
-        """Write the block, if there is one, and read both blocks. Return an error instead of raising it."""
+        """Write this node's block of lock claims, if given, and read both nodes' blocks from the arbiter disk.
+
+        Return an error instead of raising it.
+        """
         try:
             return self._run_round(block)
         except (OSError, Refused) as e:
@@ -258,7 +267,9 @@ def start_worker(slot: ArbiterSlot, loop: EventLoop, clock: Callable[[], float])
 
 
 class Arbiter:
-    """Runs disk rounds for as long as the guard runs.
+    """Repeatedly writes and reads the group locks on the arbiter disk, for as long as the guard runs.
+
+    One write and the reads that follow it are called a round.
 
     It runs in the guard's thread and passes the effects of each round to ``on_effects``.
     """
@@ -286,7 +297,10 @@ class Arbiter:
         }
 
     def set_standalone(self, group: str, standalone: bool) -> bool:
-        """Call :meth:`hasys.lease.disk_lock.ClaimTable.set_standalone` and return its result.
+        """Set whether this node continues without the peer's replica of a group, using the arbiter disk.
+
+        Return the result of :meth:`hasys.lease.disk_lock.ClaimTable.set_standalone`: True once the flag is on the disk,
+        or if it was cleared.
 
         Raise ``Refused`` if the flag is not on the disk yet and the arbiter is unusable.
         """
@@ -300,7 +314,10 @@ class Arbiter:
         return self.locks.claim_table.lifetime / ROUNDS_PER_LIFETIME
 
     def _report_overdue_round(self) -> None:
-        """Report a round that does not finish. The next round starts only after that one has finished."""
+        """Report a write and read of the arbiter disk (a round) that does not finish.
+
+        The next round starts only after that one has finished.
+        """
         now = self._loop.now()
         if now - self._round_started > self.locks.claim_table.lifetime:
             self.error = msg("arbiter_disk.not_responding", "arbiter: disk is not responding")

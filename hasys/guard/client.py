@@ -171,7 +171,9 @@ class GuardClient:
         await self._request(request)
 
     async def plan(self, plan: Plan) -> bool:
-        """Store a plan. Return True if it is already permitted; otherwise wait for a :class:`Permitted` event.
+        """Give the guard a group's plan, which lists the addresses, processes and mounts to remove when fencing.
+
+        Return True if the plan is already permitted; otherwise wait for a :class:`Permitted` event.
 
         The plan replaces the group's previous one. The agent may add its addresses to their interfaces from now on,
         where they stay blocked until the plan is permitted. Processes may start only once it is permitted. Raise
@@ -195,7 +197,9 @@ class GuardClient:
         return int((await self._request(protocol.StartOverride(group, epoch, cause)))["epoch"])
 
     async def set_standalone(self, group: str, standalone: bool) -> bool:
-        """Send :class:`hasys.guard.protocol.SetStandalone`, and return whether the peer can see the flag yet.
+        """Tell the guard whether this node continues without the peer's replica of a group's data.
+
+        Send :class:`hasys.guard.protocol.SetStandalone`, and return whether the peer can see the flag yet.
 
         Raise ``Refused`` while the flag cannot be written to the arbiter disk.
         """

@@ -28,7 +28,7 @@ PROBE_INTERVAL_SECONDS = 0.25
 
 
 class AddressClaim(NamedTuple):
-    """Another machine's answer for an address."""
+    """Another machine's answer to a probe for an IP address, which suggests that it uses the address."""
 
     address: str
     mac: str
@@ -45,7 +45,9 @@ class AddressProber(Protocol):
 
 
 class CloneDetector:
-    """Maintains ``LeaseHolder.contested``.
+    """Prevents a cloned machine from starting the groups of its original, by probing for duplicate addresses.
+
+    It maintains ``LeaseHolder.contested``.
 
     ``peers`` maps each address of this node to the peer's address in the same network.
     """
@@ -65,7 +67,7 @@ class CloneDetector:
         """Once false, this stays false, because a guard that serves groups must always accept its leader's grants."""
 
     def admit_grant(self, now: float) -> bool:
-        """Note that a grant has arrived, and return whether the guard may accept it."""
+        """Note that a lease grant has arrived, and return False to ignore it while this machine may be a clone."""
         self._leader_answered = True
         if self._may_be_clone:
             self._holder.on_grant_ignored(now)

@@ -281,7 +281,7 @@ class Guard:
             self.fences.begin([(r.group, r.epoch) for r in revoked], revoked[0].reason)
 
     def _block_groups(self, groups: Iterable[str]) -> None:
-        """Close the buckets of these groups and block their addresses."""
+        """Block the addresses of these groups, and stop serving their client hash buckets if they belong to a farm."""
         given_up = tuple(groups)
         had_open_buckets = self.filters.buckets.close(given_up)
         self._fence_revoked_groups(self.filters.drop(given_up))
@@ -358,7 +358,9 @@ class Guard:
 
     # ---- Requests from the agent
     def plan(self, plan: Plan) -> str:
-        """Store a plan, put its addresses under the filter, and return ``permitted`` or ``pending``.
+        """Store a group's plan, which lists what to remove when fencing, and put its addresses under the filter.
+
+        Return ``permitted`` or ``pending``.
 
         Raise ``StaleEpoch`` or ``Refused`` if the plan cannot be accepted.
         """

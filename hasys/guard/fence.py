@@ -255,7 +255,7 @@ def addresses_by_interface(entries: Iterable[PlanEntry]) -> dict[str, list[str]]
 
 
 def present_entries(machine: LinuxMachine, entries: Collection[PlanEntry]) -> list[PlanEntry]:
-    """Return the entries of which something is present on this machine.
+    """Return the fence targets, such as addresses, processes and mounts, that still exist on this machine.
 
     The addresses are read once for all entries, however many there are.
     """
@@ -284,7 +284,7 @@ def present_entries(machine: LinuxMachine, entries: Collection[PlanEntry]) -> li
 
 
 def describe_leftover(entry: PlanEntry) -> str:
-    """Return a message for users that says what is left of the entry."""
+    """Return a message for users that says what is left of a fence target, such as an address or a mount."""
     match entry:
         case AddressEntry():
             return msg(

@@ -78,7 +78,7 @@ class FilterController:
         return lost
 
     def extend(self, until: Mapping[str, float]) -> list[Revoke]:
-        """Extend the lease of each unblocked group to its own time."""
+        """Keep the addresses of each unblocked group open in the kernel until that group's time in ``until``."""
         if self._filter is None:
             return []
         failed, lost = self._filter.extend(until), list[Revoke]()

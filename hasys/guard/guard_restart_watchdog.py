@@ -74,7 +74,7 @@ class RestartWatchdog:
         return [group for group in persistent.held if (group, persistent.plans[group].plan.epoch) not in self._fenced]
 
     def _seconds_until_fence(self) -> float:
-        """Return the seconds until this process must act."""
+        """Return the seconds until this process must fence the node's groups if no guard has returned."""
         persistent = self._load()
         lease_ends, now = self._lease_ends(persistent), self._clock()
         return min(

@@ -116,7 +116,7 @@ def _error_number(datagram: bytes) -> int:
 def _message_without_timeout(
     table: str, family: int, add: bool, set_name: str, key: bytes, timed: bool, acknowledged: bool
 ) -> bytes:
-    """Return a message without the value of its timeout, which comes last.
+    """Return the netlink message that adds or deletes a set element, without its trailing timeout value.
 
     The result is cached because every refresh sends the same prefix.
     """

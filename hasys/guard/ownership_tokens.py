@@ -72,7 +72,10 @@ class TokenStore:
         self._desired = dict(holder.tokens())
 
     def start(self) -> None:
-        """Write the tokens to both places, because the previous guard may have saved a token in only one of them."""
+        """Write the ownership tokens both to the guard's state file and to the file that survives a reboot.
+
+        The previous guard may have saved a token in only one of them.
+        """
         persistent = self._state.persistent
         if dict(persistent.tokens) != self._desired:
             self._state.save_or_raise(replace(persistent, tokens=dict(self._desired)))

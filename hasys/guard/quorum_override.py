@@ -32,7 +32,7 @@ class OverrideManager:
         self._state, self._holder, self._push, self._wall_clock = state, holder, push, wall_clock
 
     def recover(self) -> None:
-        """End the overrides of the previous guard that the kernel no longer carries."""
+        """End the previous guard's quorum overrides whose lease expired in the kernel while no guard ran."""
         for group, override in self._state.persistent.overrides.items():
             if group not in self._holder.overrides() and group not in self._holder.holdings():
                 persistent = self.mark_ended(
@@ -41,7 +41,7 @@ class OverrideManager:
                 self._state.save_or_raise(persistent.with_released(group, override.epoch))
 
     def start(self, group: str, epoch: int, cause: str, now: float, *, by_policy: bool) -> int:
-        """Start to hold the group, and return the epoch.
+        """Start a quorum override, which lets this node run the group without a majority, and return its epoch.
 
         ``by_policy`` says that the two-node policy requested this instead of an operator. If this raises ``Refused`` or
         ``StaleEpoch``, nothing has changed.

@@ -17,7 +17,11 @@ PRIORITY = 40
 
 
 def apply_realtime_protections() -> list[str]:
-    """Apply every protection, and return a message for each one that failed. Call this once, after all imports."""
+    """Lock this process in memory, give it real-time priority, and exempt it from the OOM killer.
+
+    Automatic garbage collection is disabled too. Return a message for each protection that failed. Call this once,
+    after all imports.
+    """
     failures = []
     for step, consequence in (
         (memory_lock.lock, msg("guard.memory_not_locked", "memory not locked")),

@@ -27,7 +27,10 @@ def is_restored(listing: str) -> bool:
 
 
 def origin_marker_commands(table: str, listing: str) -> str:
-    """Return the commands that add the record to a table, listed with handles, or "" if it has one already."""
+    """Return the nftables commands that mark a table so that a copy restored from a file can be detected.
+
+    ``listing`` is the table, listed with handles. Return "" if the table has the marker already.
+    """
     record = _origin_marker(listing)
     if not record or _RECORD.search(listing):
         return ""

@@ -201,12 +201,12 @@ class PersistentState:
 
     @cached_property
     def held(self) -> frozenset[str]:
-        """The groups of which something may exist on this node."""
+        """The groups that were permitted to start here, and so may have addresses, processes or mounts here."""
         return frozenset(group for group, stored in self.plans.items() if stored.permitted)
 
     @cached_property
     def lingering(self) -> tuple[tuple[str, int], ...]:
-        """The group and epoch of everything held that has more than addresses.
+        """The name and epoch of each held group that has more than addresses, such as processes or mounts.
 
         The kernel enforces the expiry of the lease only for addresses.
         """
@@ -223,7 +223,7 @@ class PersistentState:
 
 
 def _leftover_entries(entries: Iterable[PlanEntry], plan: Plan, removed: Iterable[PlanEntry]) -> tuple[PlanEntry, ...]:
-    """Return the entries that the plan does not cover and that may still exist.
+    """Return the fence targets of earlier plans that the new plan does not cover and that may still exist.
 
     A mount is also covered by an entry that describes the same mount in more detail.
     """

@@ -18,7 +18,10 @@ LOSS_THRESHOLD = 2
 
 
 class StoreProber:
-    """Sends the store probes of one guard. Small and large probes alternate, but urgent rounds use only small ones."""
+    """Probes whether one guard can reach the stores on other machines, alternating small and large packets.
+
+    While the leader does not answer keep-alives, it sends only small probes.
+    """
 
     def __init__(self, deps: GuardDependencies, state: GuardState) -> None:
         self._deps, self._state = deps, state

@@ -27,7 +27,7 @@ def load(path: Path) -> frozenset[Address]:
 
 
 class AddressSaver:
-    """Rewrites the file when the addresses change, without blocking the guard."""
+    """Saves the filtered virtual addresses for the next boot when they change, without blocking the guard."""
 
     def __init__(self, writer: FileWriter, saved: frozenset[Address]) -> None:
         self._writer = writer

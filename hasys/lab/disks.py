@@ -39,7 +39,7 @@ class SharedDisk:
 
 @dataclass
 class MountWatch:
-    """Polls the mount tables of machines.
+    """Polls the mount tables of lab machines to record which of them have a shared disk mounted.
 
     ``held`` lists each change with its monotonic time; ``looks`` counts polls.
     """

@@ -144,12 +144,12 @@ class Play:
         return Outcome(fault, len(self._find_lost(set(acknowledged))), _longest_gap(acknowledged, fault_time))
 
     def acknowledged(self) -> Mapping[int, float]:
-        """Return the time at which each number was acknowledged to the client."""
+        """Return the time at which each of the test client's numbered writes was acknowledged."""
         lines = self._ack_log.read_text().splitlines() if self._ack_log.exists() else []
         return {int(number): float(timestamp) for number, timestamp in (line.split() for line in lines)}
 
     def there(self) -> set[int]:
-        """Return all numbers that the service has stored."""
+        """Return the numbers of all the test client's writes that the service has stored."""
         output = self.cluster.lab.client.run("sh", "-c", self._substitute(self._test.read), timeout=READ)
         return {int(word) for word in output.split()}
 
@@ -173,7 +173,7 @@ class Play:
         until(lambda: len(self.acknowledged()) > before + 2, PROGRESS, "the client to be served", every=0.1)
 
     def _find_lost(self, acknowledged: set[int]) -> set[int]:
-        """Return the acknowledged numbers that do not appear within :data:`LATE` seconds.
+        """Return the numbers of acknowledged writes that cannot be read back within :data:`LATE` seconds.
 
         The wait is needed because mail is queued before delivery. Raises :class:`LabError` if reading still fails by
         then.

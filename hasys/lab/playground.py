@@ -71,7 +71,10 @@ class Playground:
         listener.close()
 
     def play(self, until: Callable[[], bool]) -> None:
-        """Execute the page's requests until ``until`` returns true. Raises :class:`LabError` if the manager exits."""
+        """Power machines on and off as the web manager requests, until ``until`` returns true.
+
+        Raises :class:`LabError` if the manager exits.
+        """
         while not until():
             if self._manager.poll() is not None:
                 raise LabError(f"the manager exited with status {self._manager.returncode}")

@@ -30,7 +30,7 @@ class Question:
 
 
 class Recorder:
-    """Writes a recording. Only one process may write to the file."""
+    """Records the times of a lab probe's requests and responses in a file. Only one process may write to it."""
 
     def __init__(self, fd: int) -> None:
         self._fd = fd

@@ -104,7 +104,10 @@ class Overlap:
 
 
 def holds(questions: Iterable[Question]) -> list[Hold]:
-    """Return the holds of one machine, derived from its answered requests of one kind or of all kinds."""
+    """Return the intervals in which one machine held an address, derived from the requests that it answered.
+
+    The requests may be of one kind or of all kinds.
+    """
     answered = sorted(((q.sent, q.received) for q in questions if q.received is not None), key=lambda p: p[1])
     intervals: list[Hold] = []
     last_arrival = 0.0

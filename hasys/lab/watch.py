@@ -32,7 +32,10 @@ _SOL_PACKET, _PACKET_IGNORE_OUTGOING = 263, 23
 
 
 class Watcher:
-    """Queries all machines for all addresses, and remembers unanswered requests for ``_PENDING_ROUNDS`` rounds."""
+    """Sends ICMP echo and ARP requests to every machine to test which machines hold each address.
+
+    It remembers an unanswered request for ``_PENDING_ROUNDS`` calls of :meth:`frames`.
+    """
 
     _PENDING_ROUNDS = 64
 
@@ -48,7 +51,10 @@ class Watcher:
         """The number of each unanswered ARP request, by target and tag."""
 
     def frames(self) -> list[bytes]:
-        """Return the request frames of the next round, and record them as sent now."""
+        """Return the next ICMP echo and ARP frames, which test which machines hold each address.
+
+        The requests are recorded as sent now.
+        """
         self._round += 1
         frames = []
         for address_index, address in enumerate(self._addresses):

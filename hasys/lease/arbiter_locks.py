@@ -44,13 +44,13 @@ class ArbiterLocks:
         """The groups that this node would take over, each with the seconds that it may outlive its lock on the peer."""
 
     def next_block(self, now: float) -> ClaimBlock | None:
-        """Return the block to write before the next read, or None if the round should only read."""
+        """Return the lock claims to write to the arbiter disk before the next read, or None to only read."""
         if self.claim_table.loaded:
             self._update_claims(now)
         return self.claim_table.next_block()
 
     def on_round(self, disk_round: DiskRound, now: float) -> list[Effect]:
-        """Process the result of one disk round: give up the groups whose lock was lost and extend the others."""
+        """Process one write and read of the arbiter disk: give up groups whose lock was lost, and extend the rest."""
         effects = self.holder.expire(now)
         before, owned = (
             self.claim_table.peer_changed_at,
@@ -82,7 +82,7 @@ class ArbiterLocks:
             self.up_to_date = False  # the peer continues alone, so this node's knowledge is stale
 
     def _update_claims(self, now: float) -> None:
-        """Decide which claims the next block adds and drops."""
+        """Decide which group locks this node claims or withdraws in its next write to the arbiter disk."""
         holder, table = self.holder, self.claim_table
         to_take = {group for group in {*self.standbys, *self._peer_instances()} if self._can_take_over(group, now)}
         taken_over = {group for group, held in holder.holdings().items() if held.right is HoldBasis.TAKEOVER}

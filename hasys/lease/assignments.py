@@ -41,7 +41,10 @@ class GroupAssignment(Assignment):
     """The buckets that the group should serve, if it is a farm instance (:mod:`hasys.model.buckets`)."""
 
     def post_lease_seconds_on(self, node: str) -> float:
-        """Return the seconds from ``t_q`` during which the group's resources may outlive a grant on ``node``."""
+        """Return the seconds for which the group's resources may stay active on ``node`` after its last grant.
+
+        They count from ``t_q``, when the leader sent the heartbeats that proved its leadership for that grant.
+        """
         return max(self.overrun, self.node_overruns.get(node, 0.0))
 
 

@@ -151,7 +151,7 @@ class BucketTracker:
 
     # ------------------------------------------------------------------ Grants
     def grantable(self, node: str, share: int, now: float) -> int:
-        """Return the part of ``share`` that a grant to this node may name now."""
+        """Return the client hash buckets in ``share`` that this node may get now, as no other may still serve them."""
         self._expire(now)
         record = self._nodes.get(node)
         buckets = share & ~self._open.buckets_in_other_sets(record.counted[0] if record is not None else 0)
@@ -161,7 +161,10 @@ class BucketTracker:
         return buckets
 
     def grant(self, node: str, seq: int, share: int, now: float, expires_at: float) -> int:
-        """Record a grant that expires at ``expires_at``, and return the part of ``share`` that it names."""
+        """Grant a farm node the client hash buckets of its share that no other node may still serve.
+
+        The grant lasts until ``expires_at``. Return the buckets as a bit mask.
+        """
         self.add_nodes([node])
         record = self._nodes[node]
         record.last_granted = self.grantable(node, share, now)
@@ -181,12 +184,14 @@ class BucketTracker:
         return 0 if self._unreported_alive > unknown else buckets & ~self._draining.buckets_in_other_sets(draining)
 
     def has_changed(self, node: str, share: int, now: float) -> bool:
-        """Return whether a new grant would name different buckets than the last one did."""
+        """Return whether a new grant would give the farm node other client hash buckets than the last one did."""
         record = self._nodes.get(node)
         return record is None or record.last_granted != self.grantable(node, share, now)
 
     def next_grantable_at(self, node: str, share: int, now: float) -> float:
-        """Return the earliest time at which more of ``share`` may become grantable without a report from a guard.
+        """Return the earliest time at which an expiring lease may free more of the buckets assigned to this node.
+
+        ``share`` holds those buckets. Reports from guards, which can free them sooner, are not considered.
 
         Return infinity if that never happens, or if all of ``share`` is grantable already.
         """
@@ -209,7 +214,7 @@ class BucketTracker:
 
     # ------------------------------------------------------------------ Totals over all nodes
     def _expire(self, now: float) -> None:
-        """Remove the nodes whose grants have expired from the totals.
+        """Stop counting buckets as in use on the farm nodes whose grants have expired.
 
         Grants are extended continuously, so the cached earliest expiry comes before any real one, and the scan runs
         about once per lease period.

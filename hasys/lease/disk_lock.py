@@ -124,7 +124,7 @@ class ClaimTable:
         return self.is_claimed_by_peer(group) and self.peer is not None and self.peer.claims[group].standalone
 
     def claim(self, group: str, extra_wait: float | None = None) -> None:
-        """Start to claim the group, with a ballot above every ballot seen so far.
+        """Start to claim the group's lock on the arbiter disk, with a ballot number above all seen so far.
 
         ``extra_wait`` is the number of seconds for which the peer's resources may outlive its lock, or for which the
         peer may act by another right. None means that the peer has no other right.
@@ -144,7 +144,7 @@ class ClaimTable:
         self._standalone_published.discard(group)
 
     def next_block(self) -> ClaimBlock | None:
-        """Return the block to write in the next round, or None if the disk has not been read yet."""
+        """Return this node's lock claims for the next write to the arbiter disk, or None before the first read."""
         if not self.loaded:
             return None
         self._seq += 1
@@ -152,7 +152,7 @@ class ClaimTable:
         return ClaimBlock(self.node, self._seq, self._max_ballot, self.lifetime, claims)
 
     def on_round(self, disk_round: DiskRound, now: float) -> list[str]:
-        """Process the result of one round, and return the groups whose lock was lost."""
+        """Process the result of one write and read of the arbiter disk, and return the groups whose lock was lost."""
         if disk_round.peer is not None and (self.peer is None or disk_round.peer.seq != self.peer.seq):
             self.peer, self.peer_changed_at = disk_round.peer, now
         self._max_ballot = max(
@@ -181,7 +181,10 @@ class ClaimTable:
         return []
 
     def _evaluate_claim(self, group: str, claim: LockClaim, disk_round: DiskRound) -> bool:
-        """Apply rules 1 to 3 to a claim in the block that was just written. Return False if the claim is lost."""
+        """Check a lock claim that was just written against the peer's claim, and return False if it is lost.
+
+        This applies rules 1 to 3 of the module docstring.
+        """
         current = self._claims.get(group)
         if current is None or current.ballot != claim.ballot:
             return True  # dropped or replaced since the write, so this round does not apply

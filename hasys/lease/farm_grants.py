@@ -17,7 +17,7 @@ _NEVER = float("inf")
 
 
 class FarmGrantor:
-    """Computes the buckets for the grants of one grantor.
+    """Decides which client hash buckets of each farm the leader's lease grants give to each node.
 
     ``earlier_expiry`` returns the time at which all grants of all earlier leaders have expired. ``fenced_boots``
     returns the boots of a node's guard that ended with their machine. ``frees_on_expiry`` says whether the expiry of a
@@ -90,7 +90,7 @@ class FarmGrantor:
         return freed
 
     def grant(self, keepalive: KeepAlive, now: float, expires_at: float) -> tuple[int, tuple[BucketShare, ...]]:
-        """Return the share sequence number and the buckets for a grant that expires at ``expires_at``."""
+        """Grant a node its client hash buckets until ``expires_at``, and return a sequence number and the buckets."""
         self._share_seq += 1
         shares = []
         for instance, share, tracker in self._reported_instances(keepalive):
@@ -100,7 +100,7 @@ class FarmGrantor:
         return self._share_seq, tuple(shares)
 
     def is_due(self, last: KeepAlive, now: float) -> bool:
-        """Return whether a new grant to this guard would name different buckets than its last one did."""
+        """Return whether a new grant would give this guard other client hash buckets than its last one did."""
         return any(tracker.has_changed(last.node, share, now) for _, share, tracker in self._reported_instances(last))
 
     def next_due(self, last: KeepAlive, now: float) -> float:
@@ -119,7 +119,7 @@ class FarmGrantor:
         return result
 
     def _reported_instances(self, keepalive: KeepAlive) -> Iterator[tuple[str, int, BucketTracker]]:
-        """Yield each farm instance in the keep-alive with its share and its farm's tracker.
+        """Yield each farm instance in the keep-alive with its assigned buckets (its share) and its farm's tracker.
 
         The share is empty while the instance's application is not ready.
         """

@@ -73,7 +73,7 @@ _MAX_SENT_GRANTS = 64
 
 @dataclass(frozen=True, slots=True)
 class GrantVerdict:
-    """Whether a grant may name a group now.
+    """Whether the leader may now give a node the lease for a group.
 
     If not, ``retry_at`` is the time at which that may change without an event, or infinity if only an event can change
     it.
@@ -316,7 +316,10 @@ class PossibleHolders:
         records[node, boot] = GrantRecord(epoch, expires_at, granted=new.granted or old.granted)
 
     def _post_lease_seconds(self, group: str, node: str) -> float:
-        """Return the seconds from ``t_q`` during which the group's resources may outlive a grant on this node."""
+        """Return the seconds for which the group's resources may stay active on this node after its last grant.
+
+        They count from ``t_q``, when the leader sent the heartbeats that proved its leadership for that grant.
+        """
         return self._assignments.groups[group].post_lease_seconds_on(node) if group in self._assignments.groups else 0.0
 
     def _has_unbounded_override(self, node: str, guard: GuardRecord, group: str) -> bool:
@@ -402,7 +405,9 @@ class PossibleHolders:
         return ended or guard.released_epoch(boot, group) >= record.epoch or self._is_fenced(node, boot)
 
     def _withheld_by_report_until(self, node: str, group: str) -> float:
-        """Return until when this guard's last report withholds the group from other nodes (rule 5).
+        """Return until when no other node may get the group because this guard reported it as still active.
+
+        This is rule 5 of the module docstring.
 
         Return -inf if the report did not mention the group.
         """
@@ -462,7 +467,11 @@ class Grantor(PossibleHolders):
 
     # ------------------------------------------------------------------ Leadership and timing
     def start_term(self, proof: LeadershipProof) -> None:
-        """Start to grant in a new term. All that is known about earlier grants is ``silent_since``."""
+        """Start to grant leases in a new Raft term.
+
+        All that is known about earlier grants is ``silent_since``, the time after which this leader's voters answered
+        no earlier leader.
+        """
         self._proof = proof
         self._grant_records.clear()
         self._highest_epochs.clear()
@@ -557,7 +566,7 @@ class Grantor(PossibleHolders):
         return pushes
 
     def next_due(self, now: float, assignments: Assignments, node: str = "") -> float | None:
-        """Return the time on the leader's clock at which something withheld may become grantable without an event.
+        """Return when, on the leader's clock, a withheld group or bucket may become grantable by time alone.
 
         Consider only ``node``, or all nodes if it is empty. Return None if only an event can make anything grantable.
         """
@@ -578,7 +587,7 @@ class Grantor(PossibleHolders):
 
     # ------------------------------------------------------------------ Queries
     def facts(self, now: float) -> Mapping[str, NodeFacts]:
-        """Return the facts about each node. They are meaningful only on the leader."""
+        """Return each node's last contact, lease and reported state. They are meaningful only on the leader."""
         since = self._proof.silent_since if self._proof else now
         opened = self._farms.open_buckets(now) if self._farms and self._proof is not None else {}
         return {
@@ -591,7 +600,7 @@ class Grantor(PossibleHolders):
         return {name: g.last.health.watchdog_timeout if g.last else 0.0 for name, g in self._guards.items()}
 
     def pop_facts_changed(self) -> bool:
-        """Return whether the facts have changed materially since the last call.
+        """Return whether the leader's view of the nodes' guards has changed materially since the last call.
 
         A new or returning guard counts as a change, and so does a change in a guard's groups or health.
         """
@@ -622,7 +631,9 @@ class Grantor(PossibleHolders):
 
     # ------------------------------------------------------------------ Building grants
     def _build_grant_or_probe(self, guard: GuardRecord, keepalive: KeepAlive, now: float) -> Grant | None:
-        """Return a grant that names every grantable group, or a probe if the guard is not confirming grants.
+        """Return a lease grant for every group that the node may run now, or a probe, which renews no lease.
+
+        A guard that is not confirming grants gets a probe.
 
         The grant is recorded before it is sent.
         """
@@ -644,7 +655,10 @@ class Grantor(PossibleHolders):
         now: float,
         probe: bool = True,
     ) -> Grant | None:
-        """Build and record a grant or a probe. Return None if its proof is already a full TTL old."""
+        """Build and record a lease grant, or a probe, which is an answer that renews no lease.
+
+        Return None if the proof of leadership behind it is already a full TTL old.
+        """
         proof = self._proof
         assert proof is not None
         age = max(0.0, now - self._proof_time(keepalive, probe=probe))
@@ -673,7 +687,7 @@ class Grantor(PossibleHolders):
         return grant
 
     def _proof_time(self, keepalive: KeepAlive, *, probe: bool) -> float:
-        """Return the time on the leader's clock at which the basis of a grant to this guard was last known to hold.
+        """Return the time on the leader's clock at which it last knew that it may grant a lease to this guard.
 
         The basis is the acknowledgement of the majority and, if the policy requires them, fresh reports from the other
         guards.
@@ -716,7 +730,7 @@ class Grantor(PossibleHolders):
     def _granted_and_withheld_groups(
         self, guard: GuardRecord, keepalive: KeepAlive, now: float
     ) -> tuple[list[tuple[str, int, int]], list[GroupEpoch]]:
-        """Return the groups to name for this node, and the groups that are assigned to it but withheld."""
+        """Return the groups to grant to this node now, and those that are assigned to it but cannot be granted yet."""
         named: list[tuple[str, int, int]] = []
         withheld: list[GroupEpoch] = []
         for group, assignment in self._groups_by_node.get(keepalive.node, ()):
@@ -756,7 +770,10 @@ class Grantor(PossibleHolders):
     def _evaluate_grant_rules(
         self, guard: GuardRecord, keepalive: KeepAlive, group: str, assignment: GroupAssignment, now: float
     ) -> GrantVerdict:
-        """Apply the rules in the module docstring to a group of which this node is the holder or previous holder."""
+        """Decide whether the group can safely be granted now to this node, its holder or previous holder.
+
+        The rules are in the module docstring.
+        """
         node = keepalive.node
         epoch = assignment.epoch if assignment.node == node else assignment.previous_epoch
         if max(guard.released_epoch(keepalive.boot, group), guard.overrides.get(group, (-1, False))[0]) >= epoch:

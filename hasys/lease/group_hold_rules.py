@@ -33,7 +33,7 @@ class HoldBasis(Enum):
 
 
 class RenewalSource(Flag):
-    """The events that extend a right."""
+    """The events that extend a node's right to run a group: a grant, self-renewal or an arbiter disk lock."""
 
     GRANTS = auto()
     SELF = auto()
@@ -50,7 +50,7 @@ EXTENSION_DESCRIPTIONS = {
 
 
 class ExpiryAction(Enum):
-    """What happens when a right expires."""
+    """What happens when a node's right to run a group expires."""
 
     FENCE = "the group is fenced"
     BLOCK = "the kernel blocks its addresses; nothing is stopped, because no other node may hold the group"
@@ -76,7 +76,7 @@ class ReassignmentCondition(Enum):
 
 @dataclass(frozen=True, slots=True)
 class HoldRule:
-    """The behavior of one right under one policy."""
+    """How one kind of right to run a group is given, extended and ended under one policy."""
 
     given_by: str
     extended_by: RenewalSource

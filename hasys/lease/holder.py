@@ -125,7 +125,7 @@ class LeaseHolder:
         return max(now, min(self.schedule.next_at, self._lease.expiry_report_due_at, min(ends, default=_NEVER)))
 
     def expire(self, now: float) -> list[Effect]:
-        """Give up every group whose right expires within the fence budget.
+        """Give up every group whose right to run here expires within the time reserved for fencing it.
 
         The lease of an address expires in the kernel without any action.
         """
@@ -186,7 +186,7 @@ class LeaseHolder:
         return message, stores
 
     def self_renew(self, now: float) -> list[Effect]:
-        """Extend every self-renewing right by another TTL.
+        """Extend by another TTL each right to run a group that needs no leader, such as a quorum override.
 
         Call this right after sending a keep-alive that reports the held groups, with the time that was read before
         sending. A node that missed its deadline renews nothing, because :meth:`expire` has already ended its rights.
@@ -206,7 +206,7 @@ class LeaseHolder:
         return effects + extended
 
     def extend(self, until: Mapping[str, float]) -> list[Effect]:
-        """Extend the given groups, but never shorten a right.
+        """Extend this node's right to run each of the given groups, but never shorten it.
 
         The effect omits groups that are not permitted yet, because they have nothing in the kernel to extend.
         """
@@ -359,7 +359,7 @@ class LeaseHolder:
         return effects
 
     def _permit_if_planned(self, group: str, now: float) -> list[Effect]:
-        """Permit the group if its plan has arrived.
+        """Let the agent start the group if its plan, which lists what a fence must remove, has arrived.
 
         A quorum override permits any version that the agent planned, because there is no leader to name one.
         """
@@ -390,7 +390,7 @@ class LeaseHolder:
 
     # ------------------------------------------------------------------ Requests from the agent
     def register_plan(self, group: str, epoch: int, version: int, now: float) -> tuple[str, list[Effect]]:
-        """Register a plan that is already durable.
+        """Register a group's plan, which lists what a fence must remove. The plan must already be durable.
 
         Return ``permitted`` or ``pending``, and the effects to carry out.
 

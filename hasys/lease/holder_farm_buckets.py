@@ -104,7 +104,7 @@ class FarmInstances:
         self._granted.pop(instance, None)
 
     def allowed_buckets(self, instance: str) -> tuple[int, int]:
-        """Return the buckets that may be open now, and the exclusive ones among them."""
+        """Return the buckets that may be open now, and those of them in which no other live node has connections."""
         return self._granted.get(instance, _NO_BUCKETS)
 
     def record_open_buckets(self, instance: str, owned: int, draining: int) -> None:

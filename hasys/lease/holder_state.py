@@ -30,7 +30,10 @@ class PlannedGroup:
 
 @dataclass(frozen=True, slots=True)
 class QuorumOverride:
-    """A right that this node gave itself, at an epoch above all that it knows. It belongs to no assignment."""
+    """A right to run a group without a majority, which this node gave itself at an epoch above all it knows.
+
+    It belongs to no assignment.
+    """
 
     epoch: int
     not_before: float

@@ -47,7 +47,10 @@ class ArpListener:
         self.socket.send(_arp_request(target, sender, mac))
 
     def receive(self) -> Iterator[ArpClaim]:
-        """Yield the claims received since the last call. Raise ``OSError`` if the interface has disappeared."""
+        """Yield the ARP messages, received since the last call, in which a machine claims an IPv4 address.
+
+        Raise ``OSError`` if the interface has disappeared.
+        """
         for data in _receive_batch(lambda: self.socket.recv(2048)):
             claim = arp.parse_claim(data)
             if claim is not None:
@@ -85,7 +88,10 @@ class NdpListener:
         self.socket.sendmsg([message], ancillary, 0, (group, 0, 0, self._scope))
 
     def receive(self) -> Iterator[ArpClaim]:
-        """Yield the claims received since the last call. May raise ``OSError``."""
+        """Yield the neighbor advertisements, received since the last call, that claim an IPv6 address.
+
+        May raise ``OSError``.
+        """
         for data, ancillary, _, _ in _receive_batch(lambda: self.socket.recvmsg(2048, 64)):
             hops = [int.from_bytes(value[:1], "little") for _, kind, value in ancillary if kind == socket.IPV6_HOPLIMIT]
             claim = parse_advertisement(data) if hops == [255] else None  # RFC 4861 7.1.2: sent on this link

@@ -25,7 +25,7 @@ SYNC_INTERVAL_SECONDS = 1.0
 
 
 class AcknowledgementStore:
-    """Holds the acknowledgements in memory and persists them in the database."""
+    """Holds users' acknowledgements of events and group problems in memory, and persists them in the database."""
 
     def __init__(self, database: Database, clusters: ClusterRegistry, clock: Callable[[], float]) -> None:
         self._database = database
@@ -105,7 +105,10 @@ class AcknowledgementStore:
         self._clusters.notify_change()
 
     async def run(self) -> None:
-        """Persist lapsed acknowledgements until cancelled. After a restart, a lapse could no longer be detected."""
+        """Persist the lapse of acknowledgements whose group has recovered or got worse, until cancelled.
+
+        After a restart, a lapse could no longer be detected.
+        """
         while True:
             with suppress(Unavailable):  # the event recorder reports a failing database
                 await self._sync()

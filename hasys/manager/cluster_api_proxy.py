@@ -17,7 +17,7 @@ READ_ONLY_METHODS = frozenset(("Get", "List", "Ask", "Inventory", "TryMonitor", 
 
 
 class Gateway:
-    """Forwards every unary RPC of proto/hasys/v1/api.proto."""
+    """Forwards every unary RPC of proto/hasys/v1/api.proto from the browser to a cluster, on the user's behalf."""
 
     def __init__(self, clusters: ClusterRegistry) -> None:
         self._clusters = clusters

@@ -303,7 +303,7 @@ class ClusterRegistry:
             listener.set()
 
     def subscribe(self, listener: asyncio.Event) -> Callable[[], None]:
-        """Set ``listener`` at every change. Return a function that cancels the subscription."""
+        """Set the event ``listener`` whenever a cluster changes. Return a function that cancels the subscription."""
         self._listeners.add(listener)
         return lambda: self._listeners.discard(listener)
 

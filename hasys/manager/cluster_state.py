@@ -33,7 +33,7 @@ INITIAL_EVENTS = 20
 
 @dataclass(slots=True)
 class SentRevisions:
-    """The revisions of a cluster's parts that one browser has received."""
+    """The revisions of a cluster's state that one browser has received, so that only changes are sent to it."""
 
     revision: int = -1
     view: int = 0
@@ -63,7 +63,7 @@ class GroupAcknowledgement:
 
 
 def problem_level(view: api.GroupView) -> int | None:
-    """Rate the condition of a group.
+    """Rate the severity of a group's problem, from 0 (needs no attention) to 3 (down).
 
     - 0: The group needs no attention.
     - 1: The group would not survive the loss of its node.
@@ -329,7 +329,10 @@ def _describe_replica(replica: api.CopyView) -> str:
 def _unsent_parts(
     parts: Mapping[str, tuple[int, _Part]], sent: dict[str, int], removed: MutableSequence[str]
 ) -> list[_Part]:
-    """Return the parts whose revision differs from ``sent``, and update ``sent``. Add deleted names to ``removed``."""
+    """Return the nodes or groups whose revision differs from the one that a browser has received.
+
+    Update ``sent``, which holds the received revisions, and add deleted names to ``removed``.
+    """
     for name in sent.keys() - parts.keys():
         del sent[name]
         removed.append(name)

@@ -36,7 +36,10 @@ async def stream_updates(
     clock: Callable[[], float],
     annotate: Callable[[pb.Live], None] = lambda _: None,
 ) -> AsyncGenerator[pb.Live, None]:
-    """Yield live messages indefinitely. ``annotate`` adds further fields to each message."""
+    """Yield updates for a browser indefinitely: first all that its user may see, then only the changes.
+
+    ``annotate`` adds further fields to each message.
+    """
     changed = asyncio.Event()
     changed.set()
     unsubscribe = clusters.subscribe(changed)

@@ -19,7 +19,7 @@ _NAME_PATTERN = re.compile(r"(?<![\w-])[a-z0-9](?:[a-z0-9-]*[a-z0-9])?(?![\w-])"
 
 
 class Redactor:
-    """Redacts texts for one user and one cluster."""
+    """Removes the names of the groups that one user may not see from the texts of one cluster."""
 
     def __init__(self, groups: Iterable[pb.GroupNews], can_see: Callable[[pb.GroupNews], bool]) -> None:
         names: dict[bool, set[str]] = {True: set(), False: set()}
@@ -36,7 +36,10 @@ class Redactor:
         self._hidden_names = names[False] - names[True]
 
     def redact_text(self, text: str) -> str:
-        """Replace the hidden names. A changed text loses its codes, whose checksum would reveal the names."""
+        """Replace the names of the groups, resources and monitors that the user may not see.
+
+        A changed text loses its translation codes, whose checksum would reveal the names.
+        """
         redacted = _NAME_PATTERN.sub(lambda match: HIDDEN if match[0] in self._hidden_names else match[0], text)
         return text if redacted == text else redacted
 

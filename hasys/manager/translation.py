@@ -35,7 +35,7 @@ def translate_response(response: _Message, language: str) -> _Message:
 
 
 def without_message_codes(message: _Message) -> _Message:
-    """Return a copy without the codes of its prose, which are not part of any JSON output."""
+    """Return a copy of the message without the translation codes of its texts, which no JSON output contains."""
     return _copy_with_prose(message, str.__str__)  # Unlike ``str``, this returns a plain string.
 
 

@@ -12,7 +12,7 @@ ALL_BUCKETS = (1 << BUCKET_COUNT) - 1
 
 
 def to_hex(buckets: int) -> str:
-    """Encode a set of buckets as 64 hexadecimal digits, the format used in grants and keep-alives."""
+    """Encode a set of a farm's client hash buckets as 64 hexadecimal digits, as in grants and keep-alives."""
     return f"{buckets:064x}"
 
 
@@ -24,7 +24,7 @@ def from_hex(text: str) -> int:
 
 
 def iter_buckets(buckets: int) -> Iterator[int]:
-    """Yield each bucket of the set as a single-bucket set, lowest first."""
+    """Yield each client hash bucket of a bit mask as a mask with a single bit, lowest first."""
     while buckets:
         bucket = buckets & -buckets
         yield bucket
@@ -32,7 +32,7 @@ def iter_buckets(buckets: int) -> Iterator[int]:
 
 
 class BucketCounter:
-    """A count, for every bucket, of the sets that contain it.
+    """Counts, for each of a farm's client hash buckets, how many of the added bucket sets contain it.
 
     The 256 counts are stored bit-sliced: one integer holds the same binary digit of all counts. Adding a set therefore
     takes about as long with a hundred nodes as with two.

@@ -438,7 +438,7 @@ class Group:
         )
 
     def monitor_failures_on(self, node: str, action: MonitorAction = MonitorAction.FAILOVER) -> list[MonitorFailure]:
-        """Return the findings with this action that currently count against the node."""
+        """Return the monitor failures with this action that currently count against the node."""
         assignment = self.assignment
         epoch = assignment.epoch if node == assignment.node else 0
         return [f for f in self.findings if f.node == node and f.action is action and f.epoch in (0, epoch)]

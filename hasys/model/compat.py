@@ -32,22 +32,31 @@ _UNKNOWN_KIND = re.compile(r"kind '(\w+)' is unknown")
 
 
 def parse_move_blocker(message: str) -> str:
-    """Return the ``move_blocker`` of a resource status that has only a message."""
+    """Extract the reason why a group cannot move from the message of an older version's resource status.
+
+    Such a status has no ``move_blocker`` field.
+    """
     return message.partition(MOVE_BLOCKED)[2]
 
 
 def parse_probing_flag(message: str) -> bool:
-    """Return the ``probing`` flag of a resource status that has only a message."""
+    """Return whether a farm address in an older version's status sends multicast probes although not Running.
+
+    Such a status has only a message, and no ``probing`` flag.
+    """
     return message.startswith(NO_MULTICAST)
 
 
 def has_processes(blocker: str) -> bool:
-    """Return whether the blocker that ``hasys.guard.unmount`` printed includes a process."""
+    """Return whether a process is among the causes of a busy mount that ``hasys.guard.unmount`` printed."""
     return PROCESS in blocker
 
 
 def parse_adopted_flag(cause: str) -> bool:
-    """Return the ``adopted`` flag of an override report that has only a cause."""
+    """Return whether an older version's report says that the leader has adopted a quorum override.
+
+    Such a report has only a cause, and no ``adopted`` flag.
+    """
     return cause.startswith(ADOPTED)
 
 

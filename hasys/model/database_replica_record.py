@@ -97,7 +97,9 @@ Change = Begin | Lead | Pair
 
 
 def apply_change(record: ReplicaRecord, change: Change, node: str, epoch: int, generation: int) -> ReplicaRecord:
-    """Return the record after a change requested by ``node``, which runs the group at ``epoch``.
+    """Return a database's replication record after a change requested by ``node``.
+
+    That node runs the group at ``epoch``.
 
     Raise ``Refused`` if the change is not allowed.
     """

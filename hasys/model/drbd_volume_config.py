@@ -75,7 +75,7 @@ class VolumePlan:
 
 
 def from_json(text: str) -> VolumePlan:
-    """Parse a plan. Raises :class:`Refused` if ``text`` is not a plan that hasys wrote."""
+    """Parse the setup plan of a DRBD volume. Raises :class:`Refused` if hasys did not write ``text`` as a plan."""
     try:
         fields = json.loads(text)
         return VolumePlan(**{**fields, "sides": tuple(ReplicaPlan(**replica) for replica in fields["sides"])})

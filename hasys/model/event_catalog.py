@@ -663,7 +663,7 @@ def format_advice(name: str) -> str:
 
 
 def coded_templates() -> Iterator[tuple[str, str]]:
-    """Yield the code and the template of each message that the two functions above can return."""
+    """Yield the code and template of each message that :func:`format_message` or :func:`format_advice` returns."""
     for reason in _REASONS:
         yield f"event.{reason.name}", reason.template
         if reason.advice:

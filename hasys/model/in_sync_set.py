@@ -105,7 +105,7 @@ class CopySet:
         return replace(self, permitted=node, lossy=any_unreachable, generation=self.generation + 1)
 
     def give_back(self, metadata: ReplicaMetadata | None) -> GiveBack:
-        """Return the change that the primary requests when it has stopped writing.
+        """Return the request with which a primary that has stopped writing gives up ownership of the in-sync set.
 
         ``metadata`` belongs to the primary's replica. If it is older than this record, the primary has not acknowledged
         anything since it began.
@@ -211,7 +211,7 @@ class Drop:
 
 @dataclass(frozen=True, slots=True)
 class Settle:
-    """A request that only increments the generation, which invalidates all earlier unanswered requests."""
+    """A request that only increments the in-sync set's generation, to invalidate all earlier unanswered requests."""
 
     above: int = 0
     """The new generation must also exceed this value."""
@@ -234,7 +234,7 @@ class Report:
 
 @dataclass(frozen=True, slots=True)
 class GiveBack:
-    """A request to return ownership of the set, so that another node may become primary.
+    """A request to give up ownership of the in-sync set, so that another node may become primary.
 
     The node has stopped writing and no longer continues without quorum. See :attr:`CopySet.kept`.
     """
@@ -249,7 +249,7 @@ Change: TypeAlias = Begin | Add | Drop | Settle | Report | GiveBack
 def apply_change(
     record: CopySet, change: Change, node: str, epoch: int, generation: int, assigned: str | None = None
 ) -> CopySet:
-    """Return the record after a change requested by ``node``, which has held the group since ``epoch``.
+    """Return the in-sync set after a change requested by ``node``, which has held the group since ``epoch``.
 
     Pass the node that currently has the group as ``assigned`` if each of two nodes may have continued without the
     other. Only that node's report is then accepted. Raise ``Refused`` if the change is not allowed.
@@ -345,7 +345,7 @@ def initial_set(metadata: Mapping[str, ReplicaMetadata | None], first: str = "")
 
 
 def _choose_replica_after_recreation(metadata: Mapping[str, ReplicaMetadata | None], last: CopySet, first: str) -> str:
-    """Choose the replica for a group that is created again, or return "" if its last set is still valid."""
+    """Choose the authoritative replica for a recreated group, or return "" if its last in-sync set is still valid."""
     modified = {node: meta for node, meta in metadata.items() if meta is not None and meta.modified}
     if not first:
         if modified.keys() - {last.writer}:
@@ -406,7 +406,7 @@ def resolve_divergence(record: CopySet, metadata: Iterable[ReplicaMetadata]) -> 
 
 
 def merge_offline_changes(record: CopySet, metadata: Iterable[ReplicaMetadata]) -> CopySet:
-    """Return the record, or a newer in-sync set found in the metadata of a replica.
+    """Return the store's in-sync set, or a newer one found in the metadata of a replica.
 
     A newer set exists if a primary continued without the store and died before it could report. Call this before a
     group starts on any node. While a node may still have the right to continue without quorum, no other node may start

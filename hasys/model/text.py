@@ -159,7 +159,9 @@ def iter_coded_messages(text: str) -> Iterator[CodedText]:
 
 
 def encode_codes(*texts: str) -> str:
-    """Return the structure of the texts that have codes, as a string to send or store next to them.
+    """Serialize the translation codes and argument positions of the texts, to send or store next to them.
+
+    Texts without codes are skipped.
 
     The string has one entry per text, separated by spaces: the CRC-32 of the text in hexadecimal, then a JSON array of
     the code and the pieces. A piece is its length in characters, or another array, and an argument is wrapped in an
@@ -178,7 +180,10 @@ def encode_codes(*texts: str) -> str:
 
 
 def restore_codes(text: str, codes: str) -> str:
-    """Return the text with the structure that ``codes`` records for it. Without a valid entry, return it unchanged."""
+    """Reattach to a plain text the translation codes that :func:`encode_codes` serialized as ``codes``.
+
+    Without a valid entry for the text, return it unchanged.
+    """
     if not text or not codes or len(codes) > MAX_CODES_CHARS:
         return text
     return _restore_coded_text(str.__str__(text), codes) or text
@@ -208,7 +213,10 @@ def _encode_structure(text: str) -> object:
 
 
 def _rebuild_from_structure(structure: object, text: str, start: int, depth: int) -> str:
-    """Return the part of ``text`` that begins at ``start`` and has this structure, or raise ``ValueError``."""
+    """Rebuild the coded message that begins at ``start`` in ``text`` from its serialized codes and lengths.
+
+    Raise ``ValueError`` if the structure is invalid or does not fit the text.
+    """
     match structure:
         case int(length) if 0 <= length <= len(text) - start:
             return text[start : start + length]

@@ -91,7 +91,7 @@ class Timing:
         return self
 
     def check_new_values(self) -> Timing:
-        """Run :meth:`check` and the additional check that applies to newly chosen values.
+        """Run :meth:`check`, and require of newly chosen values that ``2 x keepalive < leader_fallback``.
 
         Values that a less strict version stored remain valid. They occasionally cost one keep-alive interval.
         """
@@ -100,7 +100,9 @@ class Timing:
         return self
 
     def relaxed_for_max_ttl(self, ttl_max: float) -> Timing:
-        """Return the timing by which to judge guards that may still use the intervals of a TTL of up to ``ttl_max``.
+        """Return a timing with longer timeouts, for guards that may still use the intervals of an earlier lease TTL.
+
+        That TTL is at most ``ttl_max``.
 
         A guard learns new intervals from the response to its next keep-alive, and must not be considered lost before
         then. A new leader does not know the old intervals, but the inequalities of :meth:`check` bound them: 1.5 x

@@ -153,7 +153,7 @@ def parse_module(
 
 
 class _ModuleParser:
-    """Parses ``parse_module.yaml``, collecting all errors in ``errors`` instead of stopping at the first."""
+    """Parses ``module.yaml``, collecting all errors in ``errors`` instead of stopping at the first."""
 
     def __init__(self, find_part: Callable[[str], Module | None]) -> None:
         self.errors: list[str] = []

@@ -261,7 +261,7 @@ class NetworkMonitor:
         return needed <= state.listeners.keys()
 
     def _receive_packets(self) -> None:
-        """Process the packets received since the last round.
+        """Process the ARP and NDP packets received since the monitor last evaluated the interfaces.
 
         Health is evaluated in rounds, so nothing needs them sooner.
         """

@@ -17,7 +17,10 @@ REFUSAL_VALID_SECONDS = 1.5
 
 
 class UdpCheck(Check):
-    """Sends an empty datagram and then runs ``host_check``, so that any refusal arrives before that check's reply."""
+    """Checks that a program listens on a UDP port, by watching for an ICMP refusal of an empty datagram.
+
+    It sends the datagram and then runs ``host_check``, so that any refusal arrives before that check's reply.
+    """
 
     def __init__(self, address: str, port: int, host_check: Check) -> None:
         self._address, self._port, self._host_check = address, port, host_check

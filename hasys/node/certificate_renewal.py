@@ -57,12 +57,12 @@ def effective_validity(config: NodeConfig) -> Validity:
 
 
 def expiry_warning_stage(expires_at: float, now: float) -> int:
-    """Return how many stages in :data:`WARNING_DAYS` have begun at ``now``."""
+    """Return how many of the certificate expiry warning thresholds in :data:`WARNING_DAYS` ``now`` has reached."""
     return sum(expires_at - now <= days * SECONDS_PER_DAY for days in WARNING_DAYS)
 
 
 def is_renewal_or_report_due(period: Validity, report: ExpiryReport | None, now: float) -> bool:
-    """Return whether a renewal or a report is due.
+    """Return whether it is time to renew the member's certificate or to report its expiry to the cluster.
 
     Nothing is due while the clock is before the start of the validity period, because such a clock is wrong.
     """

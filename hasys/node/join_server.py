@@ -56,7 +56,10 @@ LINGER_SECONDS = 60.0
 
 
 class JoinServer:
-    """Serves the invitations of one cluster directory."""
+    """Sends each invited member its configuration and keys once it proves that it knows its join token.
+
+    One server handles the invitations of one cluster directory.
+    """
 
     def __init__(self, cluster_dir: Path) -> None:
         self._cluster_dir = cluster_dir
@@ -174,7 +177,7 @@ class JoinServer:
         return None
 
     def _build_introduction(self, member: str) -> dict[str, Any]:
-        """Return the facts that the client verifies before it requests the secrets."""
+        """Return the cluster name, addresses and other facts that a joining machine verifies before it requests keys."""
         if member.endswith(MANAGER_SUFFIX):
             settings = read_yaml(read_text(self._cluster_dir / member / "client" / "client.yaml"))
             return {
@@ -268,7 +271,7 @@ def _log(line: str) -> None:
 
 
 async def serve(cluster_dir: Path, lock_fd: int, listeners: list[socket.socket]) -> None:
-    """Serve until no client is expected any longer.
+    """Run the join server until no invited machine is expected to connect any longer.
 
     ``lock_fd`` holds the lock that tells other processes that a join server is running.
     """

@@ -53,7 +53,7 @@ def hand_over(config: NodeConfig, on_progress: ProgressCallback) -> None:
 
 
 def _run_common_stop_command(stop_command: NodeCommand) -> str:
-    """Run the node's common stop command and return a description of the result."""
+    """Run the node's shutdown hook (``commonStop`` in node.yaml) and return a description of the result."""
     try:
         result = subprocess.run(
             stop_command.command, stdin=subprocess.DEVNULL, timeout=stop_command.timeout, check=False
@@ -90,7 +90,7 @@ async def _drain_node(config: NodeConfig, on_progress: ProgressCallback) -> str:
 async def _drain_or_abort_on_quorum_loss(
     cluster: Client, config: NodeConfig, spec: pb.OperationSpec, timeout: float
 ) -> pb.Operation:
-    """Run the drain to completion.
+    """Run the operation that moves this node's groups away before a shutdown, and wait for it to complete.
 
     Raise ``Unavailable`` once it can no longer complete and has nothing left to stop.
 

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class TakeoverPlan:
-    """A takeover to which the checks have found no obstacle."""
+    """A plan to continue the cluster at this site after the primary site is lost, which has passed all checks."""
 
     status: api.StatusResponse
     state: ClusterStateMachine

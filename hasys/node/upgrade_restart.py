@@ -85,7 +85,9 @@ def restart_member_after_upgrade(
     needed: bool,
     dry_run: bool,
 ) -> Sequence[str]:
-    """Renew a member, and return the roles that were restarted or, with ``dry_run``, would be.
+    """Restart a member's hasys processes so that they run the installed version, while its groups keep serving.
+
+    Return the roles that were restarted or, with ``dry_run``, would be.
 
     With ``needed``, only the processes that are older than the installed files are restarted.
     """
@@ -426,7 +428,7 @@ def describe_degradation(status: api.StatusResponse, redundant: Collection[str])
 
 
 def seconds_until_restart_slot(names: Sequence[str], name: str, now: float) -> float:
-    """Return the seconds until this member may begin a step, or 0 if it may begin now.
+    """Return the seconds until it is this member's turn to restart a process after an upgrade, or 0 if it is now.
 
     Turns are derived from the wall clock, so the members need no coordination.
     """

@@ -8,7 +8,9 @@ from hasys.model.buckets import ALL_BUCKETS, BUCKET_COUNT, iter_buckets
 
 
 def distribute_buckets(current: Mapping[str, int], weights: Mapping[str, int]) -> dict[str, int]:
-    """Return each node's buckets as a bit mask.
+    """Divide a farm's client hash buckets among its nodes by weight, moving as few buckets as possible.
+
+    Return each node's buckets as a bit mask.
 
     ``weights`` lists the nodes that may serve. If all weights are 0 they count as 1, and if there are none, no node
     gets any buckets.
@@ -28,7 +30,7 @@ def distribute_buckets(current: Mapping[str, int], weights: Mapping[str, int]) -
 
 
 def _bucket_counts(weights: Mapping[str, int], current: Mapping[str, int]) -> dict[str, int]:
-    """Return the number of buckets for each node.
+    """Return how many of a farm's client hash buckets each node should serve, according to its weight.
 
     Each share is rounded down. The remaining buckets go to the largest remainders, and then to the nodes that had more
     buckets.

@@ -24,12 +24,15 @@ OBJECTS_PER_STEP = 50
 
 
 def decide(view: ClusterView) -> Decision:
-    """Return the changes to write, and the time of the next decision."""
+    """Decide which node should run each group, and return the changes to write and when to decide again."""
     return evaluate_placement(view).build()
 
 
 def evaluate_placement(view: ClusterView) -> DecisionBuilder:
-    """Return a builder that holds the changes and the view as it will be once they are written."""
+    """Decide which node should run each group, and return the builder that holds the resulting changes.
+
+    The builder also holds the cluster view as it will be once they are written.
+    """
     builder = DecisionBuilder(view)
     for _ in evaluate_placement_in_steps(builder):
         pass
@@ -37,7 +40,10 @@ def evaluate_placement(view: ClusterView) -> DecisionBuilder:
 
 
 def evaluate_placement_in_steps(builder: DecisionBuilder) -> Iterator[None]:
-    """Fill the builder, yielding periodically so that a large cluster does not block the caller's other work."""
+    """Decide which node should run each group, and collect the resulting changes in ``builder``.
+
+    Yield periodically so that a large cluster does not block the caller's other work.
+    """
     view, order = builder.view, group_dependencies.sort_by_dependencies(builder.groups)
     for number, name in enumerate(sorted(view.nodes), 1):
         node_decisions.reconcile(builder, name)

@@ -51,7 +51,7 @@ DecisionStep = RecordWrite | FenceRequest | Event
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """The steps that are written in one transaction."""
+    """The writes and events of a placement decision for one group, node or operation, which form one transaction."""
 
     kind: str
     """One of Group, Node and Operation."""

@@ -19,7 +19,10 @@ FUTURE_INDEX = 2**63
 
 
 class DecisionBuilder:
-    """Collects changes, grouped by the object that they concern. Change a record with ``replace(record, ...)``."""
+    """Collects the changes of one placement decision, grouped by the group, node or operation that they concern.
+
+    Change a record with ``replace(record, ...)``.
+    """
 
     def __init__(self, view: ClusterView) -> None:
         self.now = view.now

@@ -37,7 +37,11 @@ REPORT_DELAY_SECONDS = 3.0
 
 
 def current_incarnations(group: Group, view: ClusterView) -> Mapping[str, str]:
-    """Return the incarnation of each reachable replica, with "" for a replica that cannot be used."""
+    """Return the incarnation of each reachable directory replica, with "" for a replica that cannot be used.
+
+    An incarnation identifies a period in which the replica cannot have lost unsynced writes. A reboot ends it, for
+    example.
+    """
     incarnations = {}
     for name, replica in group.directory_replicas.items():
         node = view.nodes.get(name)
@@ -51,7 +55,7 @@ def current_incarnations(group: Group, view: ClusterView) -> Mapping[str, str]:
 
 
 def is_externally_modified(node: str, group: Group) -> bool:
-    """Return whether another program changed the replica on this node, and the set has not accepted it since."""
+    """Return whether another program changed this node's replica, and it has not rejoined the in-sync set since."""
     replica = group.directory_replicas.get(node)
     if replica is None or replica.metadata is None:
         return False
@@ -182,7 +186,9 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
 
 
 def _adopt_newer_replica_metadata(builder: DecisionBuilder, group: Group) -> bool:
-    """Update the record from newer replica metadata, and return whether to skip further decisions in this pass.
+    """Update the stored set of in-sync replicas if the replicas' own metadata is newer.
+
+    Return whether to skip further decisions in this pass.
 
     A primary that continued alone may have failed before it could report. Its metadata is then newer than the record.
     """
@@ -204,7 +210,7 @@ def _adopt_newer_replica_metadata(builder: DecisionBuilder, group: Group) -> boo
 
 
 def _adopt_two_node_metadata(builder: DecisionBuilder, group: Group) -> bool:
-    """Update the record of two nodes that may each have continued without the other.
+    """Update the stored set of in-sync replicas when each of two nodes may have continued without the other.
 
     While one node is the primary, its own reports prevail. Otherwise the metadata of both nodes is compared. Return
     True if the record was updated or a report is still awaited.

@@ -19,7 +19,10 @@ SETTLE_SECONDS = 3.0
 
 
 def reconcile(builder: DecisionBuilder, name: str) -> None:
-    """Move the group, or schedule a check for when the better node will have been Ready for long enough."""
+    """Move a healthy group to a node that has a higher priority or that its monitors prefer.
+
+    If the better node has not been Ready for long enough, schedule a check for when it will have been.
+    """
     group = builder.groups[name]
     if (
         group.is_moving

@@ -19,7 +19,7 @@ def limit_expiry(group: Group, view: ClusterView) -> float | None:
 
 
 def is_limit_reached(group: Group, view: ClusterView) -> bool:
-    """Return whether the limit currently prevents automatic failovers."""
+    """Return whether the group has failed over so often that its limit currently prevents automatic failovers."""
     until = limit_expiry(group, view)
     return until is not None and view.now < until
 

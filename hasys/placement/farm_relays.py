@@ -22,7 +22,7 @@ SETTLE_SECONDS = 3.0
 
 
 def reconcile(builder: DecisionBuilder, name: str) -> None:
-    """Move the relay to a node that also serves clients, if its current node does not."""
+    """Move a farm's relay, which forwards client traffic, to a node that serves clients if its own node does not."""
     farm, view = builder.groups[name], builder.view
     instances, holder = instances_by_node(farm, view), farm.assignment.node
     if (
@@ -53,7 +53,10 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
 
 
 def phase_from_instances(builder: DecisionBuilder, name: str) -> PhaseOverride:
-    """Return the phase that the instances give a farm whose relay is healthy, or None."""
+    """Derive a farm's phase from its per-node instances, or return None if they do not override it.
+
+    This applies to a farm whose relay, the node that forwards the client traffic, is healthy.
+    """
     farm, view = builder.groups[name], builder.view
     instances = instances_by_node(farm, view)
     if instances and all(group_dependencies.is_waiting_for_dependency(instance) for instance in instances.values()):

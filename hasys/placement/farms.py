@@ -187,7 +187,7 @@ def _desired_bucket_distribution(farm: Group, view: ClusterView) -> dict[str, in
 
 
 def is_rebalance_complete(farm: Group, view: ClusterView) -> bool:
-    """Return whether no node can still have buckets open that belong to another node."""
+    """Return whether no farm node can still be serving client hash buckets that belong to another node."""
     return not any(
         _open_buckets(instance, view) & ~farm.record.shares.get(node, 0)
         for node, instance in instances_by_node(farm, view).items()
@@ -195,7 +195,7 @@ def is_rebalance_complete(farm: Group, view: ClusterView) -> bool:
 
 
 def _open_buckets(instance: Group, view: ClusterView) -> int:
-    """Return the buckets that the instance may have open, as a bit mask."""
+    """Return the client hash buckets that the farm instance may be serving, as a bit mask."""
     info = view.nodes.get(instance.candidates[0].node)
     return info.seen.open.get(instance.name, 0) if info is not None else 0
 

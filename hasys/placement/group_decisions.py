@@ -190,7 +190,11 @@ def _record_phase(builder: DecisionBuilder, name: str, phase_override: PhaseOver
 
 
 def _schedule_holder_checks(builder: DecisionBuilder, name: str) -> None:
-    """Schedule decisions for when the holder would count as lost or idle, or its network fault as settled."""
+    """Schedule placement decisions for the times at which the group may have to leave its assigned node.
+
+    These are the times at which the node would count as lost, it would be late in starting the group, or its network
+    fault would count as settled.
+    """
     group = builder.groups[name]
     node = builder.nodes.get(group.assignment.node)
     if node is not None:

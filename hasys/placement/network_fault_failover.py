@@ -22,7 +22,7 @@ whereas each node detects missing responses by counting, at a different time.
 
 
 def conclusive_node_faults(node: str, view: ClusterView) -> list[InterfaceFault]:
-    """Return the interface faults that the node reports, as far as they are conclusive."""
+    """Return the interface faults that the node reports, except those that an outage of its peers explains."""
     info = view.nodes.get(node)
     return [
         fault
@@ -32,7 +32,7 @@ def conclusive_node_faults(node: str, view: ClusterView) -> list[InterfaceFault]
 
 
 def _conclusive_part_of_fault(reported: InterfaceFault, view: ClusterView) -> InterfaceFault | None:
-    """Return the part of a reported fault that is conclusive, or None.
+    """Return the part of a reported interface fault that an outage of the probed peers does not explain, or None.
 
     Missing responses from members that are down, or have no link themselves, say nothing about the reporting node.
     """

@@ -90,7 +90,7 @@ def node_loss_deadline(node: Node, view: ClusterView) -> float:
 
 
 def has_recent_contact(node: Node, view: ClusterView) -> bool:
-    """Return whether this leader has a recent confirmation from the node.
+    """Return whether the node has recently confirmed one of this leader's lease grants in a keep-alive.
 
     Right after an election this is false, even if this store received confirmations in an earlier term as leader,
     because the guard's current status is not known yet.

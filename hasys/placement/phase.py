@@ -11,7 +11,9 @@ PhaseOverride = tuple[Phase, str] | None
 
 
 def phase_of(group: Group, *, moved: bool) -> tuple[Phase, str]:
-    """Return the phase and reason of a group that has no phase override.
+    """Derive a group's phase and its reason from its assignment and the reported states of its resources.
+
+    This applies to a group that has no phase override.
 
     ``moved`` says that the recorded phase belongs to an older epoch. For the overrides, such as waiting for a node, an
     operator or a retry, see :mod:`hasys.placement.role_table_outcomes` and :mod:`hasys.placement.previous_holder_wait`.

@@ -39,7 +39,10 @@ def with_databases_assumed_in_sync(group: Group, node: str, view: ClusterView) -
 
 
 def with_switchover_destination(record: GroupRecord, node: str, wall: float) -> GroupRecord:
-    """Return the record with this destination, or the same record if that needs no renewal yet."""
+    """Return the group's record with ``node`` as the destination of a planned move, valid for a limited time.
+
+    Return the same record if it already has this destination and needs no renewal yet.
+    """
     if record.destination == node and record.destination_until >= wall + RENEW_MARGIN_SECONDS:
         return record
     return replace(record, destination=node, destination_until=int(wall) + LIFETIME_SECONDS)
@@ -81,14 +84,17 @@ def _is_pending_switchover(builder: DecisionBuilder, other: Operation, op: Opera
 
 
 def clear(builder: DecisionBuilder, name: str) -> None:
-    """Remove the group's destination, if it has one."""
+    """Remove the recorded destination of the group's planned move, if it has one."""
     record = builder.groups[name].record
     if record.destination:
         builder.set_group(name, replace(record, destination="", destination_until=0))
 
 
 def reconcile(builder: DecisionBuilder, name: str) -> None:
-    """Remove a destination that has served its purpose or expired, and start a group that a site move left for it."""
+    """Remove the recorded destination of a planned move once it has served its purpose or expired.
+
+    If a site switchover left the group unassigned, start it on that destination.
+    """
     group = builder.groups[name]
     node, assignment = group.record.destination, group.assignment
     if not node or group.is_moving:

@@ -31,7 +31,10 @@ REFENCE_SECONDS = 5.0
 def apply_outcome(
     builder: DecisionBuilder, name: str, situation: GroupSituation, outcome: Outcome, cause: str
 ) -> PhaseOverride:
-    """Carry out an outcome of the role table. ``cause`` describes the situation for the event history."""
+    """Carry out the action, such as a move or a retry, that the group's situation and failover policy call for.
+
+    ``outcome`` comes from the role table. ``cause`` describes the situation for the event history.
+    """
     return (_BLOCK_HANDLERS[situation] if outcome is Outcome.BLOCK else _OUTCOME_HANDLERS[outcome])(
         builder, name, cause
     )

@@ -14,7 +14,7 @@ from hasys.model.text import msg
 
 
 class StepState(Enum):
-    """The state of a step, as far as it matters to the other steps."""
+    """The state of one resource in a group's start order, as far as it matters to the other resources."""
 
     WAITING = auto()
     """The step has not begun, and nothing of it exists."""
@@ -39,7 +39,7 @@ class Step:
 
 
 def startable(steps: Iterable[Step]) -> tuple[str, ...]:
-    """Return the names of the steps that may start now."""
+    """Return the names of the waiting resources that may start now, because no dependency blocks them."""
     by_name = _by_name(steps)
     return tuple(
         name

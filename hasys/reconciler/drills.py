@@ -377,7 +377,10 @@ class DrillCoordinator:
 
 
 def _make_clone_pass_runner(process: Process) -> Callable[[], Awaitable[None]]:
-    """Return a function that makes a clone process run one pass, and raises ``Refused`` if the pass fails."""
+    """Return a function that makes a drill's clone process run one pass of copying the replicated directories.
+
+    The function raises ``Refused`` if the pass fails.
+    """
     messages = _read_messages(process)
 
     async def run_pass() -> None:

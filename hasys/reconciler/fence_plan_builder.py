@@ -33,7 +33,7 @@ from hasys.v1 import objects_pb2 as pb
 
 
 def to_start_order_step(runner: ResourceRunner, *, leaving: bool, extra_after: Iterable[str] = ()) -> Step:
-    """Return the start-order step for a runner.
+    """Return a resource's entry in the group's start order, with its state and the resources that precede it.
 
     If ``leaving`` is set, a resource that is present on this machine counts as up even if it was never started.
     ``extra_after`` names steps that must come first in addition to those in the spec.
@@ -115,7 +115,10 @@ def abandon_stuck_disks(runners: Iterable[ResourceRunner]) -> bool:
 
 
 def can_take_over(driver: Driver, runner: ResourceRunner) -> bool:
-    """Return whether ``driver`` has the same fence targets as the runner and can take them over without a stop."""
+    """Return whether ``driver`` can take over the runner's resource without stopping it.
+
+    Both must have the same fence targets, which are the addresses, processes and mounts that fencing removes.
+    """
     targets = driver.fence_targets()
     return bool(targets) and targets == runner.driver.fence_targets() and driver.can_take_over(runner.driver)
 

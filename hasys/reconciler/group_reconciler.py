@@ -270,7 +270,7 @@ class GroupReconciler:
         set_log_context(self.name, self._epoch)
 
     def _switch_to_leader_epoch(self, desired: DesiredState) -> None:
-        """Move the running resources to the leader's epoch without stopping them, after it adopted an override."""
+        """Move the running resources to the leader's epoch without stopping them, after it adopted a quorum override."""
         self._epoch, self._attempt, self._was_permitted, self._sent_plan = desired.epoch, desired.attempt, False, None
         for name, runner in list(self._runners.items()):
             driver = self._create_driver(runner.resource)
@@ -333,7 +333,10 @@ class GroupReconciler:
         return False
 
     async def _remove_orphans(self) -> None:
-        """Remove whatever is in the guard's plan but has no resource. This runs for a new agent or a new epoch."""
+        """Remove the addresses, processes and mounts in the guard's fence plan that belong to no resource.
+
+        This runs for a new agent or a new epoch.
+        """
         plan = self._context.guard.plan_of(self.name)
         desired = {entry.address for entry in plan_entries(self._runners.values()) if isinstance(entry, AnyAddress)}
         planned = {entry.address for entry in (plan.entries if plan else ()) if isinstance(entry, AnyAddress)}
@@ -372,7 +375,7 @@ class GroupReconciler:
             self._sent_plan = session, plan
 
     def _retry(self, desired: DesiredState) -> None:
-        """Begin a new attempt at the same epoch.
+        """Begin a new attempt to start the group's failed resources, at the same epoch.
 
         Only the resources that failed run again, unless one of them is a replicated directory that was mounted. Files
         that are open there stay broken, and any resource may have some, so then the whole group restarts.

@@ -98,7 +98,7 @@ class GuardReporter(ChangeSender):
 
 
 def note_to_event(note: FenceReport, node: str) -> pb.Event:
-    """Convert a note from the guard of ``node`` to an event."""
+    """Convert a report from the guard of ``node``, such as one about a fence or a machine reset, to an event."""
     # A newer guard may have more reasons.
     definition = event_catalog.CATALOG.get(note.reason, event_catalog.get_reason("GuardFenced"))
     event = pb.Event(

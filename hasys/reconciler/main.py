@@ -289,7 +289,7 @@ class Agent:
         return await self._directories.verify(group)
 
     async def run_common_start(self) -> None:
-        """Run this node's common start, if it has one. See docs/flow.md."""
+        """Run this node's boot hook (``commonStart`` in node.yaml), if it has one. See docs/flow.md."""
         if self._config.common_start is not None:
             cgroup, on_failure = (
                 Cgroup(self._base_cgroup.path / "common"),

@@ -135,7 +135,10 @@ class MonitorManager:
             self._tasks.start_soon(self._confirm_node_version)
 
     async def _confirm_node_version(self) -> None:
-        """Retry until the confirmation arrives. After an outage, the first attempts may use a connection that hangs."""
+        """Report to the leader which version of its Node object this node has seen, retrying until that succeeds.
+
+        After an outage, the first attempts may use a connection that hangs.
+        """
         while self._node_resource_version() != self._confirmed_version:
             if not await self.send_metrics(CONFIRM_TIMEOUT_SECONDS):
                 await anyio.sleep(CONFIRM_RETRY_SECONDS)

@@ -30,7 +30,7 @@ RETRY_SECONDS = 10.0
 async def run_common_start(
     spec: BootCommand, cgroup: Cgroup, records: RuntimeRecords, outputs: OutputFiles, on_failure: Callable[[str], None]
 ) -> None:
-    """Run the common start unless it has already run since boot, and return when the node may take roles.
+    """Run the node's boot hook (``commonStart``) once per boot, and return when the node may take roles.
 
     ``on_failure`` is called with the cause of each failure. Processes that the command leaves behind stay in
     ``cgroup``, which is never fenced.

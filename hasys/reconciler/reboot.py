@@ -50,7 +50,7 @@ class RebootHandler(ChangeSender):
             await self._reboot(request)
 
     def _pending_request(self) -> str:
-        """Return an identifier for the pending request, or "" if there is none."""
+        """Return an identifier for the leader's pending request to reboot this node, or "" if there is none."""
         node = self._cache.nodes.get(self._node)
         if node is None or self._cache.stale or not node.status.reboot.due:
             return ""

@@ -37,7 +37,7 @@ class SplitBrainRecorder:
         return self._directory / f"{ended.group}-{stamp:%Y%m%dT%H%M%SZ}.yaml"
 
     def write(self, ended: OverrideReport) -> None:
-        """Write the record durably.
+        """Durably write a file that tells an administrator what this node ran without quorum, when and why.
 
         The call blocks for as long as the disk does. Raises ``OSError``.
         """

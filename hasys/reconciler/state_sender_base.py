@@ -16,7 +16,7 @@ RETRY_SECONDS = 1.0
 
 
 class ChangeSender(ABC):
-    """Runs ``_send`` after each notification.
+    """A base class that sends state by running ``_send`` after each notification, and retries on failure.
 
     ``failure_message`` is logged when a send fails. ``debounce`` is the number of seconds for which notifications are
     collected before a send.

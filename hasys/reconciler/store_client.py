@@ -181,7 +181,7 @@ class StoreClient:
 
 
 def set_reported_prose(message: Message, /, **texts: str) -> None:
-    """Set prose fields of a part of a report, with their codes, in the form in which the leader stores them.
+    """Set human-readable fields of a report item, and their message codes, in the form that the leader stores.
 
     An older leader escapes and truncates the texts without updating the codes, which would then no longer match. It
     also counts the codes against the size limit of an event, so a large event is sent without them.

@@ -19,7 +19,10 @@ from hasys.v1 import objects_pb2 as pb
 
 
 class StandbyGroupsSender(ChangeSender):
-    """Sends the Standby groups to the guard. Call ``notify`` when objects change or the guard connects."""
+    """Tells the guard of a two-node cluster which Standby groups this node would take over from their Active.
+
+    Call ``notify`` when objects change or the guard connects.
+    """
 
     def __init__(self, cache: ObjectCache, guard: GuardConnection, node: str) -> None:
         super().__init__("cannot send the list of Standby groups to the guard yet")

@@ -12,7 +12,7 @@ from hasys.linux.procfs import boot_id
 
 
 class RuntimeRecords:
-    """A directory with one JSON file per resource.
+    """A directory with one JSON file per resource, which records what was started for the next agent to adopt.
 
     Files are replaced by rename, so a reader sees either the old or the new record. They are not synced, because a
     power loss also ends whatever they describe.

@@ -58,7 +58,9 @@ class FuseTarget:
 
 @dataclass(frozen=True, slots=True)
 class SharedAddressTarget:
-    """A farm address that the resource may add to ``lo``, to serve a share of the clients on an interface.
+    """A fence target for a farm address that the resource may add to ``lo``.
+
+    With that address, the node serves its part of the clients that arrive on an interface.
 
     The fields are those of :class:`hasys.guard.fence_plan_entries.SharedAddressEntry`.
     """
@@ -72,7 +74,7 @@ class SharedAddressTarget:
 
 @dataclass(frozen=True, slots=True)
 class RelayTarget:
-    """A farm address that the resource may add to an interface and answer for there.
+    """A fence target for a farm address that the resource may add to an interface and answer ARP for there.
 
     The fields are those of :class:`hasys.guard.fence_plan_entries.RelayEntry`.
     """
@@ -188,7 +190,7 @@ class Driver(ABC):
         """Return whether the resource is already running from before this agent started, without changing anything."""
 
     async def prepare(self) -> None:
-        """Do the work that is invisible to others before the permit arrives.
+        """Do the startup work that is invisible to others, before the guard permits the group to start.
 
         A failure is harmless: ``run`` repeats it.
         """

@@ -26,7 +26,7 @@ SWITCHOVER_HINT = msg(
 
 @dataclass(frozen=True, slots=True)
 class PreflightContext:
-    """The circumstances under which one resource is checked."""
+    """The inputs of a preflight check, which tests whether one resource could start on this node."""
 
     host: Preflight
     mount_points: Collection[str]

@@ -24,7 +24,10 @@ from hasys.resources.volume.mounts import MountManager
 
 
 class OrphanCleaner:
-    """The cleaner for orphaned resources. Each agent has one. ``base`` is the root cgroup of this node."""
+    """Removes the addresses, processes and mounts of groups that must not run on this node.
+
+    Each agent has one. ``base`` is the root cgroup of this node.
+    """
 
     def __init__(
         self,
@@ -138,5 +141,5 @@ class OrphanCleaner:
         return tuple(removed)
 
     def _planned_disk(self, mount: MountTarget) -> Disk:
-        """Return the disk as it was when the mount was planned. Its path may refer to another disk by now."""
+        """Return the disk as it was when the mount became a fence target. Its path may refer to another by now."""
         return Disk(mount.device, mount.number, mount.seq) if mount.number else self._mounts.disk(mount.device)

@@ -21,7 +21,10 @@ def default(message: Message, field: str) -> str:
 
 
 def retries(restart: objects_pb2.Restart) -> int:
-    """Return the number of restarts in place. An absent field means the default, and an explicit 0 means none."""
+    """Return how many times a failed resource may be restarted on the same node.
+
+    An absent field means the default, and an explicit 0 means none.
+    """
     if restart.HasField("retries"):
         return restart.retries
     return int(default(restart, "retries"))

@@ -113,7 +113,10 @@ def restore(config: NodeConfig, backup: Backup) -> tuple[str, ...]:
 
 
 def prepare_restored_state(backup: Backup, config: NodeConfig) -> store_pb2.Snapshot:
-    """Return the backup's state with its counters advanced. Raises ``Refused`` if no store could start from it."""
+    """Return the backup's state with its log index and epochs advanced beyond any value that was in use.
+
+    Raises ``Refused`` if no store could start from it.
+    """
     if not config.me.is_voter:
         raise Refused(
             msg(
@@ -158,7 +161,7 @@ def list_web_managers(backup: Backup) -> tuple[str, ...]:
 
 
 def advance_generation(state: store_pb2.Snapshot, cause: str, *, outdated: bool, keep_replicas: bool = False) -> None:
-    """Advance all counters beyond any value that was in use, and unassign every group.
+    """Advance the log index, epochs and other counters beyond any value in use before, and unassign every group.
 
     ``outdated`` means that the state may have been superseded: managers may have been revoked since, and a directory
     replica may know a newer in-sync set. With ``keep_replicas``, the database replicas that were recorded as current

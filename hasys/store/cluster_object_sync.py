@@ -82,7 +82,9 @@ def build_cluster_id_command(config: NodeConfig, machine: ClusterStateMachine) -
 
 
 def build_lower_ttl_max_command(machine: ClusterStateMachine) -> store_pb2.Command | None:
-    """Return the second write of a timing change, which lowers ``ttl_max``, or None if it is not needed.
+    """Return the command that lowers ``ttl_max``, the longest TTL of any live lease, to the current TTL.
+
+    This is the second write of a timing change. Return None if it is not needed.
 
     The caller has established that all grants with a longer TTL have expired.
     """
@@ -93,7 +95,10 @@ def build_lower_ttl_max_command(machine: ClusterStateMachine) -> store_pb2.Comma
 
 
 def build_generation_gap_command(machine: ClusterStateMachine, generations_behind: int) -> store_pb2.Command | None:
-    """Return the command that records a later cluster generation, which the next leader may no longer see."""
+    """Return the command that records how far the cluster generation is behind another site's, or None.
+
+    The gap is stored because the next leader may no longer see that site.
+    """
     cluster = machine.cluster()
     return (
         _build_cluster_status_command(cluster, behind=generations_behind)
@@ -128,7 +133,7 @@ def _build_cluster_status_command(cluster: pb.Cluster, **values: Any) -> store_p
 
 
 def current_timing(config: NodeConfig, machine: ClusterStateMachine) -> tuple[Timing, float]:
-    """Return the timing in effect and the longest TTL that may still be running.
+    """Return the cluster's timing settings in effect, and the longest TTL that an unexpired lease may have.
 
     Both come from the Cluster object, or from node.yaml until that object exists.
     """

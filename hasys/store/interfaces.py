@@ -64,7 +64,7 @@ class ApplyResult:
 
 @dataclass(frozen=True, slots=True)
 class EngineStatus:
-    """The state of a consensus engine, for status output and for the failover bound."""
+    """The state of a consensus engine, for status output and for computing the worst-case failover time."""
 
     role: str  # Leader | Follower | Candidate | NonVoting
     leader: str | None
@@ -157,7 +157,10 @@ class ConsensusEngine(Protocol):
         """
 
     def leadership_proof(self) -> LeadershipProof | None:
-        """Return the proof that grants need, or None unless this member leads and has committed in its term."""
+        """Return the evidence that a majority recently confirmed this leader, which it needs to grant leases.
+
+        Return None unless this member leads and has committed in its term.
+        """
 
     def status(self) -> EngineStatus: ...
 
@@ -198,7 +201,7 @@ class ReconfigurableEngine(ConsensusEngine, Protocol):
         """
 
     def yield_to_site(self) -> str:
-        """Yield to the site that has taken over, and return the member that was seen there.
+        """Give up this site's log in favor of the site that has taken over, and return the member seen there.
 
         All members of this site archive their logs and replicate that site's log. Raises ``Refused`` if no such member
         was seen, or ``Unavailable`` without a leadership proof.

@@ -50,7 +50,7 @@ class _Watcher:
 
 
 class _TopicIndex:
-    """Maps each topic to the objects that are filed under it."""
+    """An index of objects by topic: a key that a watcher subscribes to, such as "the groups of node n1"."""
 
     def __init__(self) -> None:
         self._refs: dict[Ref, set[Ref]] = {}
@@ -60,7 +60,7 @@ class _TopicIndex:
         return sorted(self._refs.get(topic, ()))
 
     def put(self, ref: Ref, topics: set[Ref]) -> set[Ref]:
-        """Set an object's topics. Return the union of its old and new topics."""
+        """Set the topics (subscription keys) under which watchers find an object. Return its old and new topics."""
         previous = self._topics.pop(ref, set())
         if topics:
             self._topics[ref] = topics
@@ -231,7 +231,7 @@ def _nodes_that_may_run_group(group: pb.Group) -> set[str]:
 
 
 def _move_between_topics(table: dict[Ref, set[_Item]], item: _Item, before: set[Ref], after: set[Ref]) -> None:
-    """Move an item from the topics in ``before`` to the topics in ``after``."""
+    """Move an item in an index from the watch topics (subscription keys) in ``before`` to those in ``after``."""
     for topic in before - after:
         table[topic].remove(item)
         if not table[topic]:

@@ -27,7 +27,10 @@ _LOCAL_FIELDS: dict[str, Any] = {"until": 0, "clock": ""}
 
 
 def write_record(record: placement_records.Record, obj: pb.Object, now: Timestamp) -> None:
-    """Write the record into its object, and set the timestamps of the values that differ from the stored ones."""
+    """Write placement's state for a group, node, fencing or operation into the stored object.
+
+    The values that differ from the stored ones get new timestamps.
+    """
     match record:
         case placement_records.GroupRecord():
             _write_group(record, obj.group.status, now)

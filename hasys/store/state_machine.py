@@ -126,7 +126,7 @@ class ClusterStateMachine:
 
     @property
     def generations_behind(self) -> int:
-        """How many generations the next one must advance to exceed all that were seen at other sites, or 0."""
+        """How far the cluster generation number must advance to exceed all that were seen at other sites, or 0."""
         cluster = self.cluster()
         return cluster.status.behind if cluster is not None else 0
 

@@ -271,7 +271,7 @@ class Transaction:
                 self._reordered_groups[ref.group] = None
 
     def _update_ttl_max(self, new: pb.Cluster, old: pb.Cluster | None) -> None:
-        """Set ``ttl_max`` to the longest TTL so far.
+        """Set the cluster's ``ttl_max`` to the longest lease TTL so far, since older leases may still be running.
 
         It applies until the leader records that the old grants have expired.
         """
@@ -355,7 +355,7 @@ class Transaction:
                 )
 
     def _bump_resources_version(self, group: str) -> None:
-        """Record that the group's plan changes with this entry."""
+        """Record that this log entry changes the group's resources, and so what a node must remove to fence it."""
         ref = Ref("Group", "", group)
         old = self._get(ref)
         if old is not None and old.group.status.resources_version != self._index:
@@ -487,7 +487,10 @@ class Transaction:
                 )
 
     def _check_all_unassigned(self) -> None:
-        """Refuse to name a successor while any node may hold a group, because the successor waits for no lease."""
+        """Refuse to hand the cluster over to another site while any node may hold a group.
+
+        The successor, the member that continues the cluster there, waits for no lease to expire.
+        """
         for obj in self._store.by_kind("Group").values():
             assignment = obj.group.status.assignment
             if not is_unassigned(obj.group) or assignment.earlier:

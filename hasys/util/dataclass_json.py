@@ -59,7 +59,7 @@ def _to_json(value: Any) -> Any:
 
 
 def _strings_outside_nested_dataclasses(member: object) -> list[str]:
-    """Return the strings in a JSON member, except those of nested dataclasses, which have their own codes."""
+    """Return the strings in a JSON value, except in nested dataclasses, which carry their own translation codes."""
     if isinstance(member, dict) and _TYPE_KEY not in member:
         member = list(member.values())
     if isinstance(member, list):

@@ -89,7 +89,10 @@ def _is_recognizable(template: str) -> bool:
 
 
 def _may_be_object_name(piece: str) -> bool:
-    """Return whether a part of a concatenation may be a name, which must stay as it is even if it equals a label."""
+    """Return whether a piece of a message may be an object's name, which is never translated.
+
+    A name must stay as it is even if it equals a translatable label, such as a state or a column heading.
+    """
     return not isinstance(piece, CodedText) and " " not in piece.strip() and not piece[:1].isupper()
 
 

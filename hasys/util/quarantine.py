@@ -49,7 +49,7 @@ class Origin:
 
 @dataclass(frozen=True, slots=True)
 class QuarantineEntry:
-    """One record of the index."""
+    """The record of one set of files that hasys took out of use and keeps until an administrator deletes it."""
 
     id: str
     created: float
@@ -64,7 +64,10 @@ class QuarantineEntry:
 
 
 class Quarantine:
-    """The index of one node. Several processes can use it at once, because each record is a file of its own."""
+    """One node's index of the data that hasys took out of use but kept, because it may exist nowhere else.
+
+    Several processes can use the index at once, because each record is a file of its own.
+    """
 
     def __init__(self, index: Path) -> None:
         self._index = index

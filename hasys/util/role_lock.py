@@ -20,7 +20,7 @@ from hasys.util.files import ensure_private_directory
 
 
 class AlreadyRunning(Refused):
-    """Another process already has this role."""
+    """Another process on this node already has this role, such as store, agent or guard."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,7 +59,10 @@ class LockRecord:
 
 
 class RoleLock:
-    """The lock for one role, which its process holds for as long as it lives."""
+    """The lock that lets only one process on a node have a role, such as store, agent or guard.
+
+    The process holds the lock for as long as it lives.
+    """
 
     def __init__(self, run_dir: Path, role: str) -> None:
         self.role = role

@@ -43,7 +43,7 @@ async def apply_manifests(
 
 
 async def _wait_for_old_group_to_release(cluster: Client, blockers: Collection[Ref], timeout: float) -> None:
-    """Wait until the objects that another group gives up are gone.
+    """Wait until deleted objects of another group, which block the rest of the manifests, are gone.
 
     Raises ``TimedOut``, in which case only a part of the input is stored.
     """

@@ -19,7 +19,10 @@ TIMEOUT_MARGIN_SECONDS = 60.0
 
 
 async def run_drill(cluster: Client, groups: Sequence[str], node: str, limit: float, reason: str) -> pb.DrillReport:
-    """Run the drill and return its report. Raise ``Refused`` if the drill did not start or did not finish."""
+    """Test in a sandbox whether the groups would start on another node, and return the report of this drill.
+
+    Raise ``Refused`` if the drill did not start or did not finish.
+    """
     group = (await cluster.get("Group", groups[0])).group
     argv = ["hasys", "drill", *dict.fromkeys(groups)]
     spec = pb.OperationSpec(

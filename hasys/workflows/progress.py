@@ -16,7 +16,7 @@ ProgressCallback = Callable[[str], None]
 
 
 def ignore_progress(line: str) -> None:
-    """Discard the line. This is the default of every optional callback."""
+    """Discard a progress message. This is the default of every optional progress callback."""
 
 
 async def with_timeout(timeout: float, work: Awaitable[_Result], describe_pending: Callable[[], str]) -> _Result:

@@ -58,7 +58,10 @@ async def find_yielding_site(context_path: Path, site: str) -> tuple[tuple[str, 
 
 
 async def surviving_servers_if_behind(context_path: Path, yielding_servers: tuple[str, ...]) -> tuple[str, ...]:
-    """Return the servers of the surviving site if it answers and its cluster generation is not the newer one."""
+    """Return the servers of the site that keeps serving, if it answers and its cluster generation is not newer.
+
+    The comparison is with the competing site, which steps down.
+    """
     from hasys.api.client import load_context
 
     others = tuple(server for server in load_context(context_path).servers if server not in yielding_servers)

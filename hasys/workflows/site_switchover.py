@@ -42,7 +42,9 @@ class SiteSwitchoverPlan:
 
 
 async def advance_generation(cluster: Client, timeout: float, on_progress: ProgressCallback = ignore_progress) -> None:
-    """Wait until the competing site has stopped serving, then run a site move to the site that already leads.
+    """Raise this site's cluster generation above a competing site's, once that site has stopped serving.
+
+    This waits for the competing site, then runs a site move to the site that already leads.
 
     The move advances the cluster generation beyond that of the other site, whose members can then follow it.
     """
@@ -226,7 +228,7 @@ async def _request_site_switchover(cluster: Client, target: str, can_retry: bool
 
 
 async def restart_groups(cluster: Client, names: Sequence[str]) -> None:
-    """Start groups again that were stopped for a step that did not happen."""
+    """Restart the groups that were stopped for a site switchover or step-down that did not happen."""
     for name in names:
         with suppress(HasysError):  # A stop with a time limit then ends by itself.
             await cluster.create_operation(pb.OperationSpec(type=pb.OperationSpec.Start, group=name))

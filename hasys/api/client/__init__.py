@@ -157,7 +157,7 @@ class Client(ServerPool):
         return await self.call("/hasys.v1.Resources/Report", request, api_pb2.ReportResponse, timeout, changes=True)
 
     async def change_copies(self, request: api_pb2.ChangeCopiesRequest, *, timeout: float = TIMEOUT) -> pb.Copies:
-        """Change the replica record of a database for the node that runs its group.
+        """Change the record of which database replicas may take over, for the node that runs the group.
 
         Raise ``Refused`` if not allowed.
         """
@@ -256,7 +256,7 @@ class Client(ServerPool):
     async def inventory(
         self, node: str, paths: Sequence[str] = (), *, timeout: float = INVENTORY_TIMEOUT
     ) -> api_pb2.InventoryResponse:
-        """Return the node's current inventory and what exists at ``paths``.
+        """Return current facts about a node's machine, such as its interfaces, and what exists at ``paths``.
 
         Raise ``Refused`` if it does not respond.
         """

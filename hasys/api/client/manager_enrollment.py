@@ -80,7 +80,7 @@ def _save_server_addresses(directory: Path, servers: Sequence[str]) -> None:
 
 
 class _Enrollment:
-    """The local side of one attempt to enroll."""
+    """The local side of one attempt by a web manager to fetch its certificate from a cluster."""
 
     def __init__(self, destination: Path | Callable[[str], Path]) -> None:
         self._destination = destination

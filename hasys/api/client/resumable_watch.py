@@ -42,7 +42,7 @@ class WatchMerger:
         return f"e{number}@{version}" if number else ""
 
     def relist(self) -> None:
-        """Prepare for responses that list everything again."""
+        """Prepare for a restarted watch, whose responses list all objects again."""
         self._listing = True
         self._unseen = set(self._known)
         self.version = 0

@@ -53,7 +53,7 @@ class ServerPool:
     __slots__ = ("__dict__", "__weakref__", "_borrows", "metadata")  # see with_metadata
 
     def __init__(self, context: Context, *, lasting: bool = False) -> None:
-        """Set ``lasting`` for a client that stays connected for as long as the node runs.
+        """Create the pool. Set ``lasting`` for a client that stays connected for as long as the node runs.
 
         Such a client notices a frozen server only after :data:`hasys.api.client.connection.LONG_KEEPALIVE_SECONDS`.
         """
@@ -76,7 +76,7 @@ class ServerPool:
         return ServerConnection(target, self._identity, long_lived=self._lasting, timeout_scale=self._timeout_scale)
 
     def _timeout_scale(self) -> float:
-        """Return the factor for connection timeouts.
+        """Return the factor by which connection timeouts are extended when many clients share the servers.
 
         When a thousand clients arrive at once, giving up on a server that is merely busy adds to its load.
         """

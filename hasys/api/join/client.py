@@ -33,7 +33,10 @@ _FILE_NAME = re.compile(r"[a-z0-9][a-z0-9-]{0,62}/[a-z0-9][a-z0-9.-]{0,62}")
 
 @dataclass(frozen=True, slots=True)
 class JoinOffer:
-    """The description of the invitation, which the join server sends before the client requests the files."""
+    """The description of the cluster and the member or web manager for which a join token was issued.
+
+    The join server sends it before the client requests the configuration and keys.
+    """
 
     cluster: str
     member: str
@@ -47,7 +50,7 @@ class JoinOffer:
 
 @dataclass(frozen=True, slots=True)
 class JoinHandler:
-    """The callbacks that check the offer and save the files on this machine.
+    """The callbacks that check the join server's offer and save the configuration and keys on this machine.
 
     If ``check`` or ``save`` raises ``HasysError`` or ``OSError``, the token stays valid.
     """
@@ -59,7 +62,9 @@ class JoinHandler:
 
 
 async def fetch_files(token: JoinToken, handler: JoinHandler) -> None:
-    """Fetch the files and save them. Raise ``HasysError`` with a one-line fix on failure.
+    """Fetch this machine's configuration and keys from the join server, and save them.
+
+    Raise ``HasysError`` with a one-line fix on failure.
 
     Return once the server has recorded that the files are saved, which may already have happened in an earlier attempt.
     """
@@ -235,7 +240,7 @@ def _parse_offer(response: dict[str, Any]) -> JoinOffer:
 
 
 def _validated_files(files: object, member: str) -> dict[str, str]:
-    """Return the files after checking that each is in the member's directory or in ``client``."""
+    """Return the files from the join server after checking that each is in the member's directory or ``client``."""
     if not isinstance(files, dict) or not files:
         raise JoinProtocolError(msg("join_client.no_files", "no files were received"))
     for name, text in files.items():

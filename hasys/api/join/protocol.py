@@ -29,7 +29,10 @@ class JoinProtocolError(Exception):
 
 
 def compute_proof(secret: str, side: str, fingerprint: bytes, nonces: tuple[bytes, bytes]) -> str:
-    """Return the proof that ``side`` knows the secret, bound to this certificate and these nonces (client, server)."""
+    """Return the HMAC that proves that ``side``, the client or the server, knows the join token's secret.
+
+    It is bound to the certificate's fingerprint and to the nonces (client, server).
+    """
     message = b"|".join([b"hasys join", side.encode(), fingerprint.hex().encode(), *(n.hex().encode() for n in nonces)])
     return hmac.new(secret.encode(), message, hashlib.sha256).hexdigest()
 

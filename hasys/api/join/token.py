@@ -26,7 +26,7 @@ _LOOK_ALIKES = str.maketrans("ILO", "110")
 
 @dataclass(frozen=True, slots=True)
 class JoinToken:
-    """A single-use token for one member."""
+    """A single-use token with which one new member fetches its configuration and keys from the join server."""
 
     address: str
     port: int

@@ -11,7 +11,7 @@ from hasys.v1 import objects_pb2 as pb
 
 
 def check_deletion(ref: Ref, view: StateReader) -> list[Fault]:
-    """Return the faults that prevent the deletion.
+    """Return the validation errors that prevent the deletion of an object.
 
     A resource that others start after, or a group that others need, cannot be deleted until those references are gone.
     """

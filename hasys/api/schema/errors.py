@@ -201,7 +201,7 @@ def _truncate_error_details(text: str) -> str:
 
 
 def _faults_that_fit_trailer(faults: Sequence[Fault]) -> api_pb2.Faults:
-    """Return as many faults as fit into the trailer, without their codes."""
+    """Return as many validation errors as fit into gRPC's trailing metadata, without their translation codes."""
     message, size = api_pb2.Faults(), 0
     for fault in faults:
         entry = fault.to_proto()

@@ -69,7 +69,7 @@ _REASONS_WITH_CAUSE = ("GroupGranted", "ResourceFailed", "MonitorFailed", "StopF
 
 @dataclass(frozen=True, slots=True)
 class TimelineMark:
-    """One step of a timeline. Times are in seconds since the start of the timeline."""
+    """One step in the timeline of a failover or move. Times are in seconds since the start of the timeline."""
 
     begin: float
     end: float
@@ -119,7 +119,7 @@ class Timeline:
         return any(mark.reason in SERVING_REASONS for mark in self.marks if mark.reason in END_REASONS)
 
     def end_of_first_mark(self, reason: str) -> float | None:
-        """Return the end time of the first mark with this reason, or None."""
+        """Return the end time of the first step of the failover or move that has this event reason, or None."""
         return next((mark.end for mark in self.marks if mark.reason == reason), None)
 
 

@@ -25,7 +25,7 @@ def owning_farm(ref: Ref, meta: pb.Metadata) -> str:
 
 
 def check_group(group: pb.Group, old: pb.Group | None) -> Iterator[Problem]:
-    """Yield the problems of fields that do not fit the group's mode."""
+    """Yield the problems of fields that do not fit the group's mode, such as node weights outside a farm."""
     spec = group.spec
     weights = [node.weight for node in spec.nodes if node.HasField("weight")]
     if spec.mode != pb.GroupSpec.Farm:
@@ -127,7 +127,10 @@ def _is_stopped(group: pb.Group) -> bool:
 
 
 def forbidden_changed_field(old: pb.Object, new: pb.Object, level: int) -> str:
-    """Return the path of a field that changed although it may not change now, or "". ``level`` is the cluster level."""
+    """Return the path of a field of a group or virtual IP that changed although it may not change now, or "".
+
+    ``level`` is the cluster level.
+    """
     if old.virtual_ip.spec.address != new.virtual_ip.spec.address:
         return "spec.address"
     if old.group.spec.mode != new.group.spec.mode:
@@ -139,7 +142,7 @@ def forbidden_changed_field(old: pb.Object, new: pb.Object, level: int) -> str:
 
 
 def is_run_by_group_itself(group: pb.Group | None, member: pb.Object | Resource) -> bool:
-    """Return whether the group itself runs this member on its assigned node.
+    """Return whether the group runs this resource or monitor on its assigned node, not through farm instances.
 
     A farm runs only the relay of its addresses. Its instances run everything else.
     """

@@ -71,7 +71,7 @@ def exclusive_field_sets(descriptor: Descriptor) -> tuple[tuple[tuple[str, ...],
 
 @cache
 def shorthand_of(descriptor: Descriptor) -> tuple[str, str]:
-    """Return the fields that a scalar and a mapping stand for in a manifest.
+    """Return the fields that are set when a manifest abbreviates this message to a scalar or to a mapping.
 
     They are empty if there is no shorthand.
     """
@@ -211,7 +211,10 @@ _Union = tuple[dict[FieldDescriptor, str], bool]
 def _compiled_checks(
     descriptor: Descriptor,
 ) -> tuple[list[tuple[FieldDescriptor, FieldInfo, str, _Checker]], list[_Union]]:
-    """Return each field with its path segment and checker, and each union with the manifest names of its fields."""
+    """Return the validation checks of a message type, for its fields and its sets of mutually exclusive fields.
+
+    Each field comes with its path segment and checker, and each set with the manifest names of its fields.
+    """
     shorthand_fields = shorthand_of(descriptor)  # a manifest has their values in place of the message
     fields = {field.name: field for field in fields_of(descriptor)}
     checks = [

@@ -59,7 +59,10 @@ class PendingState:
         return is_going_away(ref, self.stored, self._removed)
 
     def claim_address(self, ref: Ref, address: str) -> list[Ref]:
-        """Record that ``ref`` uses the address, and return its other holders: stored ones, and earlier callers."""
+        """Record that ``ref`` uses an IP address, and return the other resources that use it.
+
+        These are stored resources and those recorded by earlier calls.
+        """
         holders = dict.fromkeys((*self.stored.holders_of_address(address), *self._addresses.get(address, ())))
         self._addresses.setdefault(address, []).append(ref)
         return [
@@ -102,7 +105,10 @@ class PendingState:
                 )
 
     def check_no_conflicting_claims(self, ref: Ref, member: Resource) -> Iterator[Problem]:
-        """Check that no other resource of this kind that can run on the same node has the same claims."""
+        """Check that no other resource of this kind uses the same exclusive value, such as a device or a path.
+
+        Only resources that can run on the same node are compared.
+        """
         for other, theirs in self._resources_sharing_a_node(ref, ref.kind):
             for field, value in exclusive_claims_of(member).items():
                 if exclusive_claims_of(theirs).get(field) == value:

@@ -21,19 +21,25 @@ CODES_FIELD = "codes"
 
 @cache
 def prose_fields(descriptor: Descriptor) -> tuple[str, ...]:
-    """Return the names of a message type's own prose fields."""
+    """Return the names of a protobuf type's own fields that hold text for users (the ``prose`` option)."""
     option: Any = rules_pb2.prose
     return tuple(field.name for field in descriptor.fields if field.GetOptions().Extensions[option])
 
 
 def get_prose(message: Message, field: str) -> Any:
-    """Return the value of a prose field with its codes: a string, a list or a dictionary, depending on the field."""
+    """Return the value of a protobuf field that holds text for users, with its translation codes.
+
+    The value is a string, a list or a dictionary, depending on the field.
+    """
     codes = getattr(message, CODES_FIELD)
     return _transform_texts(getattr(message, field), lambda text: restore_codes(text, codes))
 
 
 def set_prose(message: Message, /, **values: Any) -> None:
-    """Replace the values of prose fields, and update the codes. The other prose fields keep theirs."""
+    """Set protobuf fields that hold text for users, and update their translation codes.
+
+    The other such fields keep their codes.
+    """
     current = {name: get_prose(message, name) for name in prose_fields(message.DESCRIPTOR) if name not in values}
     values = {name: _transform_texts(value, str) for name, value in values.items()}  # A value may be the field itself.
     for name, value in values.items():
@@ -46,7 +52,10 @@ def set_prose(message: Message, /, **values: Any) -> None:
 
 
 def all_prose(message: Message) -> Iterator[tuple[str, str]]:
-    """Yield the full field name and the text, with its codes, of all non-empty prose in a message, at any depth."""
+    """Yield the full field name and text of each non-empty text for users in a protobuf message, at any depth.
+
+    Each text carries its translation codes.
+    """
     for part in _walk_messages(message):
         for name in prose_fields(part.DESCRIPTOR):
             yield from (
@@ -57,7 +66,10 @@ def all_prose(message: Message) -> Iterator[tuple[str, str]]:
 
 
 def replace_prose(message: Message, function: Callable[[str], str]) -> None:
-    """Replace all prose in a message, at any depth, with ``function(text)``. The function gets the text with codes."""
+    """Replace each text for users in a protobuf message, at any depth, with ``function(text)``.
+
+    The function gets the text with its translation codes.
+    """
     for part in _walk_messages(message):
         names = [name for name in prose_fields(part.DESCRIPTOR) if getattr(part, name)]
         if names:
@@ -67,7 +79,7 @@ def replace_prose(message: Message, function: Callable[[str], str]) -> None:
 
 
 def clear_codes(message: Message) -> None:
-    """Remove all codes from a message, at any depth. The texts stay as they are."""
+    """Remove all translation codes from a protobuf message, at any depth. The texts stay as they are."""
     for part in _walk_messages(message):
         if prose_fields(part.DESCRIPTOR):
             part.ClearField(CODES_FIELD)

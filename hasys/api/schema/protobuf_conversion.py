@@ -161,7 +161,9 @@ def _timing_overrides(spec: pb.ClusterSpec) -> dict[str, float]:
 
 
 def requested_timing(spec: pb.ClusterSpec) -> Timing:
-    """Return the timing that a newly submitted spec means: this version's profile with the spec's overrides.
+    """Return the timing settings, such as the lease TTL, that a newly submitted cluster spec requests.
+
+    They are this version's values for the named profile, with the spec's overrides.
 
     Raise ``InvalidTiming`` if it is inconsistent.
     """
@@ -169,7 +171,7 @@ def requested_timing(spec: pb.ClusterSpec) -> Timing:
 
 
 def expand_timing(spec: pb.ClusterSpec, stored: pb.ClusterSpec | None) -> None:
-    """Write every timing value into the spec before it is stored.
+    """Write every timing value, such as the lease TTL, explicitly into the cluster spec before it is stored.
 
     The meaning of a profile name may change between versions, and members of different versions must read the same
     values. A spec that changes only the profile name gets the new profile's values. Inconsistent values are left

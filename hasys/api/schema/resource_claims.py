@@ -56,7 +56,7 @@ def are_both_farms(group: pb.Group, other: pb.Group | None) -> bool:
 
 
 def exclusive_claims_of(member: Resource) -> dict[str, str]:
-    """Return the values that no other resource may use at the same time, by field."""
+    """Return a resource's addresses, devices or paths that no other may use at the same time, by field."""
     claims = resource_kind(member).claims
     return claims(member) if claims else {}
 
@@ -87,7 +87,7 @@ def is_going_away(ref: Ref, view: StateReader, removed: Collection[Ref]) -> bool
 
 
 def find_replaced(objects: Sequence[pb.Object], view: StateReader, removed: Collection[Ref]) -> list[Ref]:
-    """Return the outgoing objects whose name or address is taken over by a new object of the same group."""
+    """Return the objects being deleted whose name or address is taken over by a new object of the same group."""
     replaced: dict[Ref, None] = {}
     for obj in objects:
         ref = ref_of(obj)
@@ -145,7 +145,10 @@ def _is_dropped_from_farm(ref: Ref, view: StateReader, removed: Collection[Ref])
 def exclude_blocked_objects(
     objects: Sequence[pb.Object], waiting: Collection[Ref], view: StateReader
 ) -> list[pb.Object]:
-    """Return the input without the ``waiting`` resources and the objects that cannot be stored before them."""
+    """Return the objects of an apply request that can be stored before other groups release their resources.
+
+    The ``waiting`` resources are omitted, and so are the objects that cannot be stored before them.
+    """
     deferred = set(waiting)
     new = dict(_new_resources(objects, view))
     while more := {

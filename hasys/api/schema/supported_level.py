@@ -18,7 +18,7 @@ LEVEL = max(HIGHEST_FEATURE_LEVEL, *(kind.level for kind in KINDS.values()))
 
 
 def highest_common_level(levels: Iterable[int]) -> int:
-    """Return the highest level that all of the members with these levels support.
+    """Return the highest cluster feature level that all members support, given the level of each.
 
     Older members report 0, which counts as :data:`BASE_LEVEL`. Without members, return this version's level.
     """

@@ -6,7 +6,7 @@ from hasys.v1 import objects_pb2 as pb
 
 
 def applies_to_node(spec: pb.VirtualIPSpec, node: str) -> bool:
-    """Return whether the node gets the address when it runs the group."""
+    """Return whether the virtual IP is configured on this node when the node runs the group."""
     return not spec.nodes or node in spec.nodes
 
 

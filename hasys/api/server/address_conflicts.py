@@ -22,7 +22,10 @@ from hasys.v1 import objects_pb2 as pb
 def infer_interfaces(
     objects: Iterable[pb.Object], machine: ClusterStateMachine, metrics: StoreMetrics
 ) -> Iterator[Fault]:
-    """Fill in missing interfaces from the nodes' reports, and yield the faults. A stored interface is kept."""
+    """Choose a network interface from the nodes' reports for each virtual IP that names none.
+
+    Yield the validation errors. A stored interface is kept.
+    """
     for obj, nodes in _vips_without_interface(objects, machine):
         yield from _choose_interface(ref_of(obj), obj.virtual_ip, nodes, metrics)
 
@@ -30,7 +33,10 @@ def infer_interfaces(
 def nodes_missing_interface_report(
     objects: Iterable[pb.Object], machine: ClusterStateMachine, metrics: StoreMetrics
 ) -> set[str]:
-    """Return the ready nodes whose interfaces are needed but that have not reported to a new leader yet."""
+    """Return the ready nodes that have not reported their network interfaces to a new leader yet.
+
+    Only nodes on which an interface must be chosen for a virtual IP are considered.
+    """
     missing = {
         node for _, nodes in _vips_without_interface(objects, machine) for node in nodes if metrics.get(node) is None
     }

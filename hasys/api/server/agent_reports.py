@@ -45,7 +45,7 @@ ReplicatedResource = pb.PostgreSQL | pb.ReplicatedDirectory
 
 @dataclass(frozen=True, slots=True)
 class ReportContext:
-    """The circumstances in which a report was received."""
+    """The leader that received an agent's report and the report's transit time, which date its events."""
 
     clock: str = ""
     """The leader that received the report, whose clock dates the events."""
@@ -59,7 +59,10 @@ def plan_report_mutations(
     machine: ClusterStateMachine,
     receipt: ReportContext = ReportContext(),
 ) -> tuple[list[str], list[store_pb2.Mutation]]:
-    """Return one line for each refused item, and the mutations for the other items. May raise ``TooLarge``."""
+    """Turn an agent's report into one line for each refused item and the store mutations for the others.
+
+    May raise ``TooLarge``.
+    """
     items = request.statuses, request.events, request.monitors, request.copies, request.runs
     if any(len(entries) > MAX_REPORT_ITEMS for entries in items):
         raise TooLarge(
@@ -124,7 +127,9 @@ def plan_report_mutations(
 
 
 def _sanitize_reported_messages(reported: Message, container: Message, max_bytes: int = MAX_OBJECT_BYTES // 2) -> None:
-    """Escape and truncate the messages in ``reported``, which is a part of ``container``, and rebuild their codes.
+    """Escape and truncate the texts that an agent reported, and rebuild their translation codes.
+
+    The texts are in ``reported``, which is a part of ``container``.
 
     Codes must never cause the store to refuse a write, so they are omitted if the container exceeds ``max_bytes``.
     That size is half of the store's limit, which leaves space for the fields that others add later.
@@ -258,8 +263,9 @@ def _add_replica_status(
 
 
 def _expected_version(old: pb.Object) -> int:
-    """Return the version to expect for a status that several nodes write, so that none overwrites another, or else
-    0.
+    """Return the resource version on which a status write is conditional, or 0 for an unconditional write.
+
+    It is conditional if several nodes write the status, so that none overwrites another.
     """
     replicated = _as_replicated(old)
     return replicated.metadata.resource_version if replicated is not None else 0

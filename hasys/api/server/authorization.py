@@ -126,7 +126,7 @@ class Authorizer:
             await responses.aclose()
 
     def must_forward_as_member(self, path: str, caller: Caller) -> bool:
-        """Return whether this member must forward the call under its own identity.
+        """Return whether this member must forward a call to the leader under its own identity, not the caller's.
 
         That is necessary while the leader may be too old to know users and managers. Raise :class:`Denied` if the call
         needs more than the Viewer role.
@@ -212,7 +212,10 @@ class Authorizer:
         )
 
     def _permission_subjects(self, name: str, request: Any) -> Iterator[tuple[str, tuple[str, ...]]]:
-        """Yield the request's subjects in the permission table, each with the groups that it concerns."""
+        """Yield what the request must be authorized for, such as an object kind, with the groups concerned.
+
+        Each subject selects a rule in the permission table.
+        """
         match request:
             case api.ApplyRequest():
                 refs = [ref_of(obj) if kind_of(obj) else Ref("", "", "") for obj in request.objects]

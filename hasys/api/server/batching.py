@@ -29,7 +29,7 @@ _ResponseT = TypeVar("_ResponseT")
 
 
 class WriteBatcher:
-    """The batching of write calls on one server."""
+    """A scheduler that starts one server's concurrent write calls together, so that they are logged as a batch."""
 
     def __init__(self) -> None:
         self._calls = 0
@@ -43,7 +43,7 @@ class WriteBatcher:
         self._slice_scheduled = False
 
     async def run(self, serve: Callable[[], Awaitable[_ResponseT]]) -> _ResponseT:
-        """Run ``serve`` immediately or with the next batch, and return its result."""
+        """Run the write handler ``serve`` immediately or with the next batch of writes, and return its result."""
         self._calls += 1
         try:
             if self._calls > MAX_UNBATCHED_CALLS or self._is_busy or self._waiting:

@@ -108,7 +108,7 @@ class AccessIndex:
         event.set()
 
     def _update_permission_inputs(self, ref: Ref) -> bool:
-        """Update the stored inputs for an object, and return whether they changed."""
+        """Update the cached values of an object that permissions depend on, and return whether they changed."""
         if ref.kind not in _PERMISSION_KINDS:
             return False
         before, obj = self._inputs.pop(ref, None), self._machine.get(ref)

@@ -63,7 +63,7 @@ class Forwarder:
         self._refresh_known_leader()
 
     def prefer_last_address(self, enabled: bool) -> None:
-        """Switch addresses at once when the path to the leader's first address is known to be down.
+        """Switch to the leader's last address at once when the path to its first address is known to be down.
 
         Calls that were rerouted stay on the other path when the first one recovers.
         """
@@ -223,7 +223,7 @@ class Forwarder:
         return channel
 
     async def _wait_for_leader(self, timeout: float) -> None:
-        """Wait until another member leads, or this one leads with a leadership proof.
+        """Wait until another member is the leader, or this one has proof that it is.
 
         That is faster than a client retry.
         """

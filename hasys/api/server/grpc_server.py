@@ -199,9 +199,7 @@ class ApiServer:
 
     # ------------------------------------------------------------ leadership
     def is_leader(self) -> bool:
-        """Return whether this member may respond from its own state, which needs a leadership proof for its own
-        term.
-        """
+        """Return whether this member has proof that it leads in its own term, and so may respond from its state."""
         return self._engine.leadership_proof() is not None
 
     def _on_engine_change(self) -> None:
@@ -243,7 +241,7 @@ class ApiServer:
         return self._engine.status().leader is None and api_pb2.StatusRequest.FromString(status_request).no_wait
 
     def _is_member(self) -> bool:
-        """Return whether this is still a member.
+        """Return whether this server is still a member of the cluster.
 
         A leader is one by its majority; the check in the engine costs more.
         """
@@ -273,7 +271,10 @@ class ApiServer:
         )
 
     def _identity_for_forwarding(self, path: str, context: Any) -> Caller:
-        """Return the identity to forward under, which is this member's own while the leader may not know users."""
+        """Return the identity under which a call is forwarded to the leader, which is normally the caller's.
+
+        It is this member's own while the leader may be too old to support users.
+        """
         caller = self.authenticate(context)
         return Caller(NODE, self._config.name) if self._authorizer.must_forward_as_member(path, caller) else caller
 

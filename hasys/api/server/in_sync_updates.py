@@ -24,7 +24,9 @@ from hasys.v1 import objects_pb2 as pb
 def plan_in_sync_set_change(
     request: api_pb2.ChangeCopySetRequest, machine: ClusterStateMachine, policy: str = ""
 ) -> tuple[store_pb2.Mutation | None, api_pb2.ChangeCopySetResponse]:
-    """Return the mutation, or None if the change is refused, and the response.
+    """Return the store mutation and the response for a request to change which directory replicas are in sync.
+
+    The mutation is None if the change is refused.
 
     The response carries the new record, or the current one after a refusal. ``policy`` is the policy of a two-node
     cluster without a witness.

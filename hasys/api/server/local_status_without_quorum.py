@@ -108,7 +108,7 @@ async def _query_guard_status(socket: Path) -> dict[str, Any]:
 def serving_groups(
     guard_status: Mapping[str, Any], serving_since: Mapping[str, float], has_balancer: Callable[[str], bool]
 ) -> dict[str, ServingGroup]:
-    """Return the groups that the guard permits and that the agent has recorded as serving.
+    """Return the groups that this node's guard permits to run and that its agent has recorded as serving.
 
     A farm counts only if its instance on this node serves and clients can reach it: by a relay on this node, or by an
     external load balancer.

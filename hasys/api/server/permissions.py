@@ -14,7 +14,7 @@ from hasys.model.text import msg
 
 
 class Scope(Enum):
-    """The groups in which the caller must have the role."""
+    """The groups in which a caller must have the role that an API call requires."""
 
     ANY = "any group"
     """Any group. The response shows only what concerns the caller's groups."""

@@ -23,7 +23,10 @@ from hasys.v1 import objects_pb2 as pb
 def plan_record_change(
     request: api_pb2.ChangeCopiesRequest, machine: ClusterStateMachine
 ) -> tuple[store_pb2.Mutation, pb.Copies]:
-    """Return the mutation and the resulting record. Raise ``Refused`` if the change is not allowed."""
+    """Return the store mutation that changes which database replicas may take over, and the resulting record.
+
+    Raise ``Refused`` if the change is not allowed.
+    """
     stored = machine.get(Ref("Group", "", request.group))
     database = machine.get(Ref("PostgreSQL", request.group, request.name))
     volume = machine.get(Ref("ReplicatedVolume", request.group, request.name))

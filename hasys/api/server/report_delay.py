@@ -20,7 +20,7 @@ DEADLINE_ROUNDING_SECONDS = 0.2
 
 
 class DelayEstimator:
-    """The transit time estimates of one server. ``clock`` must be monotonic."""
+    """One server's estimator of how long the nodes' reports were in transit. ``clock`` must be monotonic."""
 
     def __init__(self, clock: Callable[[], float]) -> None:
         self._clock = clock

@@ -61,7 +61,7 @@ class ResourcesService:
         *,
         in_etcd: bool = False,
     ) -> None:
-        """``policy`` is the policy of a two-node cluster without a witness."""
+        """Create the service. ``policy`` says how a two-node cluster without a witness continues without quorum."""
         self._machine = machine
         self._hub = hub
         self._node_watches = node_watches
@@ -261,7 +261,7 @@ class ResourcesService:
         return response, mutations
 
     def _plan_put(self, ref: Ref, obj: pb.Object) -> tuple[str, store_pb2.Mutation]:
-        """Return the action and the mutation for one object.
+        """Return the action to report, such as ``created``, and the store mutation for one applied object.
 
         The write is conditional only if the client names a version. The state machine itself checks the invariants that
         racing writes could violate.
@@ -297,7 +297,7 @@ class ResourcesService:
         return action, store_pb2.Mutation(put_spec=obj, expect_version=expected_version)
 
     def _refs_to_prune(self, request: api_pb2.ApplyRequest) -> Sequence[Ref]:
-        """Return the members of the input's Group objects that the input does not contain."""
+        """Return the stored resources and monitors of the applied groups that the apply request omits."""
         named = {ref_of(obj) for obj in request.objects if obj.WhichOneof("kind")}
         return sorted(
             member

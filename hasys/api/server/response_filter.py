@@ -34,7 +34,7 @@ HIDDEN = "(hidden)"
 
 @dataclass
 class ResponseFilter:
-    """The filter for one caller, based on the caller's current permissions."""
+    """A filter that removes from API responses whatever one caller's current permissions do not let them see."""
 
     caller: Caller
     permissions: Permissions
@@ -102,7 +102,10 @@ class ResponseFilter:
         return text if redacted == text else redacted
 
     def redact_fields(self, message: Message, *fields: str) -> None:
-        """Redact prose fields in place, and remove the codes of the texts that were replaced."""
+        """Replace the names that the caller may not see in these text fields, in place.
+
+        The texts that were replaced lose their translation codes.
+        """
         if not self._can_view_all_groups:
             set_prose(message, **{field: self.redact(get_prose(message, field)) for field in fields})
 
@@ -222,7 +225,10 @@ def _filter_apply(response_filter: ResponseFilter, response: api.ApplyResponse) 
 
 
 def _filter_inventory(response_filter: ResponseFilter, response: api.InventoryResponse) -> api.InventoryResponse:
-    """Keep only the interfaces, from which an editor has to choose. The rest concerns all users of the machine."""
+    """Reduce a node's inventory to its network interfaces, from which a user with the Editor role must choose.
+
+    The rest concerns all users of the machine.
+    """
     interfaces = [
         api.InterfaceFacts(name=entry.name, link=entry.link, speed=entry.speed) for entry in response.interfaces
     ]

@@ -18,7 +18,10 @@ MessageT = TypeVar("MessageT", bound=Message)
 
 
 class VersionedPart(NamedTuple, Generic[MessageT]):
-    """A node, a node's metrics or a group, with the number of the status in which it last changed."""
+    """One part of the cluster status, with the sequence number of the status in which it last changed.
+
+    A part is a node, a node's metrics or a group.
+    """
 
     since: int
     view: MessageT
@@ -74,7 +77,7 @@ def _without_volatile_fields(node: api.NodeView) -> api.NodeView:
 
 
 class StatusDiffer:
-    """The state of one stream that requested only changes."""
+    """The record of what has been sent on one status stream whose client requested only changes."""
 
     def __init__(self, request: api.StatusRequest) -> None:
         self._requested = requested_groups(request)

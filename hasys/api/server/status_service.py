@@ -33,7 +33,7 @@ SLICE_SECONDS = 0.005
 
 @dataclass(frozen=True, slots=True)
 class StatusSample:
-    """The full status. Each part reflects the moment at which it was read."""
+    """One reading of the full cluster status. Each part reflects the moment at which it was read."""
 
     status: api_pb2.StatusResponse
     """The status is shared and must not be modified."""

@@ -40,7 +40,10 @@ class WhatIfService:
         self._lock = asyncio.Lock()
 
     async def ask(self, request: api.WhatIfRequest, call: CallContext) -> api.WhatIfResponse:
-        """Return the prediction. A new leader first waits briefly until it has heard from every node."""
+        """Predict the effect of an operation or a failure, such as the loss of a node, without changing anything.
+
+        A new leader first waits briefly until every node has contacted it.
+        """
         if request.WhichOneof("event") == "operation":
             return await self._predict_operation(
                 request.operation, call.caller.actor, await self._wait_for_reliable_view()
@@ -149,7 +152,7 @@ class WhatIfService:
                 entry.longest.CopyFrom(duration(round(longest, 3)))
 
     def _max_move_duration(self, group: Group, outcome: what_if.Prediction, view: ClusterView) -> float:
-        """Return the upper bound that follows from the settings.
+        """Return the upper bound, in seconds, that the settings put on the predicted move of a group.
 
         With two nodes, the leader knows one only for a graceful move.
         """

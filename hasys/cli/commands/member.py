@@ -300,7 +300,7 @@ def _create_member_dir(new: NewMember, membership: api.ListMembersResponse) -> P
 
 # ---------------------------------------------------------------- Output
 def _print_join_instructions(new: NewMember) -> None:
-    """Print how the directory gets to the member's machine, and issue a join token if the member uses one."""
+    """Print how a new member's configuration directory gets to its machine. Issue a join token if it uses one."""
     name = new.member.name
     if new.uses_token:
         print_tokens(invite_members(new.out, [name]))

@@ -55,7 +55,7 @@ async def _fetch_checklist_data(
 
 
 def _choose_recovery_node(status: api.StatusResponse, site: str) -> api.NodeView:
-    """Return the node on which the operator is to run the recovery.
+    """Return the node at another site on which the operator is to run the recovery if the primary site is lost.
 
     Raise ``Refused`` unless exactly one site matches.
     """
@@ -81,7 +81,7 @@ def render_checklist(
     dns_names: Sequence[pb.DnsName],
     contacts: Sequence[str],
 ) -> Iterator[str]:
-    """Yield the lines of the checklist, which has at most 80 columns and 60 lines, also in Korean."""
+    """Yield the lines of the disaster recovery checklist: at most 80 columns and 60 lines, also in Korean."""
     cluster, primary_site = status.cluster, status.cluster.home or FIRST_SITE_LABEL
     yield f"{translate('SITE LOSS CHECKLIST')}   {cluster.name}   {cluster.time.ToDatetime():%Y-%m-%d}"
     yield "=" * PAGE_COLUMNS

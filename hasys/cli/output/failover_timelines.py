@@ -26,7 +26,7 @@ _KIND_NAMES = {
 
 
 def timeline_title(timeline: Timeline, time_formatter: Callable[[Timestamp], str] = format_time) -> str:
-    """Return a one-line summary of a timeline."""
+    """Return a one-line summary of a group's failover or move."""
     route = (
         msg("timeline_view.route_between", "from {previous} to {node}", previous=timeline.previous, node=timeline.node)
         if timeline.previous not in ("", timeline.node)
@@ -66,7 +66,7 @@ def timeline_title(timeline: Timeline, time_formatter: Callable[[Timestamp], str
 
 
 def timeline_rows(timeline: Timeline) -> Iterator[list[str | Text]]:
-    """Yield a table row for each mark of the timeline."""
+    """Yield a table row for each step of a group's failover or move."""
     for mark in timeline.marks:
         lasted = _format_seconds(mark.duration) if mark.duration else ""
         yield [

@@ -37,7 +37,7 @@ async def mask_stale_states(
 
 
 def _reported_states(obj: pb.Object) -> Iterator[tuple[str, Any]]:
-    """Yield the node and status message of each active state in the object."""
+    """Yield each status that a node reported for the object, with that node, unless its state is inactive."""
     status: Any = getattr(unwrap(obj), "status", None)
     reports = [(status.node, status)] if hasattr(status, "node") else []
     reports += status.copies.items() if obj.HasField("postgresql") else []

@@ -40,7 +40,7 @@ class LocalReplicaState:
 
 @dataclass(frozen=True, slots=True)
 class TakeoverForecast:
-    """The outcome of the takeover for one group."""
+    """The predicted outcome of a site takeover for one group: where it starts, and which data it loses."""
 
     group: str
     text: str
@@ -69,7 +69,10 @@ def forecast_takeover(state: ClusterStateMachine, config: NodeConfig) -> list[Ta
 
 
 def describe_start_from_replicas(group: Group, node: str, local: str, replicas: list[LocalReplicaState]) -> str:
-    """Describe the start of the group from the replicas on ``node``; ``replicas`` are those on ``local``."""
+    """Describe how a group would start on ``node`` after a site takeover, and which writes it would lose.
+
+    It starts from the replicas on ``node``, whereas ``replicas`` are those on ``local``.
+    """
     if not group.has_data:
         return STARTS_HERE
     if not node:
@@ -103,7 +106,10 @@ def describe_start_from_replicas(group: Group, node: str, local: str, replicas: 
 
 
 def _inspect_local_replicas(group: Group, state: ClusterStateMachine, config: NodeConfig) -> list[LocalReplicaState]:
-    """Inspect the replicas on this node, except those that are complete by the record and have no time of their own."""
+    """Return how current a group's replicas on this node are, to predict the data loss of a site takeover.
+
+    Replicas that the store records as in sync and that have no timestamp of their own are skipped.
+    """
     replicas = []
     for name, record in group.record.copies.items():
         database = state.get(Ref("PostgreSQL", group.name, name))

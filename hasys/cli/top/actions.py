@@ -25,7 +25,7 @@ _TABLE_NAMES = {"groups": msg("top.table_groups", "groups"), "nodes": msg("top.t
 
 @dataclass(frozen=True, slots=True)
 class OperationChoice:
-    """One way to confirm a prompt, and the operation that it starts."""
+    """One choice in a confirmation dialog of ``hasys top``, and the operation that it starts."""
 
     label: str
     spec: pb.OperationSpec

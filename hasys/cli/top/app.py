@@ -107,7 +107,7 @@ class PanelTable(DataTable[Text]):
 
 
 class TopApp(App[None]):
-    """The full-screen application.
+    """The full-screen terminal application of ``hasys top``.
 
     ``run_async`` returns when the user quits or an error, kept in ``failure``, occurs.
     """

@@ -32,7 +32,10 @@ class CacheLimiter:
         self._evicting = False
 
     def check(self) -> None:
-        """Start an eviction if the cache is too large. Call this after giving the kernel a new node."""
+        """Start evicting files from the kernel's inode cache if it holds too many of this mount.
+
+        Call this after giving the kernel a new inode.
+        """
         if len(self._context.tree.nodes) >= self._threshold and not self._evicting:
             self._evicting = True
             self._collect_eviction_candidates([], 0)
@@ -81,5 +84,5 @@ def _invalidate_entries(device: int, notifications: Sequence[bytes]) -> None:
 
 
 def _is_idle(node: Node) -> bool:
-    """Return whether a node is not a directory and has not been read or written recently."""
+    """Return whether a cached inode is not a directory and has not been read or written recently."""
     return node.kind != DIRECTORY and node.lookups > 0 and node.file is None and node.parent is not None

@@ -47,7 +47,7 @@ class LocalInodeNumbers:
         return node.inode
 
     def find(self, _number: int, on_found: NodeCallback) -> None:
-        """Find an object that the kernel has forgotten.
+        """Look up a file by an inode number that the kernel no longer caches.
 
         That is not possible with local numbers, so the result is None.
         """
@@ -72,7 +72,7 @@ class StableInodeNumbers(LocalInodeNumbers):
         tree.on_dropped = self._index_forgotten_node
 
     def number_of(self, node: Node) -> int:
-        """Return the number of a node, and register the node under it."""
+        """Return the inode number by which the kernel refers to a file, and register the file under it."""
         if node is self._tree.root:
             return ROOT_NODE
         number = (
@@ -92,7 +92,7 @@ class StableInodeNumbers(LocalInodeNumbers):
             self._start_index_rebuild()
 
     def _start_index_rebuild(self) -> None:
-        """Rebuild the index in a thread, and then answer the lookups that are waiting."""
+        """Rebuild the index from inode numbers to file locations in a thread, and then answer the waiting lookups."""
         self._scanning, waiting = True, self._waiting
         self._waiting = []
         root = self._tree.root
@@ -122,7 +122,7 @@ class StableInodeNumbers(LocalInodeNumbers):
         self._executor.run_in_thread(scan, on_scanned)
 
     def _lookup_indexed(self, number: int) -> Node | None:
-        """Return the node that the index has for a number, if the object is still at that location."""
+        """Return the file that has this stable inode number, if it is still at the location in the index."""
         if number in self.nodes:
             return self.nodes[number]
         bucket = self._index.get(number & 0xFFFF, b"")

@@ -61,7 +61,10 @@ class ReplicatedWrite:
         uid: int,
         gid: int,
     ) -> None:
-        """Describe the request ``unique``. ``flags`` are its FUSE write flags, and ``open_flags`` those of open(2)."""
+        """Describe the FUSE WRITE request with the ID ``unique``.
+
+        ``flags`` are its FUSE write flags, and ``open_flags`` those of open(2).
+        """
         self._context = context
         self._unique = unique
         self._node = node

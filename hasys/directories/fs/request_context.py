@@ -103,7 +103,7 @@ class RequestContext:
 
     @staticmethod
     def is_excluded(directory: Node) -> bool:
-        """Return whether the contents of a directory stay on this node."""
+        """Return whether a directory is excluded from replication, so that its contents stay on this node."""
         return directory.inner is not None and not isinstance(directory.inner, dict)
 
     def log_apply_and_replicate(
@@ -115,7 +115,9 @@ class RequestContext:
         node: Node | None = None,
         extent: tuple[int, int] = (0, 0),
     ) -> None:
-        """Call ``apply`` once the log covers ``touched``, replicate its changes, and reply when the replicas have them.
+        """Record ``touched`` in the write-intent log, call ``apply``, and replicate the changes that it made.
+
+        Reply to the FUSE request when the replicas have them.
 
         ``node`` is the object that a failure may leave partly changed, and ``extent`` is the offset and length of the
         affected data. A write has the same stages, in :class:`hasys.directories.fs.replicated_write.ReplicatedWrite`.
@@ -154,7 +156,7 @@ class RequestContext:
     def refuse(
         self, unique: int, error: OSError, replicator: Replicator, node: Node | None, offset: int = 0, length: int = 0
     ) -> None:
-        """Fail a request. Whatever it had already changed in ``node`` is replicated before the reply."""
+        """Fail a FUSE request, after replicating whatever it had already changed in the file ``node``."""
         code = error.errno or errno.EIO
         if code in DISK_FAILURE_ERRNOS and self._on_disk_error(str(error)):
             return
@@ -165,7 +167,7 @@ class RequestContext:
         replicator.resend_range(id, offset, length, lambda: self.connection.refuse(unique, code))
 
     def attribute_write_intents(self, node: Node, links: int) -> tuple[Touched, ...]:
-        """Return the parts that a change to the attributes of an object touches."""
+        """Return the directories and file ranges to record in the write-intent log before attributes change."""
         if node.parent is None:
             id = self.tree.identify(node)
             return (TouchedDirectory(id) if node is self.tree.root else TouchedRange(id, 0, 0),)

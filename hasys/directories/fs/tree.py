@@ -32,7 +32,7 @@ _READ_ONLY_ERRNOS = {errno.EROFS, errno.EPERM, errno.EACCES, errno.ETXTBSY}
 
 
 class _ExclusionMarker:
-    """The type of the two sentinel values of :attr:`Node.inner`."""
+    """The type of the two sentinel values of :attr:`Node.inner` that mark paths excluded from replication."""
 
 
 EXCLUDED_ROOT, EXCLUDED = _ExclusionMarker(), _ExclusionMarker()
@@ -41,7 +41,7 @@ Exclusion: TypeAlias = "dict[bytes, Exclusion] | _ExclusionMarker | None"
 
 
 class Node:
-    """An object that the kernel or another replica may refer to.
+    """A file or directory in a replicated directory that the kernel or another replica may refer to.
 
     The native fast path reads ``file`` (the open descriptor), ``id``, ``inner``, ``kind`` and ``name`` by name.
     """

@@ -115,7 +115,10 @@ class AsyncReceiver:
         return True
 
     def _seal_spool_after_resync(self, error: str) -> None:
-        """Seal the spool once the resynced data is durable, so that only the batch is repeated after a crash."""
+        """Mark the spooled batch as complete once the resynced data is durable.
+
+        After a crash, only the batch is then repeated.
+        """
         if error:
             return self._on_failed(error)
         return self._spool.seal(self._start_apply)

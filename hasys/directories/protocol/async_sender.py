@@ -167,7 +167,7 @@ class AsyncSender:
         )
 
     def on_resynced(self, peer: Peer, max_id: ObjectId) -> None:
-        """Take over a replica that a resync has filled, except for the deferred writes.
+        """Start to send batches to a remote replica that a resync has filled, except for the deferred writes.
 
         All later changes are marked.
         """
@@ -177,8 +177,9 @@ class AsyncSender:
             self._dirty = DirtySet(self._objects)
 
     def on_connected(self, peer: Peer, common: Checkpoint) -> None:
-        """Take over a consistent replica that is at the checkpoint ``common``, which may be
-        :data:`UNKNOWN_CHECKPOINT`.
+        """Start or resume sending batches to a consistent remote replica that is at the checkpoint ``common``.
+
+        ``common`` may be :data:`UNKNOWN_CHECKPOINT`.
         """
         if self._commit is not None and common.name == self._commit.checkpoint.name:
             self._complete_batch(self._commit)
@@ -274,8 +275,9 @@ class AsyncSender:
             self._start_batch()
 
     def _start_dirty_set_recovery(self, peer: Peer) -> None:
-        """Rebuild the dirty set from the write-intent log, because this node has not tracked the changes since the
-        base.
+        """Rebuild the set of unsent changes (the dirty set) from the write-intent log.
+
+        This node has not tracked the changes since the remote replica's checkpoint.
         """
         assert self._base is not None
         self._dirty = DirtySet(self._objects)
@@ -343,7 +345,10 @@ class AsyncSender:
     # ---- spooling
 
     def _start_dirty_set_pass(self) -> BatchBuilder:
-        """Start a pass over everything that is dirty now. A pass that does not fit into the spool is sent directly."""
+        """Start to write everything that is dirty now to the spool file for the remote replica.
+
+        A pass that does not fit into the spool is sent directly.
+        """
         dirty, self._dirty = self._dirty, DirtySet(self._objects)
         assert dirty is not None
         self._passes.append(dirty)

@@ -123,7 +123,10 @@ class BatchApplier:
         self._resync.stage_conflicts(directory, names)
 
     def _place_objects_under_names(self) -> Iterator[None]:
-        """Give each name its object. Existing objects are placed first, so that any object still missing is new."""
+        """Put each file or directory of the batch under the name that it has on the primary.
+
+        Existing objects are placed first, so that any object still missing is new.
+        """
         remaining = [(directory, name) for directory, names in self._names.items() for name in names if names[name]]
         may_create = False
         while remaining:

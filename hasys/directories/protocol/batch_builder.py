@@ -24,7 +24,10 @@ ITEMS_PER_STEP = 64
 
 
 class BatchBuilder:
-    """Performs one pass over a dirty set that no longer changes."""
+    """Turns recorded changes (a dirty set) into the messages of a batch for an asynchronous replica.
+
+    It performs one pass over a dirty set that no longer changes.
+    """
 
     def __init__(
         self,

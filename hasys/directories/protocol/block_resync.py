@@ -40,7 +40,7 @@ class BlockResync:
     def add_file(
         self, id: ObjectId, extents: Iterable[tuple[int, int]], size: int, is_new: bool, hard_linked: bool
     ) -> None:
-        """Queue extents of a file that is located on both replicas.
+        """Queue ranges (extents) of a file for resync. Both replicas must already be able to address it by ID.
 
         ``is_new`` means that the other replica has none of its data. A ``hard_linked`` file stays located afterwards.
         """
@@ -132,7 +132,7 @@ class BlockResync:
             self._complete_file_operation(file)
 
     def close(self) -> Iterable[ObjectId]:
-        """Drop all queued work, and return the IDs of the files that are still located."""
+        """Drop all queued work, and return the IDs of the files whose references the caller has to release."""
         located = list(self._active)
         self._active.clear()
         self._queue.clear()

@@ -108,7 +108,7 @@ class CheckpointManager:
         self._on_progress()
 
     def _merge_unneeded_log_segments(self) -> None:
-        """Merge the segments that are not the newest of any replica.
+        """Merge the write-intent log segments that do not start at any replica's newest durable checkpoint.
 
         Otherwise the log would grow by one segment at every checkpoint while a node is away.
         """

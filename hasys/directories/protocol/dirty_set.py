@@ -35,7 +35,10 @@ FALLOC_FL_KEEP_SIZE = 1
 
 @dataclass(slots=True)
 class DirtyFile:
-    """The dirty data of an object whose attributes are dirty."""
+    """The changed pages, ranges and truncations of one file that an asynchronous replica has yet to receive.
+
+    The attributes of an object with such an entry are always dirty as well.
+    """
 
     pages: set[int] = field(default_factory=set)
     ranges: list[tuple[int, int]] = field(default_factory=list)
@@ -45,7 +48,10 @@ class DirtyFile:
 
 
 class DirtySet:
-    """Collects each change after it has been applied locally."""
+    """The changed names, attributes and file pages that an asynchronous replica has yet to receive.
+
+    It collects each change after the change has been applied locally.
+    """
 
     def __init__(self, objects: ObjectStore) -> None:
         self.names: dict[ObjectId, dict[bytes, None]] = {}
@@ -148,7 +154,7 @@ class DirtySet:
             self.size += end - start
 
     def pin(self, id: ObjectId) -> None:
-        """Keep an object located, even if it is renamed, until this set is closed."""
+        """Keep a file or directory addressable by its ID, even if it is renamed, until this set is closed."""
         if id == ROOT or id in self._pinned:
             return
         with suppress(ApplyError):
@@ -158,7 +164,7 @@ class DirtySet:
                 self._pinned.add(id)
 
     def count(self) -> int:
-        """Return the approximate number of marks."""
+        """Return the approximate number of dirty pages, files and names."""
         return self.size // DIRTY_PAGE_BYTES + len(self.files) + sum(map(len, self.names.values()))
 
     # ---- the whole set

@@ -20,7 +20,10 @@ ITEMS_PER_STEP = 64
 
 
 class DirtySetRecovery:
-    """Marks everything that the log names as dirty, in small steps, while the application continues."""
+    """Rebuilds the set of changes that an asynchronous replica lacks from the write-intent log.
+
+    It marks everything that the log names as dirty, in small steps, while the application continues.
+    """
 
     def __init__(
         self, objects: ObjectStore, dirty: DirtySet, common: Checkpoint, records: Iterable[IntentRecord]

@@ -89,7 +89,7 @@ class InSyncSet:
         return metadata.newest_in_sync_set(record)
 
     def _on_report_response(self, begin: Begin, on_started: Callback, response: StoreResponse) -> None:
-        """Continue the start after the store has responded to the report of earlier local decisions."""
+        """Continue to become the primary after the store has answered the report of set changes made without it."""
         # The leader may already have read the same decision from this replica's status. It then refuses the report as
         # stale.
         is_newer = response.record is not None and response.record.generation > self.record.generation

@@ -21,7 +21,7 @@ _ATTRIBUTES_KEY = -1
 
 
 class IntentCache:
-    """The directories and extents that one log segment covers.
+    """An in-memory index of the directories and file extents that one write-intent log segment covers.
 
     The caller numbers its appends to the log. The cache stores the append number of each record, so that a change can
     wait until that append is durable. The native fast path reads ``newest`` and ``extents`` by name.
@@ -41,7 +41,7 @@ class IntentCache:
         return bool(self._directories or self.extents)
 
     def required_durable_append_number(self, touched: Sequence[Touched]) -> int:
-        """Return the number of the last append that must be durable before the change may be made.
+        """Return the number of the last write-intent log append that must be on disk before a change is made.
 
         Returns 0 if the change needs no record, and -1 if some record is still missing.
         """
@@ -71,7 +71,11 @@ class IntentCache:
         return last
 
     def add_missing(self, touched: Sequence[Touched], append_number: int) -> list[tuple[ObjectId, int, int]]:
-        """Assign the missing records to an append, and return the ID, first extent and extent count of each."""
+        """Add the directories and extents that a change touches and that the write-intent log does not cover yet.
+
+        Assign the new records to the log append ``append_number``, and return the ID, first extent and extent count of
+        each.
+        """
         added = []
         for item in touched:
             if isinstance(item, TouchedDirectory):

@@ -51,7 +51,7 @@ class Located:
 
 @dataclass(frozen=True, slots=True)
 class Forgotten:
-    """No message will refer to this object until it is located again."""
+    """Tells a receiver that no message will use this object's ID until ``Located`` gives its location again."""
 
     id: ObjectId
 
@@ -106,14 +106,19 @@ class TruncateLog:
 
 @dataclass(frozen=True, slots=True)
 class MergeSegment:
-    """This segment is not the newest of any replica, and can be merged into its predecessor."""
+    """Tells a receiver that it can merge this write-intent log segment into its predecessor.
+
+    The segment is not the newest of any replica.
+    """
 
     name: bytes
 
 
 @dataclass(frozen=True, slots=True)
 class OpenSegment:
-    """The records that follow were logged since this checkpoint, which an asynchronous replica has reached.
+    """Starts a write-intent log segment on a receiver, at a checkpoint that an asynchronous replica reached.
+
+    The records that follow were logged since this checkpoint.
 
     It is sent to a replica at the end of its resync.
     """
@@ -123,7 +128,7 @@ class OpenSegment:
 
 @dataclass(frozen=True, slots=True)
 class SegmentsDurable:
-    """The resync is complete, so these segments count as durable as well."""
+    """Tells a receiver that its resync is complete, so these write-intent log segments count as durable too."""
 
     names: tuple[bytes, ...]
 

@@ -21,7 +21,10 @@ MAX_PENDING_COMPARES = 256
 
 
 class BlockFilter:
-    """Filters the ranges of one dirty set, while the application continues to add to that set."""
+    """Reduces dirty file ranges to the pages that differ, by comparing digests with the asynchronous replica.
+
+    It filters the ranges of one dirty set, while the application continues to add to that set.
+    """
 
     def __init__(
         self,
@@ -31,7 +34,7 @@ class BlockFilter:
         send_location: Callable[[ToReceiver], None],
         send_compare: Callable[[ToReceiver], None],
     ) -> None:
-        """Take the ranges out of the dirty set.
+        """Take the large file ranges out of the dirty set, to compare them with the asynchronous replica.
 
         Objects with an ID above ``max_id`` are skipped: the replica lacks them.
         """

@@ -63,7 +63,7 @@ class PendingWrites:
             reply()
 
     def answer(self) -> None:
-        """Reply to the changes that all followed replicas have acknowledged."""
+        """Complete the application's writes that every replica for which writes wait has acknowledged."""
         waiting = self.waiting
         if not waiting or self.blocked:
             return

@@ -222,7 +222,7 @@ class Primary:
         return self._replicas.reconcile_in_sync_set()
 
     def tick(self, now: float) -> None:
-        """Check timeouts, start a checkpoint if one is due, and request any necessary change to the set."""
+        """Check timeouts, start a checkpoint if one is due, and request any necessary change to the in-sync set."""
         if self.stop_reason or not self.in_sync_set.start_generation:
             self._replicas.now = now  # nodes that are missing at the start count as missing since then
             self.pending.tick(now)
@@ -273,7 +273,7 @@ class Primary:
         return self._replicas.id_generator.next()
 
     def before_change(self, touched: Sequence[Touched], proceed: Callback) -> None:
-        """Call ``proceed`` once the write-intent log durably covers the touched parts."""
+        """Call ``proceed`` once the write-intent log durably lists the directories and ranges about to change."""
         append_number = self.checkpoints.cover.required_durable_append_number(touched)
         if 0 <= append_number <= self.durable:
             proceed()

@@ -312,7 +312,10 @@ class ReceiverSession:
                 self._on_compare_block(number, message)
 
     def _make_resync_receiver(self) -> ResyncReceiver:
-        """Return a resync receiver for the operations that an in-sync replica performs in the same way."""
+        """Return a :class:`ResyncReceiver` for use outside a resync, creating it on first use.
+
+        An in-sync replica performs some operations in the same way as a replica that is being resynced.
+        """
         if self._helper is None:
             self._helper = ResyncReceiver(self._objects, self._located, preserve_all=False)
         return self._helper
@@ -473,7 +476,9 @@ class ReceiverSession:
 
 
 def _primary_has_all_writes(in_sync_set: CopySet, metadata: ReplicaMetadata) -> bool:
-    """Return whether the primary's current incarnation was in the set under which this replica last acknowledged
+    """Return whether the primary is known to have every write that this replica has acknowledged.
+
+    That requires the primary's current incarnation to be in the in-sync set under which this replica last acknowledged
     writes.
     """
     in_sync = metadata.copies.in_sync_nodes({in_sync_set.writer: in_sync_set.members.get(in_sync_set.writer, "")})

@@ -393,7 +393,7 @@ class ReplicaSet:
         return busy
 
     def _finish_resync(self, peer: Peer) -> None:
-        """Make a resynced replica required, and send it the final checkpoint that it has to acknowledge."""
+        """Require a resynced replica to acknowledge every write, and send it the final checkpoint to acknowledge."""
         self._stream.located.clear()
         peer.required_from, peer.state = self._stream.number + 1, PeerState.FINALIZING
         self._send_retained_segments(peer)

@@ -11,7 +11,7 @@ from hasys.directories.protocol.storage_interfaces import ApplyError, DirEntry, 
 
 
 class ObjectLocations:
-    """The objects that one resync has located."""
+    """The files and directories that one resync has made addressable by ID (located) on both replicas."""
 
     def __init__(
         self, objects: ObjectStore, send: Callable[[ToReceiver], None], located: AbstractSet[ObjectId]
@@ -27,7 +27,10 @@ class ObjectLocations:
         self._send = send
 
     def locate(self, parent: ObjectId, entry: DirEntry) -> bool:
-        """Locate an entry on both replicas until :meth:`release`. Return False if it no longer exists."""
+        """Make a directory entry addressable by its ID on both replicas until :meth:`release`.
+
+        Return False if it no longer exists.
+        """
         try:
             self._objects.locate(entry.id, parent, entry.name)
         except ApplyError:
@@ -36,7 +39,7 @@ class ObjectLocations:
         return True
 
     def pin(self, parent: ObjectId, entry: DirEntry) -> None:
-        """Locate a hard-linked entry until the resync ends, so that its other names become links."""
+        """Keep a hard-linked file addressable by ID until the resync ends, so that its other names become links."""
         if entry.id not in self.hard_links:
             try:
                 self._objects.locate(entry.id, parent, entry.name)

@@ -145,8 +145,9 @@ class EntryChunk:
             counters.count_files_found_and_done(size, len(entries) - len(remaining))
 
     def unlogged_records(self, max_id: ObjectId, work: Mapping[ObjectId, ObjectWork]) -> list[IntentRecord]:
-        """Return records for the other replica's log: entries that differ, are not logged, and are not above
-        ``max_id``.
+        """Return the write-intent records that the other replica must log before the resync changes these entries.
+
+        They cover the entries that differ, are not logged yet, and have an ID that is not above ``max_id``.
         """
         return [
             IntentRecord(

@@ -66,7 +66,10 @@ MAX_RESTORED_DEPTH = 256
 
 
 class LocatedObjects:
-    """The objects that a receiver has located. Each of them holds exactly one reference in the object store."""
+    """The files and directories that a receiver can currently address by ID (has located).
+
+    Each of them holds exactly one reference in the object store.
+    """
 
     def __init__(self, objects: ObjectStore) -> None:
         self._objects = objects
@@ -76,13 +79,13 @@ class LocatedObjects:
         return id in self._ids
 
     def locate(self, id: ObjectId, parent: ObjectId, name: bytes) -> None:
-        """Locate an object unless it is already located. Raises :class:`ApplyError`."""
+        """Make a file or directory addressable by its ID, unless it already is. Raises :class:`ApplyError`."""
         if id not in self._ids:
             self._objects.locate(id, parent, name)
             self._ids.add(id)
 
     def locate_ancestor(self, id: ObjectId) -> None:
-        """Locate a directory that contains a located object, and the directories above it.
+        """Make a directory that contains an addressable object, and the directories above it, addressable by ID.
 
         Raises :class:`ApplyError`.
         """
@@ -168,7 +171,10 @@ class ResyncReceiver:
         self._cursors: dict[ObjectId, _ListingCursor] = {}
 
     def mark_mismatches_for_backup(self, ids: Iterable[ObjectId]) -> None:
-        """Preserve this replica's version of these files, and the entries that these directories lose."""
+        """Mark objects that a verification found to differ, so that the resync backs up what it replaces.
+
+        This preserves this replica's version of these files, and the entries that these directories lose.
+        """
         self._mismatched.update(ids)
 
     def _needs_backup(self, id: ObjectId) -> bool:
@@ -294,7 +300,7 @@ class ResyncReceiver:
     # ---- directory entries
 
     def locate(self, id: ObjectId, parent: ObjectId, name: bytes) -> None:
-        """Locate an object under this name or in the staging directory.
+        """Make an object addressable by its ID, looking for it under this name or in the staging directory.
 
         If it is in neither, later messages about it fail.
         """
@@ -306,7 +312,9 @@ class ResyncReceiver:
                 self._located.locate(id, STAGING, self._staged[id])
 
     def handle_listing(self, message: Listing) -> ListingReply:
-        """Carry out the step of a directory listing, and return the reply.
+        """Compare part of the primary's directory listing with the local directory, and return the reply.
+
+        The message's ``step`` selects what is done about the differences.
 
         Raises :class:`ApplyError` if the directory is not located.
         """
@@ -392,7 +400,7 @@ class ResyncReceiver:
         return True
 
     def stage_conflicts(self, directory: ObjectId, wanted: Mapping[bytes, ObjectId]) -> None:
-        """Stage every object that has one of these names but not the wanted ID."""
+        """Move every object that has one of these names, but not the wanted ID, to the staging directory."""
         foreign = self._externally_created_names(directory, wanted)
         for entry in self._objects.entries(directory, wanted):
             if wanted[entry.name] != entry.id:

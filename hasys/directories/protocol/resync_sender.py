@@ -228,7 +228,10 @@ class ResyncSender:
             self.last_error = ""
 
     def is_holding(self, id: ObjectId) -> bool:
-        """Return whether the other replica must keep an object located, even if the local kernel has forgotten it."""
+        """Return whether the resync still needs the other replica to keep an object addressable by its ID.
+
+        This applies even if the local kernel has forgotten the object.
+        """
         return id in self._blocks or id in self._locations.hard_links or id in self._active or id in self._pinned
 
     def _is_location_known_to_replica(self, id: ObjectId) -> bool:

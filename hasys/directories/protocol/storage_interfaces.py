@@ -242,7 +242,9 @@ class Replicator(Protocol):
         """Return the ID for an object that is about to be created."""
 
     def before_change(self, touched: Sequence[Touched], proceed: Callable[[], None]) -> None:
-        """Call ``proceed`` once the write-intent log durably covers the touched parts, which is usually at once.
+        """Call ``proceed`` once the write-intent log durably lists the directories and ranges about to change.
+
+        That is usually at once.
 
         ``proceed`` makes the change on the local disk and calls :meth:`after_change` before it returns.
         """

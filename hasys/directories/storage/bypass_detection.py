@@ -27,7 +27,9 @@ _STOP_ADVICE = msg(
 
 
 def describe_bypassing_writers(directories: Mapping[str, Collection[str]]) -> str:
-    """Describe what can write past the worker and what to do about it, or return an empty string.
+    """Describe the processes or mounts that can write to the directories without being replicated.
+
+    The text includes what to do about them. Return an empty string if there are none.
 
     ``directories`` maps each path to its excluded subdirectories.
     """

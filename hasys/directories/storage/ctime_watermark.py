@@ -30,7 +30,10 @@ _FORMAT = Struct(">qqI?")
 
 @dataclass(frozen=True, slots=True)
 class Watermark:
-    """The stored value. Times are nanoseconds since the epoch."""
+    """The stored time up to which hasys itself may have changed a replicated directory.
+
+    A file with a later ctime was changed by another program. Times are nanoseconds since the epoch.
+    """
 
     last: int
     """The time of the last update."""
@@ -74,7 +77,10 @@ def _run_dir_mount_time() -> int:
 
 
 def read(metadata: int) -> Watermark | None:
-    """Return the watermark of an open ``.hasys`` directory, or None if it has none."""
+    """Return the time up to which hasys may have changed a replica (its watermark), or None if it has none.
+
+    The watermark is read from an open ``.hasys`` directory.
+    """
     try:
         stored = os.getxattr(metadata, _ATTRIBUTE)
     except OSError:
@@ -83,19 +89,25 @@ def read(metadata: int) -> Watermark | None:
 
 
 def write(metadata: int, mark: Watermark) -> None:
-    """Store a watermark. Errors are ignored, because a watermark that lags can only cause an unnecessary resync."""
+    """Store the time up to which hasys may have changed a replica (its watermark).
+
+    Errors are ignored, because a watermark that lags can only cause an unnecessary resync.
+    """
     with suppress(OSError):
         os.setxattr(metadata, _ATTRIBUTE, _FORMAT.pack(mark.last, mark.highest, mark.boot, mark.final))
 
 
 def advance(metadata: int, boot: int, final: bool = False) -> None:
-    """Set the watermark to the current time."""
+    """Set the watermark to the current time, so that file changes until now count as made by hasys."""
     earlier, now = read(metadata), time.time_ns()
     write(metadata, Watermark(now, max(now, earlier.highest if earlier else 0), boot, final))
 
 
 class Heartbeat:
-    """Advances watermarks from a thread of its own, so that a frozen file system does not block the worker's loop."""
+    """Periodically stores the time up to which file changes count as made by hasys (the watermark).
+
+    It uses a thread of its own, so that a frozen file system does not block the worker's loop.
+    """
 
     def __init__(self, directories: Iterable[int]) -> None:
         """Create a stopped heartbeat. ``directories`` are open ``.hasys`` directories."""

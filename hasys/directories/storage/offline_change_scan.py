@@ -45,7 +45,7 @@ class Cutoff:
 
 
 def compute_ctime_cutoff(mark: Watermark, boot: Boot, *, idle: bool, ordered: bool) -> Cutoff:
-    """Compute the cutoff for one directory.
+    """Compute which ctimes in one replicated directory indicate a change by a program other than hasys.
 
     ``idle`` means that the write-intent log shows no change since the last checkpoint. ``ordered`` means that the file
     system commits metadata in the order of the changes.
@@ -95,7 +95,10 @@ class Finding:
 
 
 def inspect(path: str, root: int, exclude: Collection[str], cutoff: Cutoff) -> Finding | None:
-    """Return the most relevant change in the directory at ``path``, which is open as ``root``. Raises ``OSError``."""
+    """Scan a replicated directory for changes by other programs, and return the most relevant one, if any.
+
+    The directory is at ``path``, and is open as ``root``. Raises ``OSError``.
+    """
     best = None
     for parents, name, status in _walk_replicated_entries(root, exclude):
         if cutoff.is_suspect(status.st_ctime_ns):

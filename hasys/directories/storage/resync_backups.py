@@ -25,7 +25,10 @@ _DIRECTORY_FLAGS = os.O_RDONLY | os.O_DIRECTORY
 
 
 class StagingDirectory:
-    """The staging directory of one replicated directory."""
+    """The directory in which a resync keeps the displaced files of one replicated directory.
+
+    At the end of the resync, they are either deleted or preserved as a backup.
+    """
 
     def __init__(self, tree: Tree, executor: Executor) -> None:
         self._tree = tree
@@ -82,7 +85,10 @@ class StagingDirectory:
         return backups
 
     def create_spare(self) -> None:
-        """Create the spare directory if it is missing. Raises ``OSError``."""
+        """Create the spare directory that lets a backup be made on a full disk, if it is missing.
+
+        Raises ``OSError``.
+        """
         with suppress(FileExistsError):
             os.mkdir(self._metadata_path(_SPARE), 0o700)
 

@@ -43,7 +43,7 @@ class WriteTracker:
     def __init__(
         self, run_dir: Path, group: str, directories: Sequence[Directory], roots: Mapping[str, int], undo: ExitStack
     ) -> None:
-        """Create the tracker before the view is mounted.
+        """Create the tracker before the replica is protected by its read-only mount.
 
         ``roots`` are the open directories by name. Raises ``OSError``.
         """
@@ -66,7 +66,9 @@ class WriteTracker:
         self._last_record = 0
 
     def prepare(self, replicated: Mapping[str, Collection[str]], last_record: int, idle: bool) -> None:
-        """Decide what must be inspected, in a way that survives the death of this worker. Raises ``OSError``.
+        """Decide which directories must be scanned for changes by other programs.
+
+        The decision survives the death of this worker. Raises ``OSError``.
 
         ``replicated`` has the directories that belonged to the replica when a worker last held it, each with the paths
         that were excluded then. ``last_record`` is when a worker last wrote the replica metadata or the write-intent
@@ -86,7 +88,9 @@ class WriteTracker:
             self._to_inspect = dict(replicated)
 
     def inspect(self) -> Finding | None:
-        """Find a change that another program has made. Call this in a thread, once the view is mounted.
+        """Find a change that another program has made to the replica.
+
+        Call this in a thread, once the replica's read-only mount is in place.
 
         Raises :class:`Refused` while a program can still write past the view, and ``OSError``.
         """
@@ -111,7 +115,10 @@ class WriteTracker:
         return max(filter(None, findings), key=lambda finding: finding.rank, default=None)
 
     def resume(self) -> None:
-        """Accept the replica as it is. Call this in a thread, once a finding is durable. Raises ``OSError``."""
+        """Accept the replica's current contents, and resume recording that changes are made by hasys.
+
+        Call this in a thread, once any change that :meth:`inspect` found is recorded durably. Raises ``OSError``.
+        """
         self._heartbeat.start()
         for tracked in self._directories:
             if not tracked.ordered:
@@ -119,15 +126,15 @@ class WriteTracker:
 
     @property
     def needs_inspection(self) -> bool:
-        """Whether the replica has to be inspected before it is used."""
+        """Whether the replica has to be scanned for changes by other programs before it is used."""
         return bool(self._to_inspect)
 
     def mark_protected(self) -> None:
-        """Record that the next worker needs no inspection unless the view disappears."""
+        """Record that the next worker need not scan for outside changes unless the read-only mount disappears."""
         self._flag_file.unlink(missing_ok=True)
 
     def mark_unprotected(self) -> None:
-        """Record that the view has disappeared, so that the next worker inspects the replica."""
+        """Record that the read-only mount has disappeared, so that the next worker scans for outside changes."""
         self._heartbeat.stop()
         self._create_flag_file()
 
@@ -141,7 +148,10 @@ class WriteTracker:
 
 
 def release(run_dir: Path, group: str, paths: Iterable[str]) -> None:
-    """Record the exact moment at which the directories become ordinary ones. No worker may be running."""
+    """Record the exact moment at which hasys stops protecting the directories from other programs' writes.
+
+    No worker may be running.
+    """
     if _inspection_flag_path(run_dir, group).exists():
         return
     for path in paths:
@@ -155,5 +165,8 @@ def release(run_dir: Path, group: str, paths: Iterable[str]) -> None:
 
 
 def _inspection_flag_path(run_dir: Path, group: str) -> Path:
-    """Return the file that exists while an inspection is due. A reboot removes it, but also removes the view."""
+    """Return the path of the file that exists while the replica must be scanned for outside changes.
+
+    A reboot removes it, but also removes the read-only mount, whose absence causes a scan as well.
+    """
     return run_dir / "directories" / f"{group}.unprotected"

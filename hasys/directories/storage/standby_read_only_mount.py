@@ -31,7 +31,9 @@ _AT_FDCWD, _EMPTY_PATH, _CLONE, _FROM_DESCRIPTOR = -100, 0x1000, 1, 4
 
 
 def mount_view(path: str, hidden: bool) -> None:
-    """Mount the view, unless it is already in place. With ``hidden``, the path shows an empty directory.
+    """Cover a replicated directory with a read-only mount (the view), unless that is already in place.
+
+    With ``hidden``, the path shows an empty directory.
 
     Raises ``OSError``.
     """
@@ -46,7 +48,7 @@ def mount_view(path: str, hidden: bool) -> None:
 
 
 def is_view_intact(path: str, hidden: bool) -> bool:
-    """Return False if the view has been unmounted or made writable."""
+    """Return False if the read-only mount over a replicated directory has been unmounted or made writable."""
     top = _find_hasys_mount(path)
     return top is not None and not top.writable and (top.source == _SOURCE) == hidden
 
@@ -63,7 +65,9 @@ def file_system_type(path: str) -> str:
 
 
 def restore_view(path: str, hidden: bool) -> None:
-    """Restore a view that was unmounted or made writable. Raises ``OSError``.
+    """Restore the read-only mount over a replicated directory after it was unmounted or made writable.
+
+    Raises ``OSError``.
 
     Processes that have files open for writing can still write to them.
     """
@@ -79,7 +83,9 @@ def _remount_readonly(path: str) -> None:
 
 
 def open_underlying_directory(path: str) -> tuple[int, int]:
-    """Open the directory itself for writing, and return the descriptor and the ID of the mount that contains it.
+    """Open a replicated directory for writing, bypassing the read-only mount that covers it.
+
+    Return the descriptor and the ID of the mount that contains the directory.
 
     Other processes still see the view. Raises ``OSError``.
     """

@@ -182,7 +182,7 @@ class PrimaryRole:
         self._primary.on_failed(reason)
 
     def _on_disk_error(self, reason: str) -> bool:
-        """Fail over if the set has another replica, and return whether it has.
+        """Fail over after a disk error if the in-sync set has another replica, and return whether it has.
 
         Otherwise the application gets the error.
         """

@@ -220,7 +220,10 @@ class Worker:
         self._loop.call_soon(self._exit_if_layout_changed)
 
     def _exit_if_layout_changed(self) -> None:
-        """Exit if the primary has other directories and the settings do too, so that the next worker opens those."""
+        """Exit if both the primary and the settings list other directories than this worker has opened.
+
+        The next worker then opens the new list.
+        """
         opened = self._opened
         if (
             self._layout_mismatch
@@ -287,7 +290,10 @@ class Worker:
             self._report_state()
 
     def _on_inspected(self, opened: OpenReplica, finding: Finding | None) -> None:
-        """Record a finding durably. Only then may the watermark pass it."""
+        """Durably record any change by another program that the scan of the replica found, and then continue.
+
+        Only then may the watermark, the time up to which changes count as made by hasys, pass that change.
+        """
         resume = partial(
             self._run_open_step_in_thread, opened.write_tracker.resume, lambda _: self._start_receiving(opened)
         )

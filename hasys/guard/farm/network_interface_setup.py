@@ -42,7 +42,7 @@ _SIOCADDMULTI, _SIOCDELMULTI = 0x8931, 0x8932
 
 @dataclass(frozen=True, slots=True)
 class _FarmInterface:
-    """The saved state of one interface."""
+    """The original kernel settings and the farm addresses of one network interface that carries a farm."""
 
     original_settings: Mapping[int, int]
     """The settings from before the first farm was added. The IPv6 setting has the number 0."""
@@ -65,7 +65,7 @@ class FarmInterfaces:
         return bool(self._interfaces)
 
     def prepare(self, farms: Mapping[str, Collection[str]]) -> None:
-        """Apply the required settings before the first rule is installed.
+        """Apply the kernel settings that a farm's interfaces need, before the first filter rule is installed.
 
         ``farms`` maps each interface to the addresses that it will carry.
         """

@@ -157,7 +157,10 @@ class NftFarmFilter:
         return self._list("netdev", self._relay_table), arp_listing
 
     def _update_sets(self, sets: BucketSetNames, before: tuple[int, int], after: tuple[int, int]) -> None:
-        """Update the sets in one transaction, which fails if their elements are not as expected."""
+        """Update the nftables sets of a farm's client hash buckets in one transaction.
+
+        The transaction fails if their elements are not as expected.
+        """
         operations = [
             ElementOperation(bool(new >> bucket & 1), name, struct.pack("=I", bucket))
             for name, old, new in zip(sets, before, after, strict=False)

@@ -132,7 +132,7 @@ class PriorityTranslator:
 
 
 def _host_specific_priority(settings: SettingTracker, instance: ConfigEntry, own_priority: int) -> int | None:
-    """Return the priority that another node reads, or None if it does not differ from ``own_priority``."""
+    """Return the instance's VRRP priority on another node, or None if it does not differ from ``own_priority``."""
     counterpart = find_instance_on_peer(settings, instance)
     if counterpart is None:
         return None

@@ -390,13 +390,13 @@ class VirtualServerTranslator:
 
 
 def _parse_statuses(word: str) -> set[int]:
-    """Return the statuses of ``200`` or ``401-403``, and none for any other word."""
+    """Return the HTTP status codes in a word such as ``200`` or ``401-403``, and none for any other word."""
     match = _STATUS_RANGE.fullmatch(word)
     return set(range(int(match[1]), int(match[2] or match[1]) + 1)) if match else set()
 
 
 def _limit_statuses(statuses: set[int]) -> list[int]:
-    """Sort the statuses. If a check cannot list them all, keep those that HTTP defines."""
+    """Sort the accepted HTTP status codes. If a health check cannot list them all, keep those that HTTP defines."""
     defined = statuses & set(map(int, HTTPStatus))
     return sorted(defined if len(statuses) > _MAX_STATUSES and defined else statuses)
 

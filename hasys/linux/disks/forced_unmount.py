@@ -54,7 +54,7 @@ class ReleaseResult(Enum):
 
 @dataclass(frozen=True, slots=True)
 class ReleasePolicy:
-    """How far a release may escalate."""
+    """How forcefully a disk may be unmounted: whether to kill its users or shut its file system down."""
 
     kill: bool
     timeout: float | None
@@ -75,7 +75,7 @@ def release(
     clock: Callable[[], float] = time.monotonic,
     sleep: Callable[[float], None] = time.sleep,
 ) -> tuple[ReleaseResult, str]:
-    """Escalate until the kernel has released the disk or ``policy`` allows nothing more.
+    """Unmount the disk with increasing force until the kernel has released it or ``policy`` allows nothing more.
 
     Return the outcome and a description of the remaining holders. ``report`` receives that description after each
     search.

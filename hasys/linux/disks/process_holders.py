@@ -32,7 +32,7 @@ _libc = ctypes.CDLL(None, use_errno=True)
 
 @dataclass(frozen=True, slots=True)
 class HolderCriteria:
-    """What a process must have open to count as a holder."""
+    """The mounts, devices and namespaces by which a process counts as keeping a disk in use."""
 
     mount_ids: frozenset[int] = frozenset()
     """The IDs of the mounts."""

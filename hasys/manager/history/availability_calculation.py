@@ -131,7 +131,10 @@ def _fill_gaps(intervals: Sequence[ServingInterval], span: TimeSpan) -> list[Ser
 
 
 def _overlay_observed_period(intervals: Sequence[ServingInterval], period: GroupStatePeriod) -> list[ServingInterval]:
-    """Apply an observed period to the intervals from the events. Downtime that the events explain keeps its cause."""
+    """Correct a group's uptime and downtime from the events with a period that the manager itself observed.
+
+    Downtime that the events explain keeps its cause.
+    """
     serving = {GroupState.UP: True, GroupState.DOWN: False, GroupState.UNKNOWN: None}[period.state]
     result: list[ServingInterval] = []
     for interval in intervals:
@@ -180,7 +183,10 @@ def compute_node_downtime(events: Iterable[pb.Event], span: TimeSpan) -> list[Se
 def _intervals_from_events(
     events: Sequence[pb.Event], segment: TimeSpan, initial: bool | None, timelines: dict[int, Timeline]
 ) -> list[ServingInterval]:
-    """Split a gapless segment at the group's transitions. ``initial`` is the state if there are none."""
+    """Split a time span with a complete event history into intervals in which the group did or did not serve.
+
+    ``initial`` is the state if the events contain no transition.
+    """
     transitions = [event for event in events if _is_transition(event)]
     current = ServingInterval(
         segment.begin, segment.end, _was_serving_before(transitions[0]) if transitions else initial
@@ -239,7 +245,7 @@ def _is_user_action(event: pb.Event) -> bool:
 
 
 def _split_at_gaps(span: TimeSpan, gaps: Iterable[tuple[int, int]]) -> Iterable[TimeSpan]:
-    """Yield the parts of the span that lie outside of the gaps."""
+    """Yield the parts of the time span that lie outside of the gaps in the event history."""
     begin = span.begin
     for gap_begin, gap_end in sorted(gaps):
         if gap_end <= begin or gap_begin >= span.end:

@@ -155,7 +155,7 @@ class EventStore:
         )
 
     async def histogram(self, search: SearchQuery, span: TimeSpan, width: int) -> dict[Severity, dict[int, int]]:
-        """Count the matching events by severity and by bucket.
+        """Count the matching events by severity and by time bucket.
 
         Each bucket is ``width`` microseconds wide. Buckets are numbered from the start of the span.
         """

@@ -34,7 +34,9 @@ def group_of_lifecycle_event(event: pb.Event) -> str | None:
 
 
 def group_timelines(events: Sequence[pb.Event]) -> list[Timeline]:
-    """Return the timeline of each move in the events of one group, which must be sorted by time.
+    """Return the sequence of steps of each failover or switchover in the events of one group.
+
+    The events must be sorted by time.
 
     Each timeline is built only from the events between the neighboring moves, plus a margin. One group with a thousand
     moves therefore takes no longer than a thousand groups with one move each.
@@ -71,7 +73,7 @@ def outage_range(move: Timeline) -> tuple[float, float | None] | None:
 
 
 def is_caused_by_failure(move: Timeline) -> bool:
-    """Return whether a failure preceded the decision, so that the move was not merely requested."""
+    """Return whether a failure preceded the decision to move a group, so that the move was not merely requested."""
     return _failed_before_decision(move) or any(mark.reason == "Detected" for mark in move.marks)
 
 

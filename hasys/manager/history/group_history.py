@@ -161,7 +161,7 @@ def _extend_span_to_outage_events(span: TimeSpan, observed: Mapping[str, Sequenc
 
 
 def _trim_later_moves(start: pb.Event, events: list[pb.Event]) -> list[pb.Event]:
-    """Drop the events that belong to later moves.
+    """Drop the events that belong to later moves of the group than the one that the event ``start`` began.
 
     The events of a move arrive no more than a minute after the start of the next move.
     """

@@ -190,7 +190,7 @@ class _Resampler:
 
 
 def _sample_values(metrics: pb.NodeFigures) -> tuple[float, ...]:
-    """Return one value per metric.
+    """Return a node's CPU, memory, network and disk metrics as one value per metric.
 
     Traffic is that of the busiest interface. A sum would count the bytes of a bond and of its members twice.
     """

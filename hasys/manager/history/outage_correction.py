@@ -26,7 +26,10 @@ _GRACEFUL_STOPS = (["MoveStarted", "ResourceStopped"], ["GroupUnassigned", "Reso
 def correct_periods_from_events(
     periods: Sequence[GroupStatePeriod], events: Sequence[pb.Event]
 ) -> list[GroupStatePeriod]:
-    """Return the periods of one group that count, with their exact ends. Both arguments are sorted by time."""
+    """Correct a group's observed outage periods with its events: drop disproved ones and set exact end times.
+
+    Both arguments are sorted by time.
+    """
     result: list[GroupStatePeriod] = []
     for episode in _group_contiguous_periods(periods):
         if remaining := _trim_to_graceful_stop(episode, events):
@@ -35,7 +38,7 @@ def correct_periods_from_events(
 
 
 def _group_contiguous_periods(periods: Sequence[GroupStatePeriod]) -> list[list[GroupStatePeriod]]:
-    """Group the periods that follow each other without a gap."""
+    """Group the observed outage periods that follow each other without a gap."""
     episodes: list[list[GroupStatePeriod]] = []
     for period in periods:
         if episodes and episodes[-1][-1].end == period.begin:
@@ -46,7 +49,7 @@ def _group_contiguous_periods(periods: Sequence[GroupStatePeriod]) -> list[list[
 
 
 def _trim_to_graceful_stop(episode: list[GroupStatePeriod], events: Sequence[pb.Event]) -> list[GroupStatePeriod]:
-    """Drop the provisional time before a graceful stop that found the group running.
+    """Drop the presumed (provisional) downtime before a graceful stop that proves the group was running.
 
     The stop proves that the group was running only after a gap that is too short for a reboot.
     """
@@ -64,7 +67,7 @@ def _trim_to_graceful_stop(episode: list[GroupStatePeriod], events: Sequence[pb.
 
 
 def _end_at_restart(episode: list[GroupStatePeriod], events: Sequence[pb.Event]) -> list[GroupStatePeriod]:
-    """End an episode at the event with which the group began to serve again."""
+    """End an observed outage at the event with which the group began to serve again."""
     first, last = episode[0], episode[-1]
     if not last.epoch:
         return episode

@@ -49,7 +49,7 @@ class Condition:
 
 
 class ConditionMonitor:
-    """Decides when the conditions of one cluster are reported."""
+    """Decides when to raise and clear the alerts of one cluster, by comparing its state with the open alerts."""
 
     def __init__(self) -> None:
         self._pending: dict[str, str] = {}

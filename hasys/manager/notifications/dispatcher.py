@@ -97,7 +97,7 @@ class Dispatcher:
         self._flush_task: asyncio.Future[None] | None = None
 
     async def on_events(self, cluster: WatchedCluster, events: Sequence[objects.Event]) -> None:
-        """Aggregate new events of a cluster.
+        """Aggregate the new events of a cluster into incidents, from which notifications are sent.
 
         Errors are only logged, because they must not count as errors of the cluster.
         """
@@ -107,7 +107,7 @@ class Dispatcher:
             log.exception("notifications: cannot process the events of %s", cluster.name)
 
     async def run(self) -> None:
-        """Run passes until cancelled."""
+        """Queue and send the notifications that are due, periodically until cancelled."""
         while True:
             try:
                 await self.run_once()

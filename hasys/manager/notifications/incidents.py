@@ -132,7 +132,7 @@ class IncidentAggregator:
         return max(earliest, self.told + REPEAT_SECONDS)
 
     def is_due(self, now: float) -> bool:
-        """Return whether the incident is due.
+        """Return whether it is time to send a notification about the collected events.
 
         A due time too far ahead counts as well, because the clock was set back.
         """
@@ -140,7 +140,10 @@ class IncidentAggregator:
         return due is not None and not now < due <= now + REPEAT_SECONDS
 
     def take(self, now: float, *, has_recipients: bool) -> pb.Incident:
-        """Return the incident and start a new one. Only an incident with recipients starts the repeat interval."""
+        """Return the events collected so far as an incident to send, and start a new incident.
+
+        Only an incident with recipients starts the repeat interval, which delays the next notification.
+        """
         incident = self.incident
         self.incident = pb.Incident(
             cluster=incident.cluster, cluster_name=incident.cluster_name, group=incident.group, node=incident.node

@@ -107,7 +107,7 @@ class Outbox:
         silences: Sequence[pb.SilenceEntry],
         now: float,
     ) -> OutboxScan:
-        """Classify the entries as ready, held or dropped."""
+        """Classify the queued notifications as ready to send, held for later, or dropped."""
         result = OutboxScan()
         for entry in self.entries.values():
             if entry.sending:

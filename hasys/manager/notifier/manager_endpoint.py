@@ -21,7 +21,10 @@ _CONTACT_RECORD_SECONDS = 30.0
 
 
 class Notifiers:
-    """The ``Notifiers`` service. It needs no session, because a notifier authenticates with its invitation's key."""
+    """The ``Notifiers`` service, from which fallback notifiers fetch their settings and the manager's state.
+
+    It needs no session, because a notifier authenticates with its invitation's key.
+    """
 
     def __init__(
         self,

@@ -109,7 +109,10 @@ async def send_test_messages(directory: Path) -> dict[str, tuple[bool, str]]:
 
 
 class FallbackNotifier:
-    """Supplies a dispatcher with the manager's settings and with the state of the other senders."""
+    """Sends notifications from a cluster member when the manager cannot.
+
+    It supplies a dispatcher with the manager's settings and with the state of the other senders.
+    """
 
     def __init__(
         self,

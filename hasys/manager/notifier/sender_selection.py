@@ -31,7 +31,10 @@ MANAGER_SENDER = ""
 
 
 class SenderCoordinator:
-    """Coordinates the dispatcher of one process with the other senders."""
+    """Decides whether this process sends a notification, or leaves it to the manager or to another notifier.
+
+    It coordinates the dispatcher of one process with those other senders.
+    """
 
     def __init__(
         self, name: str, dispatcher: Dispatcher, clusters: Iterable[WatchedCluster], monotonic: Callable[[], float]

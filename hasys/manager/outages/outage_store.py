@@ -22,7 +22,7 @@ SAVE_INTERVAL_SECONDS = 5.0
 
 
 class OutageLog:
-    """The observed periods of all clusters."""
+    """Stores when the groups of all clusters were up or down while the manager saw no majority."""
 
     def __init__(self, database: Database, clusters: Iterable[WatchedCluster]) -> None:
         self._database = database
@@ -36,7 +36,7 @@ class OutageLog:
         self._checkpoints = {row.cluster: row.state for row in rows}
 
     def restore(self, cluster: WatchedCluster) -> None:
-        """Give a cluster that the manager begins to follow its last checkpoint."""
+        """Restore the outage tracker of a cluster that the manager begins to follow from its last checkpoint."""
         if cluster.id in self._checkpoints:
             cluster.outages.restore(self._checkpoints[cluster.id])
 
@@ -61,7 +61,10 @@ class OutageLog:
         await self._pending.flush()
 
     async def periods(self, cluster: str, span: TimeSpan) -> dict[str, list[GroupStatePeriod]]:
-        """Return the periods that overlap the span by group, oldest first. Ongoing ones are included."""
+        """Return the observed up, down and unknown periods that overlap the span, by group and oldest first.
+
+        Ongoing ones are included.
+        """
         with suppress(Unavailable):
             await self.save()
         table = OUTAGE_PERIODS

@@ -62,7 +62,7 @@ class GroupState(StrEnum):
 
 @dataclass(slots=True)
 class GroupStatePeriod:
-    """The state of one group during part of an episode.
+    """A period in which one group was up, down or in an unknown state while the manager saw no majority.
 
     Times are microseconds since 1970 on the cluster's clock. The field names are column names and checkpoint keys.
     """
@@ -79,7 +79,7 @@ class GroupStatePeriod:
 
 @dataclass(slots=True)
 class TrackedGroup:
-    """One group as the last status with a majority showed it, and its periods in the current episode.
+    """One group as the last status with a majority showed it, and its up and down periods in the current outage.
 
     The field names are keys of the stored checkpoint.
     """
@@ -99,7 +99,7 @@ class TrackedGroup:
 
     @property
     def state(self) -> GroupState | None:
-        """The current state during an episode, or None outside of one."""
+        """The group's current state during a cluster outage that the manager observes, or None outside of one."""
         return self.periods[-1].state if self.periods else None
 
 
@@ -109,7 +109,10 @@ def is_serving(view: api.GroupView) -> bool:
 
 
 class OutageTracker:
-    """Tracks one cluster. ``now`` is always in seconds on a monotonic clock."""
+    """Tracks whether one cluster and its groups serve while the cluster is unreachable or has no majority.
+
+    ``now`` is always in seconds on a monotonic clock.
+    """
 
     def __init__(self, now: float, clock_offset: float) -> None:
         self.clock_offset = clock_offset
@@ -145,7 +148,10 @@ class OutageTracker:
 
     @property
     def is_undecided(self) -> bool:
-        """Whether the next few seconds will show if the cluster is lost."""
+        """Whether the majority is missing or in doubt, but not yet for long enough to raise an alert.
+
+        The next few seconds will show if the cluster is lost.
+        """
         return not self.is_lost and (
             self.reachability is not Reachability.MAJORITY or self.time_without_majority > STALE_STATUS_SECONDS
         )
@@ -221,7 +227,7 @@ class OutageTracker:
 
     # ------------------------------------------------------------ without a majority
     def _update_without_majority(self) -> None:
-        """Start or continue an episode, and derive the state of each group from the members' responses."""
+        """Start or continue tracking a cluster outage, and derive each group's state from the members' responses."""
         responses = self.recent_responses()
         if self.reachability is Reachability.PENDING and not responses and not self.is_lost:
             return  # the manager has just started and may still be connecting
@@ -338,7 +344,10 @@ class OutageTracker:
             self._down_since.pop(removed, None)
 
     def _on_majority_restored(self, status: api.StatusResponse, episode_start: int, *, same_leader: bool) -> None:
-        """Discard the episode if the leader is unchanged. Otherwise, mark the untracked groups as not observed."""
+        """Discard the observed outage if the leader is unchanged, which proves that quorum was never lost.
+
+        Otherwise, mark the untracked groups as not observed.
+        """
         if same_leader:  # only the manager was partitioned; outages before this episode remain
             for name, group in self.groups.items():
                 while group.periods and group.periods[-1].begin >= episode_start:
@@ -352,7 +361,10 @@ class OutageTracker:
                 self._enter_state(self.groups[view.name], GroupState.UNKNOWN, episode_start, NOT_OBSERVED)
 
     def _resolve(self, group: TrackedGroup, view: api.GroupView, *, leased: bool) -> None:
-        """End the group's episode as soon as the status shows how it ended. From then on the events are reliable."""
+        """Stop tracking the group's outage as soon as a status with a majority shows how it ended.
+
+        From then on the events are reliable.
+        """
         name = view.name
         if view.stopped or group.state is GroupState.UP:
             if group.state is GroupState.UP and not group.serving:  # the leader does not know yet that the group runs
@@ -380,7 +392,10 @@ class OutageTracker:
             self._close_episode(name, group)
 
     def _mark_provisional(self, group: TrackedGroup, *, restarted: bool) -> None:
-        """Mark the group's periods of downtime as provisional, unless a restart of the group is known or possible."""
+        """Mark the group's downtime as provisional, so that events that arrive later can disprove it.
+
+        It is not provisional if a restart of the group is known or possible.
+        """
         # Under a two-node policy, a node can reboot and restart a group without quorum. Only a running manager notices
         # that.
         provisional = not (group.interrupted or restarted or (self._has_policy and self._resumed))
@@ -402,7 +417,7 @@ class OutageTracker:
         return period
 
     def _close_episode(self, name: str, group: TrackedGroup) -> None:
-        """Queue the group's periods for storage and reset its per-episode state."""
+        """Queue the periods of the group's finished outage for storage, and reset its state for the next outage."""
         self._changes.update(((name, period.begin), period) for period in group.periods)
         group.periods, group.interrupted, group.restarting, group.forced = [], False, False, False
         self._settling_since.pop(name, None)
@@ -413,7 +428,10 @@ class OutageTracker:
 
     # ------------------------------------------------------------ persistence
     def take_unsaved_periods(self) -> dict[tuple[str, int], GroupStatePeriod | None]:
-        """Return the periods to store, by group and start time. None marks a period to delete."""
+        """Return the observed up, down and unknown periods that need to be stored, by group and start time.
+
+        None marks a period to delete.
+        """
         changes, self._changes = self._changes, {}
         return changes | {
             (name, period.begin): period for name, group in self.groups.items() for period in group.periods

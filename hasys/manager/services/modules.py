@@ -36,7 +36,7 @@ class Modules:
         return pb.ListModulesResponse(modules=map(module_to_proto, modules.values()))
 
     async def make(self, request: pb.MakeRequest, requester: Requester) -> pb.Made:
-        """Generate a manifest from the answers.
+        """Generate a manifest from a module and the parameter values that the user entered.
 
         Raises ``Refused`` for an unknown module or an invalid group or node list.
 
@@ -92,7 +92,7 @@ def validate_and_render_command(module: Module, request: pb.MakeRequest) -> pb.M
 
 
 def _needs_autodetection(parameter: Parameter) -> bool:
-    """Return whether an empty answer must be detected on the server instead of taking the default.
+    """Return whether a module parameter left empty must be detected on the server instead of taking the default.
 
     With a guessed directory, for example, the wrong data would be replicated and the right data lost.
     """

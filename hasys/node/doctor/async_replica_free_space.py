@@ -17,7 +17,9 @@ MIN_BATCH_FRACTION = 0.1
 
 
 def check_batch_space(config: NodeConfig) -> Iterator[Finding]:
-    """Yield a finding for each replicated directory of which this node has an asynchronous replica.
+    """Check that this node's asynchronous replicas have enough free space to catch up after a WAN outage.
+
+    Yield a finding for each replicated directory of which this node has such a replica.
 
     The directories come from the agent's disk cache. A batch may fill half of the free space, because applying it needs
     the other half.

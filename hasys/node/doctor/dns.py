@@ -14,7 +14,10 @@ from hasys.resources.dns_name.driver import preflight_error
 
 
 def check_dns_names(config: NodeConfig) -> Iterator[Finding]:
-    """Yield a finding for each DNS name of this node's groups, according to the agent's disk cache."""
+    """Check that this node could update the DNS names of its groups after a failover.
+
+    Yield a finding for each name, according to the agent's disk cache.
+    """
     objects = persistent_object_cache.read_objects(config)
     own_groups = {
         obj.group.metadata.name

@@ -19,7 +19,7 @@ REMOVE_OWN_TABLES = "/^table [a-z]* hasys_/,/^}/d"
 
 
 def check_saved_rulesets(etc: Path = Path("/etc")) -> Iterator[Finding]:
-    """Yield a warning for each file that contains a table of hasys.
+    """Yield a warning for each firewall file that is loaded at boot and contains an nftables table of hasys.
 
     The tables name every interface. Most kernels refuse the whole file if one of them, such as a bond or a container's
     interface, does not exist yet.

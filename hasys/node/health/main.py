@@ -116,7 +116,7 @@ async def _serve_until_signal(config: NodeConfig) -> None:
 
 
 def run(config: NodeConfig) -> None:
-    """Run the process. Raises ``ConfigRefused`` if node.yaml does not enable it."""
+    """Run the process that answers HTTP health checks. Raises ``ConfigRefused`` if node.yaml does not enable it."""
     log_to_stderr(config.log.format, "health", config.name)
     if config.health is None or not config.me.runs_groups:
         raise ConfigRefused(

@@ -179,7 +179,7 @@ def _log_export_errors() -> Iterator[None]:
 
 
 class _PresetIdGenerator(IdGenerator):
-    """Returns the derived IDs that were set for the span that is being created."""
+    """Makes OpenTelemetry use the trace and span IDs that hasys derived for the span that is being created."""
 
     next_ids: tuple[int, int] = (1, 1)
 

@@ -152,7 +152,7 @@ async def _otlp_export_loop(collector: TelemetryCollector, exporter: Exporter, i
 
 
 async def serve(config: NodeConfig, stop: asyncio.Event) -> None:
-    """Export until ``stop`` is set."""
+    """Export the cluster's metrics and traces, as configured in node.yaml, until ``stop`` is set."""
     settings = config.telemetry
     assert settings is not None, "checked by run"
     readers = []
@@ -202,7 +202,7 @@ async def _serve_until_signal(config: NodeConfig) -> None:
 
 
 def run(config: NodeConfig) -> None:
-    """Run the process. Raises ``ConfigRefused`` if node.yaml does not enable telemetry."""
+    """Run the telemetry exporter process. Raises ``ConfigRefused`` if node.yaml does not enable telemetry."""
     log_to_stderr(config.log.format, "telemetry", config.name)
     if config.telemetry is None:
         raise ConfigRefused(

@@ -134,7 +134,7 @@ def _tcp_ports_in_use() -> Iterator[int]:
 
 
 def read_plan(name: str) -> VolumePlan | None:
-    """Return the plan of the volume that hasys created under ``name``, or None if the name is unused.
+    """Return the settings of the DRBD volume that hasys created under ``name``, or None if the name is unused.
 
     Raises :class:`Refused` if a DRBD resource of that name was created by other means.
     """

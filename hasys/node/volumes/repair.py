@@ -152,7 +152,7 @@ def _copy_chunk(disk_fd: int, image_fd: int, offset: int, count: int) -> int:
 
 @contextmanager
 def _open_and_lock_partial_image(partial: Path) -> Iterator[int]:
-    """Open and lock the partial image.
+    """Open and lock the unfinished image file to which a DRBD replica is being backed up.
 
     Raises :class:`Refused` if another command is writing the file or has just renamed it to the final image.
     """

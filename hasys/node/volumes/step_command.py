@@ -31,7 +31,7 @@ Reply: TypeAlias = dict[str, Any]
 
 
 def check(name: str, disk: str, size: int, fs: str) -> Reply:
-    """Check that this node can hold a replica, and report its DRBD version and the numbers in use.
+    """Check that this node can hold a replica, and report its DRBD version and the minors and ports in use.
 
     Nothing is changed, except that the DRBD kernel module is loaded.
     """
@@ -154,7 +154,7 @@ def renew(resource: str, device: str) -> Reply:
 
 
 def known(name: str) -> Reply:
-    """Report the plan of the volume that hasys created on this node under ``name``, if any."""
+    """Report the settings of the DRBD volume that hasys created on this node under ``name``, if any."""
     existing = volumes_host.read_plan(name) if volumes_host.DRBD_CONFIG_DIR.is_dir() else None
     return {} if existing is None else {"plan": existing.to_json()}
 
@@ -206,7 +206,10 @@ STEPS: dict[str, Callable[..., Reply]] = {
 
 
 def run_step(step: str, arguments: str) -> str:
-    """Run a step with JSON-encoded ``arguments`` and return its reply as JSON. Raises ``HasysError``."""
+    """Run one step of a DRBD volume command on this node, and return its reply as JSON.
+
+    ``arguments`` is JSON-encoded. Raises ``HasysError``.
+    """
     if os.geteuid() != 0:
         raise Refused(msg("volume_step.root_required", "this command requires root; run it as root or with sudo"))
     if step not in STEPS:

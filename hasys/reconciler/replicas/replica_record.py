@@ -17,7 +17,7 @@ from hasys.v1 import objects_pb2 as pb
 
 
 class ReplicaRecordClient:
-    """This node's access to the replica record of one resource."""
+    """This node's access to the store's record of which replicas of one resource may take over."""
 
     def __init__(self, node: str, cache: ObjectCache, store: StoreClient, ref: Ref) -> None:
         self.ref = ref

@@ -30,7 +30,7 @@ DRAIN_INTERVAL_SECONDS = 0.1
 
 
 class OutputFiles:
-    """The output files of one node."""
+    """The size-limited files that capture the output of the programs on one node."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory

@@ -226,7 +226,10 @@ class ConfigFileDriver(Driver):
         return ""
 
     async def _read_file(self) -> FileSnapshot:
-        """Return a snapshot of the file. The signature is taken first, so that every later change is noticed."""
+        """Return a snapshot of the configuration file.
+
+        The signature, by which changes are detected, is taken first, so that every later change is noticed.
+        """
         self._signature = await self._read_signature()
         return await to_thread.run_sync(self._file.read)
 

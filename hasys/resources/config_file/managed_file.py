@@ -47,7 +47,7 @@ class SyncAction(Enum):
 
 
 def choose_sync_action(current: str, written: str, desired: str) -> SyncAction:
-    """Choose the action from three digests.
+    """Choose how to sync a file with the store, from digests of its current, last written and desired content.
 
     ``current`` is empty if the file does not exist, and ``written`` is empty if hasys never wrote it.
     """
@@ -112,7 +112,7 @@ class ManagedFile:
         return Path(os.path.realpath(self._configured_path))
 
     def signature(self) -> FileSignature | None:
-        """Return the signature of the file, or None if the file does not exist."""
+        """Return the inode, mtime and size by which a change is detected, or None if the file does not exist."""
         return signature(self._configured_path)
 
     def read(self) -> FileSnapshot:

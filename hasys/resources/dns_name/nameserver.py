@@ -57,7 +57,7 @@ class DnsError(HasysError):
 
 
 class OwnerStamp(NamedTuple):
-    """The identity of the node that wrote the addresses. A later writer has a greater stamp."""
+    """The identity of the node that wrote a DNS name's address records. A later writer has a greater stamp."""
 
     generation: int
     """The cluster generation, which increases when another site takes over."""
@@ -161,7 +161,10 @@ async def query(server: str, name: str, credentials: DnsCredentials) -> NameReco
 
 
 def parse_dig_output(server: str, name: str, output: str) -> NameRecords:
-    """Parse the output of ``dig`` for the four queries. Raise :class:`DnsError` if it shows a failure."""
+    """Parse the output of the four ``dig`` queries for a name into its DNS records.
+
+    Raise :class:`DnsError` if the output shows a failure.
+    """
     if _CLOCK_SKEW.search(output):
         raise DnsError(concat(server, ": ", _CLOCK_SKEW_MESSAGE))
     if _UNVERIFIED.search(output):

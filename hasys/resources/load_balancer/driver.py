@@ -86,7 +86,7 @@ def desired_service(spec: pb.LoadBalancerSpec) -> VirtualService:
 
 
 def _scale_weights(weights: list[int]) -> list[int]:
-    """Scale the weights down proportionally, so that every server gets at least one slot of the sh table."""
+    """Scale the weights down proportionally, so that every server gets a slot in the IPVS source hash table."""
     total = sum(weights)
     return (
         weights

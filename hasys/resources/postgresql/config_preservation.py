@@ -28,7 +28,10 @@ def config_files(cluster: PostgresCluster) -> list[Path]:
 
 
 def save(cluster: PostgresCluster) -> None:
-    """Save the files. The directory with them appears only when it is complete."""
+    """Save this node's configuration files before a rewind or a clone replaces the data directory.
+
+    The directory with the saved files appears only when it is complete.
+    """
     restore(cluster.data)
     saved = _saved_dir(cluster.data)
     if saved.exists() or not (files := config_files(cluster)):

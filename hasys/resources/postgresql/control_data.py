@@ -121,7 +121,10 @@ class ReplicaMarker:
 
 
 def read_marker(cluster: PostgresCluster) -> ReplicaMarker:
-    """Return the marker. Raise ``PermanentError`` if it is unreadable, because it is then unknown what it forbids."""
+    """Read the marker file, which records the special state of a replica that is not an ordinary standby.
+
+    Raise ``PermanentError`` if it is unreadable, because it is then unknown what it forbids.
+    """
     file = _marker_path(cluster)
     try:
         stored = json.loads(file.read_bytes())
@@ -143,12 +146,12 @@ def read_marker(cluster: PostgresCluster) -> ReplicaMarker:
 def set_marker(
     cluster: PostgresCluster, kind: ReplicaMarkerKind, timeline: int = 0, tablespaces: Iterable[str] = ()
 ) -> None:
-    """Replace the marker durably with one that has these fields."""
+    """Durably replace the marker file, which records a replica's special state, with one that has these fields."""
     write_marker(cluster, ReplicaMarker(kind, timeline, tuple(tablespaces)))
 
 
 def write_marker(cluster: PostgresCluster, marker: ReplicaMarker) -> None:
-    """Replace the marker durably. An empty marker has no file."""
+    """Durably replace the marker file, which records a replica's special state. An empty marker has no file."""
     if marker == ReplicaMarker():
         _marker_path(cluster).unlink(missing_ok=True)
         sync_directory(_marker_path(cluster).parent)

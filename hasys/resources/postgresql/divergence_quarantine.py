@@ -130,7 +130,10 @@ def _assess_incomparable_data(
     *,
     is_new: bool,
 ) -> DivergenceVerdict | None:
-    """Judge data whose timelines cannot be compared with those of the upstream. Return None for all other data."""
+    """Decide what to quarantine of data whose timelines cannot be compared with those of the primary.
+
+    Return None for all other data.
+    """
     if control is None or not (cluster.data / "pg_wal").is_dir():
         keep = PreservationScope.EVERYTHING if _has_non_config_files(cluster) else PreservationScope.NOTHING
         return DivergenceVerdict(
@@ -222,7 +225,10 @@ def _preserve_wal(writer: QuarantineWriter, verdict: DivergenceVerdict, upstream
 
 
 def _verdict_cache_key(cluster: PostgresCluster, verdict: DivergenceVerdict, strays: Sequence[Path]) -> str:
-    """Return a key for the data that a verdict covers. Any server start changes the data directory's mtime."""
+    """Return a key that identifies the replica data to which a quarantine decision applies.
+
+    Any server start changes the data directory's mtime.
+    """
     if verdict.spans:
         state = f"timeline {verdict.spans[-1].timeline}"
     else:

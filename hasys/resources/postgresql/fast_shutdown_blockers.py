@@ -23,7 +23,9 @@ class ShutdownTracker:
         self._complete_at: float | None = None
 
     def observe(self, state: str, titles: Mapping[int, str], now: float) -> list[int]:
-        """Return the processes to send SIGTERM to. ``state`` is the cluster state in the control file.
+        """Return the processes that delay PostgreSQL's fast shutdown and should be sent SIGTERM.
+
+        ``state`` is the cluster state in the control file.
 
         A sender's title shows its position, so an unchanged title means a stalled consumer. The senders for replicas of
         hasys are idle until the checkpoint is written. They must live to deliver it, or this node needs a rewind.

@@ -62,7 +62,9 @@ async def ensure_login(context: ReplicaContext, hosts: Iterable[str]) -> None:
 
 
 async def repair_access(context: ReplicaContext, peers: Iterable[Peer]) -> None:
-    """Restore the role, its database and the access rules on a primary. Raise ``QueryFailed`` on failure.
+    """Restore the ``hasys`` login role, its database and the access rules on a primary.
+
+    Raise ``QueryFailed`` on failure.
 
     They can become outdated when nodes join the group, other tools rewrite pg_hba.conf, or administrators clean up. The
     data may also predate the group's password.

@@ -28,7 +28,9 @@ def is_consistent_replica(cluster: PostgresCluster, system_id: str) -> bool:
 
 
 async def recovery_point(cluster: PostgresCluster) -> int:
-    """Return the time in seconds since 1970, by the primary's clock, or 0 if it cannot be determined.
+    """Return the time up to which this replica is known to have every commit, or 0 if it cannot be determined.
+
+    The time is in seconds since 1970, by the primary's clock.
 
     The result is a lower bound. A server that is down or still starting is judged by its last restartpoint.
     """

@@ -97,7 +97,10 @@ def _save_logs(cluster: PostgresCluster) -> None:
 
 
 def _former_primary_marker(cluster: PostgresCluster) -> ReplicaMarker:
-    """Return the marker for this data after the crash recovery of ``pg_rewind``, which makes a standby a primary."""
+    """Return the marker file content that identifies this replica as a former primary.
+
+    It applies after the crash recovery of ``pg_rewind``, which makes a standby a primary.
+    """
     marker, control = control_data.read_marker(cluster), control_data.read_control(cluster)
     timeline = max(marker.line, control.timeline, control.min_recovery_timeline) if control else marker.line
     return replace(

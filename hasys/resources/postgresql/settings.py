@@ -112,7 +112,7 @@ class ManagedConfig:
 
     @property
     def _include_line(self) -> str:
-        """The line that includes the persistent file."""
+        """The line of the user's configuration that includes hasys's persistent settings file."""
         name = self.persistent_file.relative_to(self.cluster.config.parent)
         return f"include_if_exists = '{name}'  # by hasys; keep it last\n"
 
@@ -147,7 +147,9 @@ class ManagedConfig:
         write_file(self.runtime_file, _render_settings(settings), self.cluster.user, durable=False)
 
     def write_main_file(self, replacement: Mapping[str, str] | None = None) -> None:
-        """Write the main file, which includes the defaults, the user's configuration and the persistent file.
+        """Write the top-level configuration file of a server that hasys starts.
+
+        It includes hasys's defaults, the user's configuration and hasys's persistent settings file.
 
         If ``replacement`` is given, those settings take the place of the user's configuration.
         """
@@ -184,7 +186,7 @@ class ManagedConfig:
         return self.cluster.data / "postgresql.auto.conf"
 
     def write_persistent(self) -> None:
-        """Write the persistent file, the defaults and the main file.
+        """Write the fail-safe settings that survive a reboot, the defaults and the top-level configuration file.
 
         The server must be down or be reloaded afterwards.
 
@@ -329,7 +331,7 @@ class ManagedConfig:
         rewrite_keeping_permissions(file, text, self.cluster.user)
 
     def ensure_included_last(self) -> bool:
-        """Make the server read the persistent file last, and return whether anything changed.
+        """Make the server read hasys's persistent settings after the user's, and return whether anything changed.
 
         Debian's conf.d suffices if nothing follows it in the user's file. Otherwise an include line is appended to that
         file.

@@ -38,7 +38,10 @@ class SlotInventory:
 
     @classmethod
     def parse(cls, comment: str) -> SlotInventory:
-        """Read a comment. One that hasys did not write counts as an empty inventory."""
+        """Parse the list of replication slots that is stored in the comment on the ``hasys`` database role.
+
+        A comment that hasys did not write counts as an empty inventory.
+        """
         try:
             stored = json.loads(comment.removeprefix(_COMMENT_PREFIX))
             names = ([str(name) for name in stored[kind]] for kind in ("physical", "logical", "invalid"))

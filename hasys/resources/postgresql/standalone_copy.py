@@ -41,12 +41,15 @@ The server accepts connections once it has replayed its WAL. Use pg_dump or \\co
 
 
 def required_space(cluster: PostgresCluster) -> int:
-    """Return the bytes that :func:`create` needs."""
+    """Return the bytes that :func:`create` needs for a standalone copy of the cluster's files."""
     return sum(map(disk_usage, _source_directories(cluster).values()))
 
 
 def create(cluster: PostgresCluster, target: Path, timeline: int | None) -> None:
-    """Fill the empty directory ``target``. A standby is recovered along ``timeline``, if that is known."""
+    """Copy a stopped cluster into the empty directory ``target``, where an administrator can start it.
+
+    A standby is recovered along ``timeline``, if that is known.
+    """
     data = target / "data"
     for name, source in _source_directories(cluster).items():
         copy_tree(source, target / name)

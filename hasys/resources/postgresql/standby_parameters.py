@@ -25,13 +25,19 @@ _CONTROL_FIELDS = {
 
 
 def required_limits(cluster: PostgresCluster) -> dict[str, int]:
-    """Return the primary's limits as last seen by this replica. The result is empty if they cannot be read."""
+    """Return the primary's limits, such as ``max_connections``, as last seen by this replica.
+
+    The result is empty if they cannot be read.
+    """
     fields = read_control_fields(cluster)
     return {name: int(fields[key]) for name, key in _CONTROL_FIELDS.items() if fields.get(key, "").isdigit()}
 
 
 def insufficient_limits(cluster: PostgresCluster) -> dict[str, str]:
-    """Return the required value of every setting that is too low on this node. Raise ``PermanentError`` on failure."""
+    """Return the required value of each limit, such as ``max_connections``, that is lower than the primary's.
+
+    Raise ``PermanentError`` on failure.
+    """
     required = required_limits(cluster)
     queries: dict[str, subprocess.Popen[str]] = {name: start_setting_query(cluster, name) for name in required}
     configured = {name: int(read_setting_query_result(cluster.config.parent, query)) for name, query in queries.items()}

@@ -104,7 +104,7 @@ class SyncReplication:
                 await self._reconnect()
 
     async def _reconnect(self) -> None:
-        """Reconnect and resume.
+        """Reconnect to the primary and resume managing its synchronous standby.
 
         Someone may have terminated all sessions and used up their connection slots, which is no reason to stop the
         server.
@@ -283,7 +283,10 @@ class SyncReplication:
             await self._continue_without_standby()
 
     async def _continue_without_standby(self) -> None:
-        """Extend the backoff, and let commits proceed or wait according to ``allow_alone``."""
+        """Let commits proceed or wait, according to ``allow_alone``, now that there is no synchronous standby.
+
+        Extend the backoff before the next attempt to add one.
+        """
         now = anyio.current_time()
         self._backoff = (
             MIN_BACKOFF_SECONDS
@@ -324,7 +327,7 @@ class SyncReplication:
         return True
 
     async def _repair_drift(self, snapshot: PrimarySnapshot) -> None:
-        """Drop the standby and restore the settings.
+        """Drop the synchronous standby and restore the durability settings that someone else has changed.
 
         The store is updated first, because commits that were acknowledged since the change may exist only on this
         replica.

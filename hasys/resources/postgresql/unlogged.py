@@ -43,7 +43,10 @@ _OPTIONS = (
 
 
 def hide_init_forks(cluster: PostgresCluster) -> None:
-    """Hide the init forks of a stopped server that is about to be promoted, if it was shut down cleanly."""
+    """Hide a stopped server's init forks, so that its coming promotion does not empty the unlogged tables.
+
+    They are hidden only if the server was shut down cleanly.
+    """
     control = control_data.read_control(cluster)
     if control is None or not control.was_primary:  # Forks that an interrupted start has hidden are still intact.
         return

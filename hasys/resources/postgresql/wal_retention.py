@@ -46,7 +46,10 @@ def default_settings(space: WalSpace) -> dict[str, str]:
 
 
 def _format_megabytes(size: int) -> str:
-    """Round down to four significant bits, so that small changes of the free space cause no reload."""
+    """Format a size in bytes as a PostgreSQL setting in megabytes.
+
+    Round down to four significant bits, so that small changes of the free space cause no reload.
+    """
     count = min(size >> 20, (1 << 31) - 1)
     shift = max(0, count.bit_length() - 4)
     return f"{count >> shift << shift}MB"

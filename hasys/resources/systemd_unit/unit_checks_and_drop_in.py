@@ -122,7 +122,7 @@ def find_risks(status: UnitStatus, triggers: Iterable[UnitStatus]) -> list[str]:
 
 
 def render_drop_in(group: str, start_link: str, before: str, timeouts: Sequence[tuple[str, float]]) -> str:
-    """Return the text of the drop-in.
+    """Return the text of the systemd drop-in that lets the group decide when the unit runs.
 
     The unit starts only if the target of ``start_link`` exists. It stops only after the unit ``before`` has stopped.
     ``timeouts`` pairs systemd settings with their values in seconds.

@@ -221,7 +221,7 @@ class FarmInstanceIP(Driver):
             self.set_state(State.STARTING, message, probing=True)
 
     def _probe_and_list_unreachable_nodes(self, link: Link, now: float) -> str | None:
-        """Exchange probes and return the names of the other nodes if none has been received for too long.
+        """Exchange multicast probes with the farm's other nodes, and return their names if none arrives in time.
 
         Return "" if it is too early to tell, and None if there is no problem.
         """

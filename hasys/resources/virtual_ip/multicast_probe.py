@@ -30,7 +30,7 @@ _SOL_PACKET, _IGNORE_OUTGOING, _ETH_P_ALL = 263, 23, 3
 
 
 class ReceivedProbe(NamedTuple):
-    """A probe from another node."""
+    """A packet that another node sent to the farm's multicast address to test whether frames are delivered."""
 
     node: bytes
     proves_delivery: bool
@@ -69,7 +69,7 @@ class MulticastProbe:
         return max(self._last_seen.values(), default=float("-inf")) > self._received_at + PROBE_TIMEOUT_SECONDS
 
     def exchange(self, link: Link, now: float) -> float:
-        """Read incoming probes, send one if it is due, and return when delivery was last proven."""
+        """Read incoming probes, send one if due, and return when one last arrived by the path of client packets."""
         has_new_node = False
         for node, proves_delivery in self._receive():
             has_new_node |= self._last_seen.get(node, float("-inf")) < now - PROBE_TIMEOUT_SECONDS

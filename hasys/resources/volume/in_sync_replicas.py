@@ -48,7 +48,10 @@ class InSyncRecorder:
         return self._store.record.partner
 
     async def update(self, volume: Volume) -> None:
-        """Record any change, unless the store times out. Raise :class:`Refused` if another replica is authoritative."""
+        """Record in the store any change in which DRBD replicas are in sync, unless the store times out.
+
+        Raise :class:`Refused` if another replica is authoritative.
+        """
         with anyio.move_on_after(STORE_TIMEOUT_SECONDS):
             while not await self._try_update(volume):  # noqa: ASYNC110  # There is no event to wait for.
                 await anyio.sleep(RETRY_SECONDS)

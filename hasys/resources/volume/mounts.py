@@ -86,7 +86,7 @@ class MountManager:
         return (m for m in reversed(self.table()) if is_mount_of(m, {disk.current_device_number}, devices.number_of))
 
     async def describe_claim(self, device: str) -> str:
-        """Describe the claim that keeps the device from being mounted, or return "" if there is none."""
+        """Describe the exclusive use that keeps the device from being mounted, or return "" if there is none."""
         number = devices.number_of(device)
         aliases = map(devices.node_path, devices.aliases(number))
         for path in await self._claimed_devices({device, *aliases}):

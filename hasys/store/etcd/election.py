@@ -126,7 +126,7 @@ class Election:
     # ------------------------------------------------------------ state
     @property
     def is_leader(self) -> bool:
-        """Whether this member owns the key, as far as it knows. This alone authorizes nothing."""
+        """Whether this member owns the leader key in etcd, as far as it knows. This alone authorizes nothing."""
         return self._own_record is not None
 
     @property
@@ -134,7 +134,7 @@ class Election:
         return max(self.leader.term, self._min_term)
 
     def has_proof(self, now: float, applied_revision: int) -> bool:
-        """Return whether this member has a leadership proof that is recent enough for a grant.
+        """Return whether etcd has confirmed this member's leadership recently enough for it to grant leases.
 
         ``applied_revision`` is the revision up to which all entries are applied.
         """
@@ -142,7 +142,7 @@ class Election:
         return self._own_record is not None and applied_revision >= self._start_revision
 
     def _expire_term(self, now: float) -> None:
-        """End the term for good once its proof has expired.
+        """End this member's term as leader for good once etcd has not confirmed its leadership for too long.
 
         A caller that found no proof in the meantime has discarded its record of the term's grants.
         """
@@ -164,7 +164,7 @@ class Election:
 
     # ------------------------------------------------------------ observations
     def on_leader_key(self, now: float, revision: int, leader: LeaderRecord) -> None:
-        """Record the key's value from a watch or a response. Revisions that are already known are ignored."""
+        """Record the leader key's value from a watch or a response. Revisions that are already known are ignored."""
         if revision <= self.revision:
             return
         self.revision, self.leader, self.seen_at, self.is_full = revision, leader, now, False

@@ -217,7 +217,10 @@ def build_recreate_txn(keys: KeyLayout, vacant: LeaderRecord) -> pb.TxnRequest:
 
 
 def parse_claim_response(claim: ElectionTxn, response: pb.TxnResponse) -> tuple[int, bool] | None:
-    """Return the claim's revision and whether it found the mark, or None if the claim was not applied.
+    """Return the revision of a leadership claim and whether the ``mark`` key existed, or None if not applied.
+
+    Without that key, the previous leader may have confirmed its leadership with reads, which no other member can
+    observe.
 
     The claim also counts as applied if an earlier transmission of it succeeded.
     """

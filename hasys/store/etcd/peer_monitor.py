@@ -115,7 +115,7 @@ class PeerMonitor:
             transport.send(OutgoingMessage(name, self.build_heartbeat(name, report)))
 
     def build_heartbeat(self, peer: str, report: pb.Sight) -> pb.Message:
-        """Return the heartbeat for a peer, which echoes the newest round that was received from it."""
+        """Return the heartbeat for a peer, which acknowledges the newest heartbeat received from that peer."""
         answer = pb.HeartbeatAnswer(round=_now_ms(), match=self._peer_rounds.get(peer, 0), sight=report)
         return pb.Message(heartbeat_answer=answer)
 

@@ -19,7 +19,7 @@ TXN_TIMEOUT_SECONDS, RETRY_SECONDS = 5.0, 0.5
 
 
 async def retire_local_log(data_dir: Path, etcd: EtcdClient, keys: KeyLayout) -> None:
-    """Archive the local log, if there is one, once etcd is known to hold the state.
+    """Archive this member's old Raft log, if there is one, once etcd is known to hold the cluster state.
 
     Raises ``Refused`` if etcd holds no state: a new cluster would start there next to the one that owns the local log.
     """

@@ -70,7 +70,7 @@ class AssignmentCache:
         self._stale = None
 
     def invalidate_if_awaited_changed(self) -> None:
-        """Force a full rebuild if the set of awaited members at other sites has changed."""
+        """Force a full rebuild if the set of remote members that must answer to rule out a site takeover changed."""
         if self._get_awaited() != self._awaited:
             self._stale = None
 
@@ -164,14 +164,14 @@ class AssignmentCache:
         )
 
     def _bucket_share(self, instance: pb.Group) -> int:
-        """Return the buckets that the farm assigns to the instance's node."""
+        """Return, as a bit mask, the client hash buckets that a load-balancing farm assigns to the instance's node."""
         farm = self._machine.group(instance.metadata.owner)
         shares = farm.status.farm.shares if farm is not None else {}
         node = instance.spec.nodes[0].name
         return from_hex(shares[node]) if node in shares else 0
 
     def _max_mount_time_after_proof(self, group: str) -> float:
-        """Return how long a mount of the group can last after the last leadership proof, or 0 without mounts.
+        """Return how long a group's mount can last after a majority last confirmed the leader, or 0 without mounts.
 
         The kernel blocks addresses in time, but a mount remains until the guard has unmounted it.
         """
@@ -238,7 +238,7 @@ class AssignmentCache:
         return seconds(obj.fencing.spec.wait) if obj is not None else 0.0
 
     def _max_ttl(self) -> float:
-        """Return the longest time that a lease can last after its last leadership proof."""
+        """Return the longest time that a lease can last after a majority last confirmed the leader that granted it."""
         clusters = [obj.cluster for obj in self._machine.list("Cluster")]
         return max(
             (max(timing_of(cluster.spec).ttl, seconds(cluster.status.ttl_max)) for cluster in clusters), default=0.0
@@ -253,7 +253,10 @@ def _assignment_inputs(node: pb.Node) -> object:
 
 
 def _override_candidates(group: pb.Group) -> frozenset[str]:
-    """Return the nodes whose quorum override for the group the leader adopts; none while the group is being deleted."""
+    """Return the nodes that the leader lets keep the group if they ran it without quorum (a quorum override).
+
+    There are none while the group is being deleted.
+    """
     if group.metadata.HasField("deleting") or group.spec.mode != pb.GroupSpec.Mirror:
         return frozenset()
     return frozenset(node.name for node in group.spec.nodes)

@@ -23,7 +23,7 @@ from hasys.v1 import store_pb2
 def build_command(
     change: Change, machine: ClusterStateMachine, clock: str = "", revision: float = inf
 ) -> store_pb2.Command | None:
-    """Return the transaction for a change, conditional on the current versions of its objects.
+    """Return the transaction that stores a placement change, conditional on its objects' current versions.
 
     Return None if an object was deleted, or has changed after ``revision``. ``clock`` names the member whose clock
     timestamps the events, which is this member.
@@ -63,7 +63,7 @@ def build_command(
 def _add_record_mutations(
     command: store_pb2.Command, ref: Ref, stored: pb.Object, record: Record | None, now: Timestamp
 ) -> None:
-    """Add the mutations that write a record into its stored object. A record of None deletes the object."""
+    """Add the mutations that write placement's new state for an object. A ``record`` of None deletes the object."""
     before = unwrap(stored)
     version = before.metadata.resource_version
     if record is None:

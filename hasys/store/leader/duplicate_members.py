@@ -68,7 +68,9 @@ class DuplicateDetector:
         )
 
     def mark_duplicates(self, facts: Mapping[str, NodeFacts], now: float) -> Mapping[str, NodeFacts]:
-        """Return the facts with duplicated nodes marked as not armed, with the reason.
+        """Return the leader's facts about each guard, with nodes that run on two machines marked as not ready.
+
+        Their health has ``armed`` set to False, and its message gives the reason.
 
         Such a node keeps its groups but gets no new ones.
         """

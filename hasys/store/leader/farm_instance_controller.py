@@ -126,7 +126,10 @@ def _ensure_hash_seed(command: store_pb2.Command, farm: pb.Group) -> None:
 
 
 def _rollout_order(view: ClusterView, farm: pb.Group, name: str) -> tuple[bool, bool]:
-    """Return an instance's sort key for a rollout: instances without clients come first, and the relay comes last."""
+    """Return a farm instance's sort key for a rollout: those without clients first, the relay node's last.
+
+    The relay is the node that answers ARP for the farm's address and forwards the frames to all nodes of the farm.
+    """
     farm_view, node = view.groups[farm.metadata.name], view.groups[name].candidates[0].node
     return bool(farm_view.record.shares.get(node)), farm_view.assignment.node == node
 

@@ -177,7 +177,7 @@ class PathReportTracker:
         """For each guard, the reports of its last two rounds, the older one first."""
 
     def on_probe(self, probe: ProbeRequest, now: float) -> None:
-        """Record the report in a probe.
+        """Record the network paths that a guard reports as lost in its connectivity probe.
 
         A guard that was partitioned got no reply from any store, and reports that once more when it returns. That
         report must not move the leadership. A path therefore counts as lost only after two consecutive rounds, and not

@@ -149,7 +149,7 @@ class LeaseServer:
                 self.grantor.add_member(member.name)
 
     def on_change(self, callback: Callable[[], None]) -> None:
-        """Register a callback that runs as soon as the facts change materially.
+        """Register a callback that runs as soon as the leader's knowledge of the nodes' guards changes materially.
 
         That is when a guard appears, returns or exceeds the suspicion timeout, when its held or released groups or its
         health change, and when this store gains or loses the leadership.
@@ -317,7 +317,7 @@ class LeaseServer:
         self._broadcast()
 
     def _push_buckets(self) -> None:
-        """Push released farm buckets to the nodes that should receive them, and to no other nodes."""
+        """Grant the client hash buckets that farm nodes have released to their next owners, and to no other nodes."""
         if self._loop is None or self._bucket_timer is not None:
             return
         if self._now() < self._last_bucket_push + _BUCKET_PUSH_SECONDS:
@@ -379,7 +379,10 @@ class LeaseServer:
         self._notify_listeners()
 
     def _check_suspicion_timeouts(self) -> None:
-        """Notify the callbacks as soon as a guard exceeds the suspicion timeout, and schedule the next check."""
+        """Notify the callbacks as soon as a guard's keep-alives are overdue, and schedule the next check.
+
+        They are overdue once none has arrived for the suspicion timeout.
+        """
         assert self._loop is not None
         if self._suspicion_timer is not None:
             self._suspicion_timer.cancel()

@@ -80,7 +80,11 @@ def replica_views(
 
 
 def _is_unusable(report: pb.CopyStatus, incarnation: str) -> bool:
-    """Return whether a replica that the in-sync set lists with ``incarnation`` reports that it cannot serve."""
+    """Return whether a directory replica that is recorded as in sync reports that it cannot serve.
+
+    ``incarnation`` is the one that the in-sync set lists for it. A replica starts a new incarnation whenever it may
+    have lost unsynced writes.
+    """
     return report.state == "Broken" or (report.directory.notes.modified and report.directory.life != incarnation)
 
 

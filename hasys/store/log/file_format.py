@@ -50,7 +50,10 @@ def new_salt() -> bytes:
 
 @dataclass(frozen=True, slots=True)
 class DurableBatchMarker:
-    """Records that the journal with this salt had ``serial`` batches when it was last reported as durable."""
+    """A sync marker, which records how many batches (``serial``) of a journal were last reported as durable.
+
+    ``salt`` is the random value that identifies the journal file.
+    """
 
     slot: int
     salt: bytes
@@ -58,18 +61,21 @@ class DurableBatchMarker:
 
 
 def encode_marker(salt: bytes, serial: int) -> bytes:
-    """Return the bytes of one slot of the marker file."""
+    """Encode one slot of the sync marker file, which records how many batches of a journal are durable."""
     fields = salt + struct.pack(">Q", serial)
     return _MARKER.pack(salt, serial, zlib.crc32(fields))
 
 
 def new_marker_file(salt: bytes) -> bytes:
-    """Return a marker file whose slot 0 says that no batch of the journal with this salt is durable yet."""
+    """Return the content of a new sync marker file, which says that no batch of the journal is durable yet.
+
+    The marker is in slot 0, and identifies the journal by ``salt``.
+    """
     return encode_marker(salt, 0).ljust(MARKER_SLOTS * MARKER_SLOT_BYTES, b"\0")
 
 
 def decode_markers(data: bytes) -> list[DurableBatchMarker]:
-    """Return the intact slots.
+    """Return the intact sync markers in a marker file. Each records how many batches of a journal are durable.
 
     A slot that was being written during a power failure is left out; another slot then identifies the journal.
     """
@@ -82,7 +88,7 @@ def decode_markers(data: bytes) -> list[DurableBatchMarker]:
 
 
 def salt_of(data: bytes) -> bytes:
-    """Return the salt from a journal's header."""
+    """Return the random salt from a journal's header, which identifies the file and is part of its checksums."""
     return data[len(JOURNAL_MAGIC) : len(JOURNAL_MAGIC) + SALT_SIZE]
 
 

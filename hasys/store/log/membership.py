@@ -128,11 +128,11 @@ class MembershipTracker:
             self._set_changes([change for change in self._changes if change[0] < index])
 
     def on_snapshot_restored(self, index: int, membership: Membership | None) -> None:
-        """Reset to the membership of a snapshot after entry ``index``. None means that the seed still applies."""
+        """Reset to the membership of a snapshot after entry ``index``. None means the initial membership."""
         self._set_changes([(index, membership) if membership is not None else (0, self._seed)])
 
     def at_index(self, index: int) -> Membership | None:
-        """Return the membership in effect after entry ``index``, or None if the seed still applies there."""
+        """Return the membership in effect after entry ``index``, or None if the initial one still applies there."""
         changed_at, membership = [change for change in self._changes if change[0] <= index][-1]
         return membership if changed_at else None
 

@@ -388,7 +388,7 @@ class Transport:
         return [name for name, senders in open_senders.items() if not all(sender.is_stalled for sender in senders)]
 
     def levels(self) -> dict[str, int]:
-        """Return the level that this member and each connected peer supports."""
+        """Return the feature level that this member and each connected peer supports."""
         peer_levels = {peer.name: peer.level for peer in self.peers.values() if peer.level}
         return {**peer_levels, self._config.name: supported_level.LEVEL}
 

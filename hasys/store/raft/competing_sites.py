@@ -46,7 +46,7 @@ def voting_sites_if_three_or_more(members: Iterable[Member]) -> frozenset[str]:
 
 
 def must_yield(own_generation: int, is_serving: bool, peer_generation: int, peer_is_serving: bool) -> bool:
-    """Return whether this member must yield to a peer of another cluster generation.
+    """Return whether this member must give up its log for that of a peer of another cluster generation.
 
     The side that does not serve yields. If neither serves, the older generation yields. If both serve, an operator must
     choose.
@@ -129,7 +129,7 @@ class CompetingSites:
             self._site_majority = self._state.term, self._state.now
 
     def check_takeover(self) -> None:
-        """On the leader, rule out a takeover once no member at another site is awaited."""
+        """On the leader, conclude that no other site has taken over once no remote member still has to respond."""
         if self.takeover_check_age is None:
             self._track_site_majority()
         else:
@@ -160,7 +160,7 @@ class CompetingSites:
         return self.takeover_check_age is not None and self._elections.has_live_leader() and not self.has_successor()
 
     def competitor(self) -> str:
-        """Return a serving member of another generation that connected recently, or ""."""
+        """Return a recently connected member of a site that serves in another cluster generation, or ""."""
         name, seen_at = self._last_contact
         return name if self._state.now - seen_at < CONTACT_TIMEOUT_SECONDS else ""
 

@@ -309,7 +309,10 @@ class RaftCore(RaftState):
             self.heartbeats.reads.add(on_done)
 
     def leadership_proof(self) -> LeadershipProof | None:
-        """Return the proof that grants need, or None unless this member leads and has committed in its term."""
+        """Return the evidence that a majority recently confirmed this leader, which it needs to grant leases.
+
+        Return None unless this member leads and has committed in its term.
+        """
         return self.heartbeats.leadership_proof()
 
     # ------------------------------------------------------------ connections and disk

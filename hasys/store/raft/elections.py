@@ -48,7 +48,10 @@ class Elections:
         return (self._state.timing.election_max - self._state.timing.election_min) / max(1, len(self._state.voters))
 
     def _slot(self, term: int) -> int:
-        """Return this member's timeout slot. Slots rotate with the term, so that a slow voter is not always first."""
+        """Return this member's position in the order in which the voters' election timeouts expire.
+
+        Positions rotate with the term, so that a slow voter is not always first.
+        """
         voters = self._state.voters
         if self._state.name not in voters:
             return len(voters)

@@ -31,7 +31,9 @@ WARN_AFTER_SECONDS = 2.0
 
 
 class Admission:
-    """The joining member's side of admission. The leader's side is in :mod:`hasys.store.raft.membership_changes`.
+    """Decides when a member that started with an empty Raft log, and may have lost its old one, may vote.
+
+    This is the joining member's side of admission. The leader's side is in :mod:`hasys.store.raft.membership_changes`.
 
     ``loss_reason`` says why the journal was lost, if it was. ``on_admitted`` is called when the member may vote.
     """
@@ -89,7 +91,10 @@ class Admission:
         self._joining = self._joining or not self._state.is_voting
 
     def on_admission_committed(self, payload: bytes) -> None:
-        """Become a voter if the committed admission names this member's incarnation."""
+        """Become a voter if the committed entry grants the vote to this member with its current journal.
+
+        The entry names the member's incarnation, which changes whenever the member loses its journal.
+        """
         admission = pb.Admission.FromString(payload)
         is_own = admission.name == self._state.name and admission.incarnation == self._state.journal.incarnation
         if is_own and not self._state.is_voting:

@@ -166,7 +166,10 @@ class RaftEngine:
         return build_status(core, transport, self._callbacks.get_path_faults(), asyncio.get_running_loop().time())
 
     def awaited_remote_members(self) -> tuple[str, ...]:
-        """Return ``EngineStatus.awaited_remote`` without building the whole status."""
+        """Return the members at other sites that must respond before the leader can rule out a site takeover.
+
+        This is ``EngineStatus.awaited_remote``, without the cost of building the whole status.
+        """
         return self._core.competitors.awaited_members() if self._core is not None and self._core.is_leader else ()
 
     def on_change(self, callback: Callable[[], None]) -> None:

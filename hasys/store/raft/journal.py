@@ -200,7 +200,11 @@ class Journal:
         return self._job
 
     def _build_rewrite_job(self) -> WriteJob:
-        """Return a job that replaces the journal file, using the other pair of marker slots."""
+        """Return the disk job that replaces the journal file with one that holds the current in-memory log.
+
+        The new file uses the other pair of slots in the sync marker file, which records how much of a journal is
+        durable.
+        """
         _, index, term = self.items[0]
         records = [
             pb.Record(base=pb.Base(index=index, term=term)),
@@ -223,7 +227,7 @@ class Journal:
         )
 
     def _current_marker(self) -> DurableBatchMarker:
-        """Return the marker for the latest batch.
+        """Return the sync marker that records the journal as durable up to its latest batch.
 
         It goes to the second slot of the pair. The first slot stays as it was synced, whatever a power failure does to
         the second.
@@ -241,7 +245,7 @@ class Journal:
         self._unsynced.append((1, self.last_index))
 
     def set_marker_slot(self, slot: int) -> None:
-        """Record which pair of slots holds the markers of the current file."""
+        """Record which pair of slots in the sync marker file says how much of the current journal file is durable."""
         self._marker_pair = slot // 2
 
     def complete_job(self, job: WriteJob) -> None:

@@ -43,13 +43,13 @@ class ReadQueue:
         self._unassigned.append(on_done)
 
     def on_round_sent(self, round_number: int) -> bool:
-        """Assign all new reads to the round that is being sent. Return whether any read is waiting."""
+        """Assign all new linearizable reads to the heartbeat round being sent. Return whether any read is waiting."""
         self._assigned.extend((round_number, on_done) for on_done in self._unassigned)
         self._unassigned.clear()
         return bool(self._assigned)
 
     def on_round_acked(self, round_number: int) -> bool:
-        """Complete the reads up to a round that a majority has answered.
+        """Complete the linearizable reads that wait for this majority-acknowledged heartbeat round or an earlier one.
 
         Return whether the rest need a new round now.
 
@@ -93,7 +93,7 @@ class Heartbeats:
         self.next_round_at = self._all_networks_at = self._state.now
 
     def send(self, *, no_takeover: bool = False) -> bool:
-        """Send a round if one is due, and return whether it was sent.
+        """Send a round of heartbeats to the followers if one is due, and return whether it was sent.
 
         ``no_takeover`` tells the followers that no other site has taken over.
         """
@@ -158,7 +158,7 @@ class Heartbeats:
             self.next_round_at = self._state.now
 
     def leadership_proof(self) -> LeadershipProof | None:
-        """Return the proof that grants need, based on the newest round that a majority has answered.
+        """Return the proof of leadership needed to grant leases, from the newest heartbeat that a majority answered.
 
         Return None unless this member leads and has applied an entry of its own term.
         """
@@ -170,7 +170,7 @@ class Heartbeats:
         return LeadershipProof(state.term, state.applied_index, t_q, self._silent_since) if t_q is not None else None
 
     def is_live(self, progress: FollowerProgress) -> bool:
-        """Return whether the follower is admitted and connected and has answered one of the latest rounds."""
+        """Return whether the follower is admitted to vote, is connected, and has answered a recent heartbeat."""
         return progress.voting and progress.connected and progress.answered_round >= self.round - 2
 
     def live_voters(self) -> frozenset[str]:
@@ -189,7 +189,7 @@ class LogReplicator:
 
     # ------------------------------------------------------------ local log
     def has_capacity(self, size: int = 1) -> bool:
-        """Return whether ``size`` more bytes may wait for a majority."""
+        """Return whether ``size`` more bytes fit within the limit on uncommitted log entries."""
         return self.uncommitted_bytes + size <= MAX_UNCOMMITTED_BYTES
 
     def append(self, command: bytes) -> int | None:

@@ -154,7 +154,7 @@ class MembershipChanger:
 
     # ------------------------------------------------------------ automatic changes
     def admit_followers(self) -> None:
-        """Propose the admission of each non-voting follower that has caught up."""
+        """Propose an entry that lets a follower vote, for each one that started with an empty log and has caught up."""
         for peer, progress in self._followers.progress.items():
             if progress.voting or not progress.incarnation or not self._is_caught_up(progress):
                 continue
@@ -165,7 +165,7 @@ class MembershipChanger:
                 progress.admit_at = self._state.now + ADMISSION_RETRY_SECONDS
 
     def promote_learner(self) -> None:
-        """Promote one learner to a voter if it has caught up and its journal is admitted."""
+        """Promote one learner to a voter if it has caught up and an admission entry has allowed it to vote."""
         if (
             not self._members.current.learners
             or not self.is_latest_change_committed()

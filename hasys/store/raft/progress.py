@@ -130,7 +130,10 @@ class FollowerProgress:
         self.start_probing(max(FIRST_INDEX + 1, min(hint, self.next_index)), newest_request)
 
     def start_probing(self, start: int, newest_request: int) -> None:
-        """Probe from ``start``, and disregard the requests in flight."""
+        """Search for the point where the follower's log matches, one request at a time, beginning at ``start``.
+
+        The requests in flight are disregarded.
+        """
         self.next_index = start
         self.probing = True
         self.inflight.clear()
@@ -146,7 +149,7 @@ class FollowerProgress:
         self.start_probing(self.match_index + 1 if self.match_index else self.next_index, newest_request)
 
     def set_incarnation(self, incarnation: int, newest_request: int) -> None:
-        """Record the follower's incarnation. A new one has lost its journal and starts from nothing."""
+        """Record the ID of the follower's journal. A new ID means that it lost its log and starts from nothing."""
         if incarnation != self.incarnation:
             if self.incarnation:
                 self.match_index = self.received_index = 0
@@ -157,7 +160,7 @@ class FollowerProgress:
 
     @property
     def has_unanswered_heartbeat(self) -> bool:
-        """Whether the follower has not answered the last round that it was asked to answer."""
+        """Whether the follower has not answered the last heartbeat that it was asked to answer."""
         return self.answered_round < self.asked_round
 
     def has_lost_request(self, now: float, timeout: float) -> bool:
@@ -216,7 +219,10 @@ class ProgressTracker:
         return {peer: p for peer, p in self.progress.items() if peer in self._members.voters}
 
     def admitted_voters(self) -> list[FollowerProgress]:
-        """Return the progress of the voters whose journals are admitted, so that their responses count."""
+        """Return the progress of the voters whose responses count toward a quorum.
+
+        A voter that has lost its journal is left out until the leader has admitted it again.
+        """
         return [p for p in self.voters().values() if p.voting]
 
     def quorum_value(self, own: Number | None, others: Iterable[Number | None]) -> Number | None:

@@ -111,7 +111,7 @@ def schedule_yield(directory: LogDirectory, membership: Membership) -> None:
 
 
 def run_pending_transition(directory: LogDirectory) -> StartupInfo:
-    """Perform the scheduled transition, if there is one, and return what the engine needs in order to start.
+    """Carry out a scheduled site takeover or yield to another site, if any, and return the engine's startup info.
 
     Raises ``Refused`` if the transition file cannot be read, or ``OSError``.
     """

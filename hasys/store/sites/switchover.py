@@ -33,7 +33,7 @@ def _candidate_nodes_at_site(group: Group, site: str, view: ClusterView) -> list
 
 
 def _last_batch_receiver(group: Group, view: ClusterView) -> str:
-    """Return the node that would receive the last batch of the group's directories if the group stopped now."""
+    """Return the node at another site that would receive the final directory changes if the group stopped now."""
     if group.record.destination:
         return group.record.destination
     site = view.nodes[group.assignment.node].site
@@ -159,7 +159,10 @@ def destinations_at(site: str, view: ClusterView) -> dict[str, str]:
 
 
 def build_destination_writes(machine: ClusterStateMachine, site: str, view: ClusterView) -> list[store_pb2.Mutation]:
-    """Return the writes that record or renew the destination of every running group with replicated data."""
+    """Return the writes that record or renew the target node of each running group with replicated data.
+
+    The target is the node at ``site`` on which the group starts after the site switchover.
+    """
     mutations = []
     for name, node in sorted(destinations_at(site, view).items()) if view.prepares_moves else ():
         group, stored = view.groups[name], machine.get(Ref("Group", "", name))

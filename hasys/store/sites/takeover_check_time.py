@@ -21,7 +21,7 @@ _POLL_SECONDS = 1.0
 
 
 class TakeoverCheck:
-    """The time of the last successful takeover check, stored in a file in the run directory."""
+    """The last time this member knew that no other site had taken over, stored in a file in the run directory."""
 
     def __init__(self, path: Path) -> None:
         self._path = path

@@ -124,7 +124,7 @@ async def provision_replicas(
 async def run_check_step_on_nodes(
     cluster: Client, request: VolumeRequest, nodes: Sequence[str], description: str
 ) -> dict[str, Any]:
-    """Run the ``check`` step on each node and return the replies by node.
+    """Check on each node that the requested volume can be created there, and return the replies by node.
 
     Raises :class:`Refused` with the problems of all nodes.
     """

@@ -46,7 +46,7 @@ async def run_remote_step(
     /,
     **arguments: Any,
 ) -> Any:
-    """Run one step on a node and return its decoded JSON reply.
+    """Run ``hasys node volume STEP`` on a node and return its decoded JSON reply.
 
     ``description`` names the user's command in the operation history. Raises :class:`Refused` with the node's error
     message if the step fails.

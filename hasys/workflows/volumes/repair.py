@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 async def connect(
     cluster: Client, volume: VolumeInfo, tries: int, every: float, on_progress: ProgressCallback = ignore_progress
 ) -> None:
-    """Reconnect both nodes. Raises :class:`Refused` if they detect a split brain."""
+    """Reconnect a DRBD volume's two nodes. Raises :class:`Refused` if they detect a split brain."""
     description, timeout = f"connect {volume.name}", tries * every + SHORT_STEP_SECONDS
     calls = (
         run_remote_step(
@@ -70,7 +70,10 @@ async def connect(
 async def resolve(
     cluster: Client, volume: VolumeInfo, victim: str, backup_dir: str, on_progress: ProgressCallback = ignore_progress
 ) -> None:
-    """Back up the victim's data to an image, then replace it with the other node's data. Raises ``HasysError``."""
+    """Resolve a volume's split brain by replacing the data on node ``victim`` with the other node's data.
+
+    The victim's data is first backed up to an image. Raises ``HasysError``.
+    """
     if victim not in volume.nodes:
         raise Refused(
             msg(

@@ -101,7 +101,10 @@ def kind_of(obj: pb.Object) -> Kind | None:
 
 
 def unwrap(obj: pb.Object) -> ObjectMessage:
-    """Return the message inside the envelope. Raise ``ValueError`` if the envelope is empty."""
+    """Return the specific message, such as a Group, inside a generic ``Object`` envelope.
+
+    Raise ``ValueError`` if the envelope is empty.
+    """
     field = obj.WhichOneof("kind")
     if field is None:
         raise ValueError("the envelope is empty")
@@ -149,7 +152,7 @@ def resource_kind(resource: Resource) -> ResourceKind[Resource]:
 
 
 def wrap(message: ObjectMessage) -> pb.Object:
-    """Return an envelope that holds a copy of the message."""
+    """Return a generic ``Object`` envelope that holds a copy of a specific message, such as a Group."""
     obj = pb.Object()
     getattr(obj, KINDS[kind_name(message)].field).CopyFrom(message)
     return obj

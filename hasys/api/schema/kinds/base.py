@@ -45,7 +45,7 @@ class ResourceSpec(Protocol):
 
 
 class Resource(Protocol):
-    """The message of any resource that a group runs."""
+    """The protobuf message of any resource that a group runs, such as a virtual IP or a database."""
 
     @property
     def metadata(self) -> pb.Metadata: ...

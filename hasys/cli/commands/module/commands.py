@@ -361,7 +361,7 @@ def _install(
 
 
 def _confirm_plan(plan: InstallPlan) -> None:
-    """Print the steps that precede the apply, and ask for confirmation."""
+    """Print the setup steps that run before a module's manifest is applied, and ask for confirmation."""
     if (volume := plan.volume) is not None:
         print_message(
             msg(

@@ -16,7 +16,9 @@ from hasys.modules.test_spec import ModuleTest
 
 
 def run_tests(module: Module, source: str, tests: Sequence[ModuleTest], times: int) -> int:
-    """Inject each fault ``times`` times for each test, and return the exit status: 0 if no write was lost.
+    """Run a module's tests on a lab cluster, injecting each fault ``times`` times for each test.
+
+    Return the exit status, which is 0 if no write was lost.
 
     Raises :class:`Refused` if this host cannot run the lab or the service does not recover.
     """

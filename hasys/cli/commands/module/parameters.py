@@ -46,7 +46,7 @@ def parse_set_arguments(settings: Sequence[str], module: Module) -> dict[str, st
 def resolve_values(
     module: Module, explicit: Mapping[str, str], saved: Mapping[str, str], group: str, *, interactive: bool
 ) -> dict[str, str]:
-    """Return a value for every parameter whose condition holds.
+    """Return a value for every parameter of a module that applies according to its ``when`` condition.
 
     ``explicit`` values take precedence over those ``saved`` by the previous installation, and neither are prompted for
     again. Raises :class:`Refused` with a list of all missing parameters.

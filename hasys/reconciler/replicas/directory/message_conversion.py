@@ -189,7 +189,7 @@ def find_async_nodes(local_node: str, cache: ObjectCache, name: str) -> frozense
 
 
 def find_final_batch_target(local_node: str, cache: ObjectCache, name: str) -> str:
-    """Return the remote node that needs a final batch, or "" if there is none.
+    """Return the node at another site that needs the last changes of a stopping primary, or "" if there is none.
 
     A remote node needs one if the group is moving there, or if the group is stopping and might be started there.
     """

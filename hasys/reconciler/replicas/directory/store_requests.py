@@ -78,13 +78,16 @@ class StoreRequestHandler:
 
     @property
     def _give_back_marker(self) -> Path:
-        """A file that exists from just before the set is given back until the store accepts this node as primary."""
+        """A file that marks that this node of a two-node cluster is returning the in-sync set to the store.
+
+        It exists from just before the set is given back until the store accepts this node as primary.
+        """
         return marker_file(self._context.local.data_dir, self._group).with_suffix(".given")
 
     async def handle(
         self, query: control_protocol.StoreRequest, state: State | None, epoch: int
     ) -> control_protocol.StoreReply:
-        """Answer a request through the store, or tell the worker to decide it locally.
+        """Forward a directory worker's in-sync set change to the store, or tell the worker to decide locally.
 
         If neither is possible, the answer is empty and the worker repeats the request.
         """
@@ -158,7 +161,7 @@ class StoreRequestHandler:
         return False
 
     async def _send_barrier_write(self, in_sync_set: CopySet, epoch: int) -> api_pb2.ChangeCopySetResponse:
-        """Send a second write to the store.
+        """Send a second write to the store, to confirm that the other node has received an in-sync set change.
 
         When this write is acknowledged, the other node has received the first one and knows that it was left behind.
         """
@@ -249,7 +252,10 @@ class StoreRequestHandler:
 
     # ------------------------------------------------------------ giving the in-sync set back
     def reconcile(self, state: State | None) -> None:
-        """React to the worker's state, in case the group has moved away or the other replica is in sync again."""
+        """Return the in-sync set to the store if the group has moved away, as the worker's state allows.
+
+        If the other replica is in sync again, record that it may take over.
+        """
         if self._may_be_standalone and state is not None and state.copies is not None and len(state.copies.members) > 1:
             self._may_be_standalone = False
             self._context.tasks.start_soon(self._clear_standalone)
@@ -268,7 +274,10 @@ class StoreRequestHandler:
             self._context.on_sync_change()
 
     def _pending_give_back_request(self, state: State | None) -> GiveBack | None:
-        """Return the request that gives the in-sync set back to the store, or None if none is due."""
+        """Return the request that hands ownership of the in-sync set back to the store, or None if none is due.
+
+        In a two-node cluster, the last primary owns the set until the group moves to the other node.
+        """
         local, group = self._context.local, self._context.cache.groups.get(self._group)
         if not local.is_two_node or group is None or group.status.assignment.node in ("", local.node):
             return None
