@@ -29,7 +29,7 @@ SERVER_SCRIPT = """
 import os, sys
 from hasys.directories.fs import syscalls
 from hasys.directories.fs.request_context import NullReplicator
-from hasys.directories.storage.object_store import DiskStore
+from hasys.directories.storage.file_access_by_id import DiskStore
 from hasys.directories.fs.filesystem import FuseFileSystem
 from hasys.directories.fs.tree import Tree
 from hasys.directories.fuse.event_loop import EventLoop

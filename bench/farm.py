@@ -27,7 +27,7 @@ from pathlib import Path
 from statistics import median
 
 from bench.failover import describe_host, format_table
-from hasys.model.buckets import ALL_BUCKETS
+from hasys.model.farm_bucket_sets import ALL_BUCKETS
 from tests.support.lab.farm import VIP4, Farm
 from tests.support.lab.guard_rig import Namespace, until
 

@@ -46,8 +46,8 @@ from hasys.lease.wire import (
     encode,
     parse_secret,
 )
-from hasys.model.buckets import from_hex
 from hasys.model.errors import HasysError
+from hasys.model.farm_bucket_sets import from_hex
 from hasys.model.farm_names import instance_name, is_instance
 from hasys.reconciler.monitor_manager import METRICS_INTERVAL_SECONDS
 from hasys.v1 import monitors_pb2 as mpb

@@ -46,7 +46,7 @@ REPLICATION_PORT, AGENT_PORT = 7500, 7501
 LISTENER_SCRIPT = """
 import sys, anyio
 from pathlib import Path
-from hasys.directories.listener import ReplicationListener
+from hasys.directories.replication_listener import ReplicationListener
 anyio.run(ReplicationListener(Path(sys.argv[1])).serve, [sys.argv[2]], int(sys.argv[3]))
 """
 WORKLOADS: dict[str, tuple[str, Callable[[str], float]]] = {

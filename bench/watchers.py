@@ -22,7 +22,7 @@ from hasys.api.server.call_context import CallContext
 from hasys.api.server.status_service import StatusService
 from hasys.api.server.stream_limits import StreamLimiter
 from hasys.store.leader.assignment_cache import AssignmentCache
-from hasys.store.leader.status import StatusBuilder
+from hasys.store.leader.cluster_status_builder import StatusBuilder
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import store_pb2
 from tests.support.store.builders import delay, group, vip

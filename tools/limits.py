@@ -5,10 +5,10 @@ from __future__ import annotations
 from hasys.api.server import agent_reports
 from hasys.monitors import interface_health, monitor_state_machine, network_monitor, threads
 from hasys.node import supervisor, trigger_file_watcher
-from hasys.placement import backoff, redundancy, role_table_outcomes, switchover_progress
-from hasys.reconciler import delegated_operations, monitor_manager, node_boot_hook, process_restart
+from hasys.placement import backoff, group_redundancy_check, role_table_outcomes, switchover_progress
+from hasys.reconciler import delegated_operations, hasys_process_restart, monitor_manager, node_boot_hook
 from hasys.resources import fence_agent
-from hasys.resources.application import output_files, supervision
+from hasys.resources.application import output_files, service_restart_supervisor
 from hasys.resources.virtual_ip import announce
 from hasys.resources.virtual_ip import driver as virtual_ip
 from hasys.resources.volume import shared_disk
@@ -40,7 +40,7 @@ SECTIONS: dict[str, list[tuple[str, str]]] = {
         ),
         (
             "Time that a change must last before `RedundancyLost` or `RedundancyBack` is recorded",
-            format_seconds(redundancy.STABLE_SECONDS),
+            format_seconds(group_redundancy_check.STABLE_SECONDS),
         ),
         (
             "Interval of the check for anything that would prevent the release of a shared disk",
@@ -77,7 +77,7 @@ SECTIONS: dict[str, list[tuple[str, str]]] = {
     "Programs": [
         (
             "Run time after which the restart count is reset (or 10 x `startTime`, if longer)",
-            format_seconds(supervision.STABLE_RUN_SECONDS),
+            format_seconds(service_restart_supervisor.STABLE_RUN_SECONDS),
         ),
         ("Size at which a program's output file is truncated", format_bytes(output_files.TRUNCATE_AT_BYTES)),
         ("Output retained after truncation", format_bytes(output_files.RETAINED_BYTES)),
@@ -111,11 +111,11 @@ SECTIONS: dict[str, list[tuple[str, str]]] = {
         ("Poll interval of `hasys command-files`", format_seconds(trigger_file_watcher.POLL_SECONDS)),
         (
             "`hasys node restart-process`: time for the process to exit before it is killed",
-            format_seconds(process_restart.KILL_GRACE_SECONDS),
+            format_seconds(hasys_process_restart.KILL_GRACE_SECONDS),
         ),
         (
             "`hasys node restart-process`: time for the new process to start",
-            format_seconds(process_restart.RESTART_TIMEOUT_SECONDS),
+            format_seconds(hasys_process_restart.RESTART_TIMEOUT_SECONDS),
         ),
         (
             "`hasys node run`: delays before consecutive restarts",

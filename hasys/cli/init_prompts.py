@@ -15,8 +15,8 @@ from typing import TypeVar
 
 import click
 
-from hasys.cli.language import translate
 from hasys.cli.output.printing import print_message
+from hasys.cli.output_translation import translate
 from hasys.config import ARBITER, POLICIES, Member
 from hasys.model.errors import ConfigRefused
 from hasys.model.text import concat, msg

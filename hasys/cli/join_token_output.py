@@ -8,7 +8,7 @@ import click
 
 from hasys.api.join import token as join_token
 from hasys.api.join.token import JoinToken
-from hasys.cli.language import echo
+from hasys.cli.output_translation import echo
 from hasys.model.text import msg
 
 JOIN_PORT_OPTION = click.option(

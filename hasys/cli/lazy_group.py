@@ -12,7 +12,7 @@ from typing import Any, NoReturn
 import click
 
 from hasys.cli import exit_codes
-from hasys.cli.language import translate
+from hasys.cli.output_translation import translate
 from hasys.model.errors import HasysError
 from hasys.model.text import concat, msg
 

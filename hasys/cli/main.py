@@ -10,8 +10,8 @@ import click
 from hasys import __version__
 from hasys.cli.context import store_context_option
 from hasys.cli.foreign_command_hints import COMMAND_SUGGESTIONS
-from hasys.cli.language import prompt_translated
 from hasys.cli.lazy_group import LazyCommand, LazyGroup
+from hasys.cli.output_translation import prompt_translated
 from hasys.cli.terminal_encoding import configure_stream_encoding
 
 _SET_UP, _USE, _ACT, _RUN, _MORE = (

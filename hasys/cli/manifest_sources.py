@@ -9,10 +9,10 @@ from pathlib import Path
 import click
 
 from hasys.cli.context import CommandFunction
-from hasys.cli.language import warn
-from hasys.model.encodings import decode
+from hasys.cli.output_translation import warn
 from hasys.model.errors import Refused
 from hasys.model.text import msg
+from hasys.model.text_file_decoding import decode
 
 _SUFFIXES = (".yaml", ".yml", ".json")
 MAX_INPUT_BYTES = 4 << 20

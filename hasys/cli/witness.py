@@ -35,10 +35,10 @@ def main() -> int:
                     node=config.name,
                 )
             )
-        from hasys.node import certificate_renewal, machine_identity
+        from hasys.node import certificate_renewal, member_machine_verification
         from hasys.store.main import run  # Imported late so that a refusal is immediate.
 
-        machine_identity.wait_for_own_address(config)
+        member_machine_verification.wait_for_own_address(config)
         command = [sys.executable, "-P", "-m", "hasys", "cert", "keep", "--config", str(config.path)]
         certificate_renewal.start_watcher(config, command)
         run(config)

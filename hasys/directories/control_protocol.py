@@ -30,7 +30,7 @@ def handoff_socket_path(run_dir: Path, group: str) -> Path:
 
     Each datagram carries one connection.
 
-    See :mod:`hasys.directories.listener`.
+    See :mod:`hasys.directories.replication_listener`.
     """
     return run_dir / "directories" / f"{group}.door"
 

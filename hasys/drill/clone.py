@@ -18,8 +18,8 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 from hasys.directories.storage.metadata_file import METADATA_DIR
+from hasys.model.data_rate_and_size_units import format_bytes
 from hasys.model.errors import Refused
-from hasys.model.rates import format_bytes
 from hasys.model.text import msg
 
 CLONE_SUBDIR = f"{METADATA_DIR}/drill"

@@ -19,7 +19,7 @@ from hasys.linux import netlink
 from hasys.model.errors import HasysError
 from hasys.model.failure_reason_extraction import best_error_line
 from hasys.model.text import concat
-from hasys.monitors.agent_state import AgentState
+from hasys.monitors.agent_state_for_checks import AgentState
 from hasys.monitors.base import CheckContext, CheckResult
 from hasys.monitors.check_dry_run import InterfaceSnapshot
 from hasys.monitors.check_factory import CheckFactory, with_defaults

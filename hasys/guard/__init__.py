@@ -4,7 +4,8 @@ The guard is small enough to audit, and it outlives the agent. Read the modules 
 
 1.  :mod:`hasys.guard.core` reacts to grants, plans and failures. :mod:`hasys.guard.state` has the shared state.
 2.  :mod:`hasys.guard.address_filter` lets the kernel enforce the lease of an address, with the help of
-   :mod:`hasys.guard.filter_controller`, :mod:`hasys.guard.address_filter_ruleset` and :mod:`hasys.guard.nft_elements`.
+   :mod:`hasys.guard.address_filter_controller`, :mod:`hasys.guard.address_filter_ruleset` and
+   :mod:`hasys.guard.nft_elements`.
 3.  :mod:`hasys.guard.fence` and :mod:`hasys.guard.fence_tracker` take groups away.
 4.  :mod:`hasys.guard.state_file` stores what must survive a restart.
 5.  :mod:`hasys.guard.protocol` and :mod:`hasys.guard.request_handler` define and handle the agent's requests.

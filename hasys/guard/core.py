@@ -14,6 +14,7 @@ from dataclasses import replace
 
 from hasys.guard import clone_detection, two_node_takeover, undelivered_reports
 from hasys.guard.address_filter import FilterError
+from hasys.guard.address_filter_controller import FilterController
 from hasys.guard.arbiter_disk import Arbiter
 from hasys.guard.clone_detection import CloneDetector
 from hasys.guard.crash_log import CrashLog
@@ -21,14 +22,13 @@ from hasys.guard.event_loop import Timer
 from hasys.guard.fence import FenceJob, describe_leftover, present_entries
 from hasys.guard.fence_plan_entries import Address, AnyAddress, RelayEntry
 from hasys.guard.fence_tracker import FenceTracker
-from hasys.guard.filter_controller import FilterController
+from hasys.guard.injected_dependencies import GuardDependencies
 from hasys.guard.ownership_tokens import TokenStore
 from hasys.guard.protocol import Plan, StoreEndpoint
 from hasys.guard.quorum_override import OverrideManager
 from hasys.guard.state import GuardState
 from hasys.guard.state_file import PersistentState, StoredPlan
-from hasys.guard.store_probe import StoreProber
-from hasys.guard.system_interfaces import GuardDependencies
+from hasys.guard.store_reachability_probe import StoreProber
 from hasys.guard.two_node_takeover import TwoNodeTakeover
 from hasys.guard.watchdog import WatchdogCallbacks
 from hasys.lease import holder_actions as lease

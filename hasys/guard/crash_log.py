@@ -17,9 +17,9 @@ from typing import Any
 from hasys.guard import undelivered_reports
 from hasys.guard.event_loop import EventLoop
 from hasys.guard.fence import FenceJob
+from hasys.guard.injected_dependencies import CrashLogFile
 from hasys.guard.json_fields import attach_message_codes, is_bounded_integer, message_codes_field
 from hasys.guard.state_file import PersistentState
-from hasys.guard.system_interfaces import CrashLogFile
 from hasys.guard.undelivered_reports import FenceReport, OverrideReport
 from hasys.guard.watchdog import WatchdogManager, read_sysfs_value
 from hasys.model.text import concat, join_texts, msg

@@ -19,8 +19,8 @@ from typing import NoReturn
 
 from hasys.config import SAFE
 from hasys.guard.fence import FenceJob
+from hasys.guard.injected_dependencies import GuardDependencies
 from hasys.guard.state_file import StoredPlan
-from hasys.guard.system_interfaces import GuardDependencies
 from hasys.linux.disks.forked_worker import MAX_FD
 
 SYSRQ = Path("/proc/sysrq-trigger")

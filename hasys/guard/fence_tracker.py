@@ -11,11 +11,11 @@ from hasys.guard import undelivered_reports
 from hasys.guard.crash_log import CrashLog
 from hasys.guard.emergency_reset import EmergencyReset
 from hasys.guard.fence import FenceJob
+from hasys.guard.injected_dependencies import GuardDependencies
 from hasys.guard.protocol import Plan
 from hasys.guard.quorum_override import OverrideManager
 from hasys.guard.state import GuardState
 from hasys.guard.state_file import StoredPlan
-from hasys.guard.system_interfaces import GuardDependencies
 
 RESET_RETRY_SECONDS = 1.0
 """The delay after which an emergency reset is attempted again if the machine is still running."""

@@ -30,12 +30,13 @@ from hasys.guard import (
 )
 from hasys.guard.address_filter import AddressFilter
 from hasys.guard.address_filter_ruleset import table_name
-from hasys.guard.address_probe import KernelAddressProber
+from hasys.guard.arp_ndp_address_probe import KernelAddressProber
 from hasys.guard.core import Guard
 from hasys.guard.event_loop import EventLoop
 from hasys.guard.farm.network_interface_setup import FarmInterfaces
 from hasys.guard.farm.nftables_filter import NftFarmFilter
 from hasys.guard.fence import LinuxMachine
+from hasys.guard.injected_dependencies import CrashLogFile, GuardDependencies
 from hasys.guard.lease_sockets import LeaseSockets
 from hasys.guard.netlink_events import NftEvents, RouteEvents
 from hasys.guard.nft import Nft, NftError, NftUnavailable
@@ -43,7 +44,6 @@ from hasys.guard.nft_elements import INET, NftElements
 from hasys.guard.request_handler import AgentChannel, RequestHandler
 from hasys.guard.socket_server import SocketServer
 from hasys.guard.state_file import PersistentState, StateFile, StateFileCorrupt
-from hasys.guard.system_interfaces import CrashLogFile, GuardDependencies
 from hasys.guard.watchdog import WatchdogManager, load_driver
 from hasys.lease.holder import LeaseHolder
 from hasys.lease.holder_state import HolderState, PlannedGroup

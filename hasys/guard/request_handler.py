@@ -17,8 +17,8 @@ from hasys.lease.holder_actions import StaleEpoch
 from hasys.linux import cgroup
 from hasys.linux.procfs import started_at
 from hasys.model import cgroup_path_validation
-from hasys.model.buckets import to_hex
 from hasys.model.errors import Refused
+from hasys.model.farm_bucket_sets import to_hex
 from hasys.model.text import join_texts, msg
 
 

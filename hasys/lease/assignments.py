@@ -38,7 +38,7 @@ class GroupAssignment(Assignment):
     farm: str = ""
     """The farm that the group belongs to, if the group is a farm instance."""
     share: int = 0
-    """The buckets that the group should serve, if it is a farm instance (:mod:`hasys.model.buckets`)."""
+    """The buckets that the group should serve, if it is a farm instance (:mod:`hasys.model.farm_bucket_sets`)."""
 
     def post_lease_seconds_on(self, node: str) -> float:
         """Return the seconds for which the group's resources may stay active on ``node`` after its last grant.

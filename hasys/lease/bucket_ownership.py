@@ -25,7 +25,7 @@ from collections import deque
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 
-from hasys.model.buckets import ALL_BUCKETS, BucketCounter, iter_buckets
+from hasys.model.farm_bucket_sets import ALL_BUCKETS, BucketCounter, iter_buckets
 
 _NEVER = float("inf")
 

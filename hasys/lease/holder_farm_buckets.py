@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from hasys.lease.holder_actions import SetBuckets
 from hasys.lease.wire import Grant, InstanceReport
-from hasys.model.buckets import ALL_BUCKETS
 from hasys.model.errors import Refused
+from hasys.model.farm_bucket_sets import ALL_BUCKETS
 from hasys.model.farm_names import MAX_INSTANCES_PER_NODE
 from hasys.model.text import msg
 

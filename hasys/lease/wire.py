@@ -18,8 +18,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, NoReturn
 
-from hasys.model.buckets import from_hex, to_hex
 from hasys.model.errors import Refused
+from hasys.model.farm_bucket_sets import from_hex, to_hex
 from hasys.model.network_faults import FaultLevel, InterfaceFault
 from hasys.model.text import msg
 

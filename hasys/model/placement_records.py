@@ -251,7 +251,7 @@ class GroupRecord:
     seed: int = 0
     """For a farm, the seed of the hash that maps clients to buckets."""
     shares: Mapping[str, int] = field(default_factory=dict)
-    """For a farm, the buckets that each node should serve (:mod:`hasys.model.buckets`)."""
+    """For a farm, the buckets that each node should serve (:mod:`hasys.model.farm_bucket_sets`)."""
     waits: str = ""
     """The groups that this group depends on and that are not running.
 

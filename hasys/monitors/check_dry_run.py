@@ -19,7 +19,7 @@ from hasys.config import NodeConfig
 from hasys.linux.netlink import Link, RouteNetlink
 from hasys.model.errors import HasysError
 from hasys.model.farm_names import farm_of
-from hasys.monitors.agent_state import AgentState
+from hasys.monitors.agent_state_for_checks import AgentState
 from hasys.monitors.base import CheckContext, CheckResult
 from hasys.monitors.check_factory import CheckFactory, with_defaults
 from hasys.monitors.command_runner import MonitorCommandRunner

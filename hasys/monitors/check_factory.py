@@ -12,11 +12,12 @@ from hasys.api.schema.protobuf_conversion import seconds
 from hasys.model.text import msg
 from hasys.monitors import (
     cpu_memory_check,
-    database_replica,
+    database_replica_lag_check,
     disk_health_check,
     group_phase_check,
     hasys_processes,
     http,
+    interface_throughput_check,
     mount,
     network_interface_check,
     ping,
@@ -24,7 +25,6 @@ from hasys.monitors import (
     script,
     systemd_unit,
     tcp,
-    traffic,
     volume_replication,
 )
 from hasys.monitors.base import Check, CheckContext
@@ -64,7 +64,7 @@ class CheckFactory:
             "mount": lambda s: mount.MountCheck(s, SerialThreadRunner(self._limiter)),
             "volume": lambda s: disk_health_check.VolumeCheck(s, runner, SerialThreadRunner(self._limiter)),
             "virtual_ip": lambda s: network_interface_check.VirtualIPCheck(s, agent, context.group),
-            "traffic": traffic.TrafficCheck,
+            "traffic": interface_throughput_check.TrafficCheck,
             "tcp": lambda s: tcp.TcpCheck(s, create_resolver(s.host or "127.0.0.1")),
             "http": lambda s: http.HttpCheck(
                 s, create_resolver(http.url_host(s.url)), SerialThreadRunner(self._limiter), timeout
@@ -75,7 +75,7 @@ class CheckFactory:
             "service": lambda s: systemd_unit.ServiceCheck(s, runner),
             "hasys": lambda s: hasys_processes.StoreAndGuardCheck(s, agent),
             "replication": lambda s: volume_replication.ReplicationCheck(s, runner, agent, context.group),
-            "copy": lambda s: database_replica.ReplicaLagCheck(s, agent),
+            "copy": lambda s: database_replica_lag_check.ReplicaLagCheck(s, agent),
         }
         for kind, factory in factories.items():
             if spec.HasField(kind):  # type: ignore[arg-type]  # every key is a field

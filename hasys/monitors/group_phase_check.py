@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from hasys.model.text import msg
-from hasys.monitors.agent_state import AgentState
+from hasys.monitors.agent_state_for_checks import AgentState
 from hasys.monitors.base import Check, CheckResult
 from hasys.v1 import monitors_pb2 as mpb
 

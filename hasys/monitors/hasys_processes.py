@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from hasys.api.schema.protobuf_conversion import duration
-from hasys.monitors.agent_state import AgentState
+from hasys.monitors.agent_state_for_checks import AgentState
 from hasys.monitors.base import Check, CheckResult, combine_errors
 from hasys.util.role_lock import RoleLock
 from hasys.v1 import monitors_pb2 as mpb

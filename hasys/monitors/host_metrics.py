@@ -13,7 +13,7 @@ from google.protobuf.timestamp_pb2 import Timestamp
 from hasys.api.schema.protobuf_conversion import duration
 from hasys.linux.procfs import read_value
 from hasys.monitors.cpu_memory_check import CpuSampler, memory_percent
-from hasys.monitors.traffic import RateMeter
+from hasys.monitors.interface_throughput_check import RateMeter
 from hasys.v1 import monitors_pb2 as mpb
 
 _MODEL_FILES = ("/sys/class/dmi/id/product_name", "/proc/device-tree/model")

@@ -10,7 +10,7 @@ import re
 from collections.abc import Mapping
 
 from hasys.model.failure_reason_extraction import best_error_line
-from hasys.model.not_ready_detection import is_temporarily_not_ready
+from hasys.model.service_not_ready_detection import is_temporarily_not_ready
 from hasys.model.text import concat, msg
 from hasys.monitors.base import Check, CheckResult, describe_bounds_violation
 from hasys.monitors.command_runner import MonitorCommandRunner

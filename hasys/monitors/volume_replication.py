@@ -9,7 +9,7 @@ from hasys.linux import drbd
 from hasys.linux.drbd import DrbdPaths
 from hasys.model.drbd_status import UP_TO_DATE, StatusParseError, Volume
 from hasys.model.text import concat, join_texts, msg
-from hasys.monitors.agent_state import AgentState
+from hasys.monitors.agent_state_for_checks import AgentState
 from hasys.monitors.base import Check, CheckResult
 from hasys.monitors.command_runner import MonitorCommandRunner
 from hasys.v1 import monitors_pb2 as mpb

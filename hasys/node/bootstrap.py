@@ -13,8 +13,8 @@ from hasys.node.doctor.host_checks import is_port_in_use
 from hasys.node.init_validation import ClusterPlan
 from hasys.node.installer import install_service
 from hasys.node.join_server_launcher import invite_members
-from hasys.node.machine_identity import filter_local_addresses
 from hasys.node.member_directories import start_command_without_systemd
+from hasys.node.member_machine_verification import filter_local_addresses
 from hasys.workflows.progress import ProgressCallback
 
 

@@ -30,7 +30,7 @@ _TIMESTAMP = re.compile(rb"\d{4}-\d\d-\d\d[ T][\d:.,]+")
 
 def print_inventory(config: Path, paths: Sequence[str]) -> None:
     """Write this machine's inventory to standard output as a protobuf message."""
-    from hasys.monitors.inventory import collect_inventory
+    from hasys.monitors.host_inventory import collect_inventory
 
     os.setpriority(os.PRIO_PROCESS, 0, NICENESS)
     response = collect_inventory(load(config).name, paths)

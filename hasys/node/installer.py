@@ -18,7 +18,7 @@ from hasys.node import runtime_cleanup, systemd, unit_files
 from hasys.node.doctor.firewall import check_firewall
 from hasys.node.doctor.host_checks import find_blocking_problems
 from hasys.node.process_entry import hasys_command
-from hasys.node.process_roles import member_roles
+from hasys.node.supervised_process_specs import member_roles
 from hasys.workflows.progress import ProgressCallback
 
 UNIT_DIR = Path("/etc/systemd/system")

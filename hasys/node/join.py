@@ -24,7 +24,7 @@ from hasys.model.text import msg
 from hasys.node import paths as node_paths
 from hasys.node.doctor.host_checks import is_port_in_use
 from hasys.node.init_validation import api_endpoints
-from hasys.node.machine_identity import filter_local_addresses
+from hasys.node.member_machine_verification import filter_local_addresses
 from hasys.util.files import PUBLIC_MODE, create_and_sync_file, exclusive_lock, replace_file, sync_directory
 from hasys.workflows.progress import ProgressCallback
 

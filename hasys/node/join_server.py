@@ -177,7 +177,7 @@ class JoinServer:
         return None
 
     def _build_introduction(self, member: str) -> dict[str, Any]:
-        """Return the cluster name, addresses and other facts that a joining machine verifies before it requests keys."""
+        """Return the cluster name, addresses and other facts that a joining machine checks before it gets keys."""
         if member.endswith(MANAGER_SUFFIX):
             settings = read_yaml(read_text(self._cluster_dir / member / "client" / "client.yaml"))
             return {

@@ -16,8 +16,8 @@ from hasys.model.errors import ConfigRefused
 from hasys.model.text import msg
 from hasys.node.etcd_settings import ETCD_PROFILE, access_from_config
 from hasys.node.init_validation import ClusterPlan
-from hasys.node.machine_identity import load_local_members
 from hasys.node.member_directories import write_member_dir
+from hasys.node.member_machine_verification import load_local_members
 from hasys.node.pki import CertificateAuthority
 from hasys.v1 import api_pb2 as api
 

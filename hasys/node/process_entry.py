@@ -31,7 +31,7 @@ def run_role(role: str, config: NodeConfig, run: Callable[[NodeConfig], object])
     """
     RoleLock(config.run_dir, role).acquire()
     if role in _ROLES_NEEDING_ADDRESS:
-        from hasys.node.machine_identity import wait_for_own_address
+        from hasys.node.member_machine_verification import wait_for_own_address
 
         wait_for_own_address(config)
     if role == ("store" if config.me.has_store else "agent"):

@@ -10,8 +10,8 @@ from pathlib import Path
 
 from hasys.directories.storage import standby_read_only_mount
 from hasys.drill import namespaces
+from hasys.model.data_rate_and_size_units import format_bytes
 from hasys.model.errors import Refused
-from hasys.model.rates import format_bytes
 from hasys.model.text import msg
 from hasys.node.config_discovery import load_local_config
 from hasys.util.quarantine import Quarantine, QuarantineEntry, copy_tree, disk_usage, has_space

@@ -18,7 +18,7 @@ from hasys.model.errors import Refused
 from hasys.model.text import msg
 from hasys.model.timing import format_seconds
 from hasys.node import paths as node_paths
-from hasys.node.machine_identity import load_local_members
+from hasys.node.member_machine_verification import load_local_members
 from hasys.util.role_lock import RoleLock
 from hasys.v1 import api_pb2 as api
 from hasys.workflows.site_recovery import check_takeover_allowed, wait_for_quorum

@@ -30,9 +30,9 @@ from hasys.model.text import join_texts, msg
 from hasys.node import paths as node_paths
 from hasys.node import systemd, unit_files
 from hasys.node.installer import node_unit_name, remove_service, render_units
-from hasys.node.machine_identity import filter_local_addresses
+from hasys.node.member_machine_verification import filter_local_addresses
 from hasys.node.process_entry import hasys_command
-from hasys.node.process_roles import member_roles
+from hasys.node.supervised_process_specs import member_roles
 from hasys.util.files import exclusive_lock
 from hasys.util.role_lock import RoleLock
 from hasys.v1 import api_pb2 as api

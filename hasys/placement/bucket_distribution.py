@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from hasys.model.buckets import ALL_BUCKETS, BUCKET_COUNT, iter_buckets
+from hasys.model.farm_bucket_sets import ALL_BUCKETS, BUCKET_COUNT, iter_buckets
 
 
 def distribute_buckets(current: Mapping[str, int], weights: Mapping[str, int]) -> dict[str, int]:

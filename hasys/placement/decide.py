@@ -15,7 +15,15 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from hasys.model.cluster_view import ClusterView
-from hasys.placement import farms, fencing, group_decisions, group_dependencies, node_decisions, operations, redundancy
+from hasys.placement import (
+    farms,
+    fencing,
+    group_decisions,
+    group_dependencies,
+    group_redundancy_check,
+    node_decisions,
+    operations,
+)
 from hasys.placement.decision import Decision
 from hasys.placement.decision_builder import DecisionBuilder
 
@@ -61,4 +69,4 @@ def evaluate_placement_in_steps(builder: DecisionBuilder) -> Iterator[None]:
     for op in view.operations:
         if op.record.is_running:
             operations.check_progress(builder, op)
-    redundancy.reconcile(builder)
+    group_redundancy_check.reconcile(builder)

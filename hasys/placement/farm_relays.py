@@ -14,8 +14,8 @@ from hasys.placement.farms import (
     is_downtime_planned,
     is_serving,
 )
+from hasys.placement.group_phase import PhaseOverride, phase_of
 from hasys.placement.node_conditions import condition_of
-from hasys.placement.phase import PhaseOverride, phase_of
 
 SETTLE_SECONDS = 3.0
 """The time for which the relay's node must have had no clients before the relay moves away."""

@@ -19,8 +19,8 @@ from hasys.placement import network_fault_failover
 from hasys.placement.backoff import backoff_delay
 from hasys.placement.bucket_distribution import distribute_buckets
 from hasys.placement.decision_builder import DecisionBuilder
+from hasys.placement.group_phase import PhaseOverride, phase_of
 from hasys.placement.node_conditions import condition_of, has_recent_contact
-from hasys.placement.phase import PhaseOverride, phase_of
 
 FLAP_WINDOW_SECONDS = 600.0
 """The time after which a monitor failure no longer counts towards flapping."""

@@ -27,8 +27,8 @@ from hasys.placement import (
     switchover_progress,
 )
 from hasys.placement.decision_builder import DecisionBuilder
+from hasys.placement.group_phase import PhaseOverride, has_stale_reports, phase_of
 from hasys.placement.node_conditions import node_loss_deadline
-from hasys.placement.phase import PhaseOverride, has_stale_reports, phase_of
 from hasys.placement.role_table import (
     FAULT_SITUATIONS,
     ROLE_TABLE,

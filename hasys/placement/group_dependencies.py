@@ -15,7 +15,7 @@ from hasys.model.cluster_view import ClusterView, Group, ResourceState
 from hasys.model.placement_records import Phase
 from hasys.model.text import join_texts, msg
 from hasys.placement.decision_builder import DecisionBuilder
-from hasys.placement.phase import PhaseOverride, phase_of
+from hasys.placement.group_phase import PhaseOverride, phase_of
 
 RECONNECT_GRACE_SECONDS = 30.0
 """The time that a group has to reconnect to a dependency. Monitor failures do not count against its node until then."""

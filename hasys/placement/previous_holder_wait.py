@@ -9,8 +9,8 @@ from hasys.model.cluster_view import Group
 from hasys.model.placement_records import Phase
 from hasys.model.text import concat, msg
 from hasys.placement.decision_builder import DecisionBuilder
+from hasys.placement.group_phase import PhaseOverride, phase_of
 from hasys.placement.node_conditions import NOT_SEEN_YET, discovery_deadline
-from hasys.placement.phase import PhaseOverride, phase_of
 
 RELEASE_GRACE_SECONDS = 2.0
 """The time that a node may take to release a group before the status reports what blocks it."""

@@ -16,8 +16,8 @@ from hasys.model.text import concat, msg
 from hasys.placement import failback, failover_limits, group_dependencies, network_fault_failover, node_selection
 from hasys.placement.backoff import backoff_delay
 from hasys.placement.decision_builder import DecisionBuilder
+from hasys.placement.group_phase import PhaseOverride, phase_of
 from hasys.placement.node_conditions import discovery_deadline
-from hasys.placement.phase import PhaseOverride, phase_of
 from hasys.placement.role_table import AutomationPolicy, GroupSituation, Outcome, automation_policy_of
 
 FORGET_FAILURES_SECONDS = 600.0

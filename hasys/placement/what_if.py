@@ -17,8 +17,8 @@ from hasys.placement import node_selection, pre_switchover_sync
 from hasys.placement.decide import evaluate_placement
 from hasys.placement.decision import RecordWrite
 from hasys.placement.decision_builder import DecisionBuilder
+from hasys.placement.group_redundancy_check import describe_quorum_loss, explain_not_redundant, voting_members
 from hasys.placement.node_conditions import condition_of, discovery_deadline
-from hasys.placement.redundancy import describe_quorum_loss, explain_not_redundant, voting_members
 from hasys.placement.role_table import AutomationPolicy, automation_policy_of
 from hasys.placement.role_table_outcomes import explain_no_automatic_move
 

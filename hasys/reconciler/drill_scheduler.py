@@ -33,7 +33,7 @@ class DrillScheduler:
     """Runs the scheduled drills of the groups for which this node is the preferred Standby.
 
     For ``drill`` and ``report``, see :class:`hasys.reconciler.delegated_operations.CommandExecutor`. For
-    ``record_event``, see :class:`hasys.reconciler.reporter.Reporter`.
+    ``record_event``, see :class:`hasys.reconciler.batched_report_sender.Reporter`.
     """
 
     def __init__(

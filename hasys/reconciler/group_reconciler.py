@@ -270,7 +270,7 @@ class GroupReconciler:
         set_log_context(self.name, self._epoch)
 
     def _switch_to_leader_epoch(self, desired: DesiredState) -> None:
-        """Move the running resources to the leader's epoch without stopping them, after it adopted a quorum override."""
+        """Keep the resources running under the leader's epoch, after the leader has adopted a quorum override."""
         self._epoch, self._attempt, self._was_permitted, self._sent_plan = desired.epoch, desired.attempt, False, None
         for name, runner in list(self._runners.items()):
             driver = self._create_driver(runner.resource)

@@ -115,7 +115,7 @@ class GuardConnection:
         return self._permitted.get(group) == epoch
 
     def plan_of(self, group: str) -> Plan | None:
-        """Return the guard's fence plan, which lists the group's addresses, processes and mounts that may exist here."""
+        """Return the guard's fence plan: the group's addresses, processes and mounts that may exist here."""
         return self._plans.get(group)
 
     def groups_with_fence_plans(self) -> frozenset[str]:
@@ -149,7 +149,7 @@ class GuardConnection:
         return parse_override_reports(await self._require_client().status())
 
     async def fetch_notes(self) -> Sequence[FenceReport]:
-        """Return the guard's reports on its fencing actions and on machine resets that the store may not have received."""
+        """Return the guard's reports on fencing actions and machine resets that the store may not have received."""
         return parse_fence_reports(await self._require_client().status())
 
     async def ack_notes(self, serial: int) -> None:
@@ -226,7 +226,7 @@ class GuardConnection:
         await self._require_client().submit(protocol.Standby(groups))
 
     async def send_plan(self, plan: Plan) -> bool:
-        """Have the guard persist what it must remove to fence a group, and return whether it permits the plan's epoch."""
+        """Have the guard persist what a fence of the group must remove, and return whether it permits the epoch."""
         permitted = await self._require_client().plan(plan)
         self._plans[plan.group] = plan
         self._record_permit(plan.group, plan.epoch, permitted)

@@ -25,11 +25,12 @@ from hasys.linux import memory_lock, procfs
 from hasys.linux.sd_notify import Notifier
 from hasys.model.log_format import log_to_stderr
 from hasys.model.text import msg
-from hasys.monitors.agent_state import AgentState
+from hasys.monitors.agent_state_for_checks import AgentState
 from hasys.monitors.hasys_processes import list_own_processes
 from hasys.monitors.load_balancer_checks import BackendCheckFactory
 from hasys.reconciler import node_boot_hook, persistent_object_cache
 from hasys.reconciler.address_filter_registration import AddressRegistrar, NetworkWatcher
+from hasys.reconciler.batched_report_sender import Reporter
 from hasys.reconciler.cache import ObjectCache
 from hasys.reconciler.delegated_operations import CommandExecutor
 from hasys.reconciler.dns_targets import find_dns_target
@@ -40,21 +41,20 @@ from hasys.reconciler.fence_plan_builder import ref_of
 from hasys.reconciler.group_reconciler import GroupReconciler
 from hasys.reconciler.guard_connection import GuardConnection
 from hasys.reconciler.guard_reports import GuardReporter
+from hasys.reconciler.hasys_process_restart import ProcessRestarter
 from hasys.reconciler.membership_sender import StoreMembershipSender
 from hasys.reconciler.monitor_manager import MonitorDependencies, MonitorManager
 from hasys.reconciler.node_boot_hook import run_common_start
 from hasys.reconciler.node_context import NodeContext
 from hasys.reconciler.persistent_object_cache import DiskCache
-from hasys.reconciler.process_restart import ProcessRestarter
+from hasys.reconciler.post_failover_reboot import RebootHandler
 from hasys.reconciler.quarantine_events import QuarantineReporter
-from hasys.reconciler.reboot import RebootHandler
 from hasys.reconciler.replicas import postgresql as postgres_replicas
 from hasys.reconciler.replicas.directory.manager import DirectoryReplicaManager
 from hasys.reconciler.replicas.directory.message_conversion import MIN_PEER_TIMEOUT_SECONDS, DirectoryContext, LocalNode
 from hasys.reconciler.replicas.interfaces import CompositeReplicaManager
 from hasys.reconciler.replicas.postgresql import PostgresReplicaManager, make_replica_factory
 from hasys.reconciler.replicas.replica_record import ReplicaRecordClient
-from hasys.reconciler.reporter import Reporter
 from hasys.reconciler.split_brain_record import SplitBrainRecorder
 from hasys.reconciler.standby_readiness import StandbyReadiness
 from hasys.reconciler.store_client import StoreClient, merge_initial_listing

@@ -20,15 +20,15 @@ from hasys.api.schema.protobuf_conversion import seconds
 from hasys.model.errors import HasysError
 from hasys.model.farm_names import farm_of
 from hasys.model.text import msg
-from hasys.monitors.agent_state import AgentState
+from hasys.monitors.agent_state_for_checks import AgentState
 from hasys.monitors.base import CheckContext
 from hasys.monitors.check_factory import CheckFactory, check_schedule, evaluation_policy, with_defaults
 from hasys.monitors.command_runner import MonitorCommandRunner
 from hasys.monitors.host_metrics import HostMetrics
 from hasys.monitors.monitor_state_machine import MonitorState, Verdict
 from hasys.monitors.task import MonitorCallbacks, MonitorTask
+from hasys.reconciler.batched_report_sender import Reporter
 from hasys.reconciler.cache import ObjectCache
-from hasys.reconciler.reporter import Reporter
 from hasys.reconciler.store_client import AgentReport, StoreClient, set_reported_prose
 from hasys.resources import driver as resources_driver
 from hasys.resources.application.cgroup import AGENT_DIR, GROUPS_DIR, Cgroup

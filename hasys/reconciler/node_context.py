@@ -9,10 +9,10 @@ from anyio.abc import TaskGroup
 
 from hasys.api.schema.kinds import Resource
 from hasys.reconciler.address_filter_registration import AddressRegistrar
+from hasys.reconciler.batched_report_sender import Reporter
 from hasys.reconciler.cache import ObjectCache
 from hasys.reconciler.guard_connection import GuardConnection
 from hasys.reconciler.replicas.interfaces import ReplicaManager
-from hasys.reconciler.reporter import Reporter
 from hasys.resources.driver import Driver, DriverContext
 from hasys.resources.orphan_cleanup import OrphanCleaner
 from hasys.util.group_state_files import GroupState

@@ -25,7 +25,7 @@ from hasys.resources.application.graceful_stop import DEFAULT_GRACE_SECONDS, sig
 from hasys.resources.application.preflight import explain_cannot_start
 from hasys.resources.application.script_runner import ScriptResult
 from hasys.resources.application.service_interface import ServicePaths, build_command
-from hasys.resources.application.supervision import command_fingerprint
+from hasys.resources.application.service_restart_supervisor import command_fingerprint
 from hasys.resources.driver import CgroupTarget, Driver, DriverContext, FenceTarget, State, TemporaryError
 from hasys.resources.implementation import Implementation
 from hasys.v1 import objects_pb2

@@ -7,7 +7,7 @@ from glob import glob
 from pathlib import Path
 
 from hasys.linux.disks.device import Disk, number_of
-from hasys.linux.disks.related_mounts import is_mount_of
+from hasys.linux.disks.mounts_holding_disk import is_mount_of
 from hasys.model.text import msg
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application.cgroup import GROUPS_DIR, HUNG_AFTER_SECONDS, Cgroup

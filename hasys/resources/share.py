@@ -19,7 +19,7 @@ from anyio import to_thread
 
 from hasys.api.schema.kinds.share import KIND
 from hasys.linux.disks.mount_namespaces import mount_table
-from hasys.linux.disks.related_mounts import is_below
+from hasys.linux.disks.mounts_holding_disk import is_below
 from hasys.model.errors import HasysError
 from hasys.model.failure_reason_extraction import best_error_line
 from hasys.model.mount_table import Mount

@@ -33,18 +33,18 @@ from hasys.store import cluster_object_sync
 from hasys.store.etcd.engine import EtcdEngine
 from hasys.store.interfaces import EngineCallbacks
 from hasys.store.leader.assignment_cache import AssignmentCache
+from hasys.store.leader.cluster_status_builder import StatusBuilder
 from hasys.store.leader.controllers import Controllers
 from hasys.store.leader.guard_reachability import ReachabilityMonitor
 from hasys.store.leader.lease_server import LeaseServer
 from hasys.store.leader.link_down_leader_check import is_isolated_by_own_link_failure
-from hasys.store.leader.status import StatusBuilder
 from hasys.store.log.file_operations import LogDirectory
 from hasys.store.log.shutdown_reasons import DiskFailed, TakeOverAsSite, YieldToSite
 from hasys.store.member_list_resolution import MemberRegistry
 from hasys.store.metrics import StoreMetrics
 from hasys.store.raft.engine import RaftEngine
 from hasys.store.sites import generations
-from hasys.store.sites.takeover_check_time import TakeoverCheck
+from hasys.store.sites.last_no_takeover_timestamp import TakeoverCheck
 from hasys.store.state_machine import ClusterStateMachine, ObjectChange
 from hasys.store.watch import WatchHub
 from hasys.util.cancellation import run_until_cancelled

@@ -11,9 +11,9 @@ from pathlib import Path
 from typing import BinaryIO
 
 from hasys.linux import syscalls
-from hasys.model.encodings import decode
 from hasys.model.errors import ConfigRefused, Refused
 from hasys.model.text import msg
+from hasys.model.text_file_decoding import decode
 
 PUBLIC_MODE = 0o644
 """The mode of a world-readable file."""

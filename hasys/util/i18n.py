@@ -14,7 +14,7 @@ from gettext import GNUTranslations
 from pathlib import Path
 
 from hasys.model.text import PROGRAM_OUTPUT, CodedText
-from hasys.util.i18n_fallback import TemplateMatcher
+from hasys.util.i18n_english_text_matching import TemplateMatcher
 
 CATALOG_PATH = Path(__file__).parents[1] / "locale" / "ko.mo"
 """The compiled catalog, which ``make korean`` builds from ``ko.po``."""

@@ -20,8 +20,8 @@ from dataclasses import asdict, dataclass, fields, replace
 from pathlib import Path
 from typing import Any
 
+from hasys.model.data_rate_and_size_units import format_bytes
 from hasys.model.errors import NotFound, Refused
-from hasys.model.rates import format_bytes
 from hasys.model.text import msg
 from hasys.util.files import replace_file, sync_directory
 

@@ -49,8 +49,8 @@ from hasys.resources.virtual_ip import farm_driver
 from hasys.resources.virtual_ip.farm_driver import is_sending_probes
 from hasys.resources.volume.mounts import MountManager, UnmountResult
 from hasys.resources.volume.shared_disk import SharedDiskDriver
-from hasys.store.leader.status import StatusBuilder
-from hasys.store.leader.view_conversion import resource_of
+from hasys.store.leader.cluster_status_builder import StatusBuilder
+from hasys.store.leader.placement_input_conversion import resource_of
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.support.placement.builders import make_node

@@ -16,7 +16,7 @@ from hasys.api.client.impersonation import UserIdentity
 from hasys.api.schema.errors import NO_ROLE, REASON
 from hasys.cli.lazy_group import _exit
 from hasys.directories.protocol.resync_queue import BACKED_UP_REASON
-from hasys.directories.storage.object_store import DISK_ERROR_PREFIX
+from hasys.directories.storage.file_access_by_id import DISK_ERROR_PREFIX
 from hasys.guard import restored_ruleset_detection
 from hasys.guard.watchdog import WatchdogManager
 from hasys.lease.wire import DISK_FAILURE_PREFIX, GuardHealth

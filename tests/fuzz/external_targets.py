@@ -18,7 +18,7 @@ from hasys.api.schema import manifest
 from hasys.api.schema.errors import Denied, decode_faults
 from hasys.guard import arbiter_disk, crash_log
 from hasys.guard.client import parse_fence_reports
-from hasys.guard.system_interfaces import CrashLogFile
+from hasys.guard.injected_dependencies import CrashLogFile
 from hasys.guard.undelivered_reports import FenceReport
 from hasys.importing import hasys_v5, keepalived
 from hasys.lease.disk_lock import ClaimBlock, ClaimTable, DiskRound, LockClaim

@@ -24,7 +24,7 @@ WALL_CLOCK_CALLS = {
 }
 ALLOWED_READERS = {
     "api/schema/protobuf_conversion.py": "timestamps of objects and events",
-    "reconciler/reporter.py": "timestamps of the agent's events",
+    "reconciler/batched_report_sender.py": "timestamps of the agent's events",
     "reconciler/replicas/directory/worker_supervisor.py": "display of when a replica stopped making progress",
     "directories/storage/ctime_watermark.py": "comparison with file ctimes, which the kernel takes from the same clock",
     "directories/worker/primary_role.py": "display of when a replica got in sync",
@@ -61,7 +61,7 @@ ALLOWED_READERS = {
     "manager/server.py": "user sessions, and the dates of history queries",
     "manager/auth/sso/__init__.py": "the expiry of a single sign-on",
     "manager/notifications/dispatcher.py": "the times of notifications and the ends of silences",
-    "monitors/inventory.py": "display of a machine's clock",
+    "monitors/host_inventory.py": "display of a machine's clock",
     "store/leader/cluster_view.py": "moves and ends of pauses that users scheduled for a time of day",
     "store/leader/guard_reachability.py": "display of when a network went down",
     "store/migration_backup.py": "whether the states that an operator supplies are recent",

@@ -43,7 +43,7 @@ from hasys.model.timing import PROFILES, Timing
 from hasys.placement.decide import decide
 from hasys.placement.decision import DecisionStep, Event, RecordWrite
 from hasys.store.interfaces import EngineStatus, LeadershipProof
-from hasys.store.leader.view_conversion import observation_of
+from hasys.store.leader.placement_input_conversion import observation_of
 
 STEP_SECONDS = 0.01
 ELECTION_SECONDS = 0.5

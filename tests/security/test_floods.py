@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from hasys.lease.wire import Grant
-from hasys.store.log.acceptor import MAX_HANDSHAKES
+from hasys.store.log.peer_connection_acceptor import MAX_HANDSHAKES
 from tests.proofs import proves
 from tests.support.api.cluster import Cluster
 from tests.support.lease.server_harness import TIMING, FakeGuard, running_server

@@ -9,7 +9,7 @@ from collections.abc import Callable
 
 import pytest
 
-from hasys.store.log import acceptor
+from hasys.store.log import peer_connection_acceptor
 from tests.proofs import proves
 from tests.support.api.cluster import Cluster
 from tests.support.certs import issue
@@ -87,7 +87,7 @@ SetTimeout = Callable[[str, float], None]
 
 @pytest.fixture
 def set_timeout(monkeypatch: pytest.MonkeyPatch) -> SetTimeout:
-    return lambda name, value: monkeypatch.setattr(acceptor, name, value)
+    return lambda name, value: monkeypatch.setattr(peer_connection_acceptor, name, value)
 
 
 @proves("T21")

@@ -9,7 +9,7 @@ from dataclasses import dataclass, fields, replace
 import pytest
 
 from hasys.lease.bucket_ownership import BucketTracker
-from hasys.model.buckets import ALL_BUCKETS
+from hasys.model.farm_bucket_sets import ALL_BUCKETS
 from hasys.model.timing import add_clock_drift_margin
 from hasys.placement.bucket_distribution import distribute_buckets
 from tests.proofs import proves

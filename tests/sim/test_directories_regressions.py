@@ -10,7 +10,7 @@ from dataclasses import replace
 import pytest
 
 from hasys.directories.protocol.changes import Written
-from hasys.directories.protocol.peer import PeerState
+from hasys.directories.protocol.connected_replica_state import PeerState
 from hasys.directories.protocol.storage_interfaces import TouchedRange
 from hasys.model.errors import Refused
 from hasys.model.in_sync_set import Drop, apply_change, initial_set

@@ -15,7 +15,7 @@ from hasys.lease.arbiter_locks import ArbiterLocks
 from hasys.lease.bucket_ownership import BucketTracker
 from hasys.lease.grantor import Grantor
 from hasys.lease.holder import LeaseHolder
-from hasys.model.buckets import ALL_BUCKETS
+from hasys.model.farm_bucket_sets import ALL_BUCKETS
 from hasys.model.timing import add_clock_drift_margin
 from tests.proofs import proves
 from tests.sim.grants.arbiter import FastArbiterHolder

@@ -19,7 +19,7 @@ from hasys.api.client.impersonation import ON_BEHALF_KEY, validated_user
 from hasys.api.client.manager_enrollment import join_manager, keep_servers
 from hasys.api.client.resumable_watch import WatchMerger
 from hasys.api.client.rpc_caller import ServerPool
-from hasys.api.client.status_stream import StatusMerger
+from hasys.api.client.status_delta_merger import StatusMerger
 from hasys.api.schema.event_filter import compile_filter
 from hasys.api.schema.kinds import Ref
 from hasys.api.schema.protobuf_conversion import duration

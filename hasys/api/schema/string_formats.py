@@ -12,7 +12,7 @@ import signal
 from collections.abc import Callable, Mapping
 
 from hasys.model import cgroup_path_validation
-from hasys.model.rates import parse_rate
+from hasys.model.data_rate_and_size_units import parse_rate
 from hasys.model.text import msg
 from hasys.v1 import rules_pb2
 

@@ -25,7 +25,7 @@ from hasys.api.schema.kinds import (
     unwrap,
     unwrap_resource,
 )
-from hasys.api.schema.pending_apply_state import PendingState
+from hasys.api.schema.post_apply_state_checks import PendingState
 from hasys.api.schema.protobuf_conversion import requested_timing
 from hasys.api.schema.resource_claims import (
     StateReader,

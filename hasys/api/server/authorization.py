@@ -26,7 +26,7 @@ from hasys.api.server.caller_permission_lookup import AccessIndex
 from hasys.api.server.editor_permissions import check_editor_changes
 from hasys.api.server.node_diagnostics_service import requested_monitor
 from hasys.api.server.permissions import DRILL, FORCED, UNSTORED_MONITOR, PermissionRule, Scope, rule_of
-from hasys.api.server.response_filter import ResponseFilter
+from hasys.api.server.response_permission_filter import ResponseFilter
 from hasys.model import cluster_level
 from hasys.model.errors import HasysError, NotFound
 from hasys.model.text import msg

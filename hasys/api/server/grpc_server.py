@@ -30,7 +30,6 @@ from hasys.api.client.tls import SERVER_OPTIONS, TlsIdentity
 from hasys.api.schema.errors import to_status
 from hasys.api.schema.kinds import Ref
 from hasys.api.server.authorization import Authorizer
-from hasys.api.server.batching import WriteBatcher
 from hasys.api.server.call_context import CallContext, CommandWriter, RpcMethod, service_methods
 from hasys.api.server.forwarding import Forwarder, no_leader_message
 from hasys.api.server.health_service import HealthService
@@ -46,6 +45,7 @@ from hasys.api.server.operations_service import OperationsService
 from hasys.api.server.resources_service import ResourcesService
 from hasys.api.server.status_service import StatusBuilder, StatusService
 from hasys.api.server.stream_limits import StreamLimiter
+from hasys.api.server.write_call_batching import WriteBatcher
 from hasys.config import Member, NodeConfig
 from hasys.model.errors import HasysError, Refused, Unavailable
 from hasys.model.network_faults import LostTraffic, PathFault

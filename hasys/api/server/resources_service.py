@@ -22,9 +22,9 @@ from hasys.api.server.call_context import CallContext, CommandWriter, committed_
 from hasys.api.server.config_audit_events import audit_event_mutations, has_same_spec
 from hasys.api.server.config_file_edits import keep_stored_content, with_edited_content
 from hasys.api.server.event_list import count_expired_after_cursor, select_events
-from hasys.api.server.in_sync_updates import plan_in_sync_set_change
+from hasys.api.server.in_sync_set_updates import plan_in_sync_set_change
 from hasys.api.server.replica_record_updates import plan_record_change
-from hasys.api.server.report_delay import DelayEstimator
+from hasys.api.server.report_transit_time import DelayEstimator
 from hasys.api.server.stream_limits import MAX_AGENT_STREAMS, MAX_STREAMS_PER_AGENT, StreamLimiter
 from hasys.model import cluster_level, compat
 from hasys.model.errors import Conflict, HasysError, NotFound

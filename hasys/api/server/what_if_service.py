@@ -18,8 +18,8 @@ from hasys.model.errors import NotFound, Unavailable
 from hasys.model.placement_records import OperationState
 from hasys.model.text import msg
 from hasys.placement import node_selection, pre_switchover_sync, what_if
-from hasys.store.leader.status import StatusBuilder
-from hasys.store.leader.view_conversion import operation_of
+from hasys.store.leader.cluster_status_builder import StatusBuilder
+from hasys.store.leader.placement_input_conversion import operation_of
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb

@@ -13,12 +13,12 @@ from hasys.api.schema.kinds import Ref, copy_object, metadata, ref_of
 from hasys.api.schema.manifest import Manifests, load, to_json, to_yaml
 from hasys.cli.cluster_connection import ClusterClient, run_with_client, timeout_option
 from hasys.cli.context import context_option
-from hasys.cli.language import warn
 from hasys.cli.lazy_group import KubectlFlagsCommand
 from hasys.cli.manifest_sources import file_option, read_manifest_files
 from hasys.cli.name_completion import group_option
 from hasys.cli.object_selection import Selection, complete_selection, parse_targets, raise_if_not_found
 from hasys.cli.output.printing import output_option, print_json
+from hasys.cli.output_translation import warn
 from hasys.model.errors import NotFound
 from hasys.model.text import join_texts, msg
 from hasys.v1 import objects_pb2 as pb

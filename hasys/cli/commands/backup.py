@@ -11,7 +11,7 @@ import click
 
 from hasys.cli import cluster_connection
 from hasys.cli.context import context_option
-from hasys.cli.language import echo
+from hasys.cli.output_translation import echo
 from hasys.config.node_yaml_parser import load
 from hasys.model.errors import Refused
 from hasys.model.text import msg

@@ -14,8 +14,8 @@ from cryptography import x509
 
 from hasys.api.schema import string_formats
 from hasys.cli.context import context_option, context_path
-from hasys.cli.language import echo
 from hasys.cli.output.printing import output_option, print_json, print_table, stdout_console
+from hasys.cli.output_translation import echo
 from hasys.config import DNS_LABEL
 from hasys.config.node_yaml_parser import load, read_yaml
 from hasys.model.errors import ConfigRefused, Refused

@@ -10,8 +10,8 @@ from pathlib import Path
 import click
 from rich.text import Text
 
-from hasys.cli.language import translate
 from hasys.cli.output.printing import output_option, print_json, print_renderables, print_table
+from hasys.cli.output_translation import translate
 from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
 from hasys.guard.arbiter_disk import slot_from_config
@@ -28,7 +28,7 @@ from hasys.node.doctor.host_checks import BAD, GOOD, WARN, Finding
 from hasys.node.doctor.replication_ports import replication_ports
 from hasys.node.doctor.saved_nftables_rules import check_saved_rulesets
 from hasys.node.doctor.uid_gid_consistency import check_file_owners
-from hasys.node.machine_identity import load_local_members
+from hasys.node.member_machine_verification import load_local_members
 from hasys.util.quarantine import Quarantine
 
 _STATE_LABELS = {GOOD: ("ok", "green"), WARN: ("look", "yellow"), BAD: ("BAD", "bold red")}

@@ -21,9 +21,9 @@ from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_conversion import format_elapsed, format_time
 from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.context import context_option
-from hasys.cli.language import translate, warn
 from hasys.cli.name_completion import GROUP, NODE, group_option, name_from_argument_or_option
 from hasys.cli.object_selection import Selection, Target, complete_event_subject, parse_targets, raise_if_not_found
+from hasys.cli.output.cluster_status_tables import EVENT_COLUMNS, EVENT_OPTIONAL_COLUMNS, event_row
 from hasys.cli.output.failover_timelines import (
     TIMELINE_COLUMNS,
     render_svg,
@@ -42,7 +42,7 @@ from hasys.cli.output.printing import (
     print_table,
     styled_state,
 )
-from hasys.cli.output.status import EVENT_COLUMNS, EVENT_OPTIONAL_COLUMNS, event_row
+from hasys.cli.output_translation import translate, warn
 from hasys.cli.time_arguments import TimeParam, to_timestamp
 from hasys.model.errors import NotFound
 from hasys.model.text import join_texts, msg

@@ -12,7 +12,6 @@ from hasys.api.schema.manifest import to_json, to_yaml
 from hasys.api.schema.prose_fields import replace_prose
 from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.context import context_option
-from hasys.cli.language import translate, warn
 from hasys.cli.lazy_group import KubectlFlagsCommand
 from hasys.cli.name_completion import group_option
 from hasys.cli.object_selection import (
@@ -22,6 +21,13 @@ from hasys.cli.object_selection import (
     is_event_about,
     parse_targets,
     raise_if_not_found,
+)
+from hasys.cli.output.cluster_status_tables import (
+    EVENT_COLUMNS,
+    EVENT_OPTIONAL_COLUMNS,
+    PROCESS_COLUMNS,
+    event_row,
+    process_row,
 )
 from hasys.cli.output.columns import build_table
 from hasys.cli.output.lost_node_state_masking import mask_stale_states
@@ -35,7 +41,7 @@ from hasys.cli.output.printing import (
     print_table,
     print_wrapped,
 )
-from hasys.cli.output.status import EVENT_COLUMNS, EVENT_OPTIONAL_COLUMNS, PROCESS_COLUMNS, event_row, process_row
+from hasys.cli.output_translation import translate, warn
 from hasys.model.text import msg
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb

@@ -9,8 +9,8 @@ import click
 
 from hasys.api.schema.manifest import load
 from hasys.cli.context import CommandFunction
-from hasys.cli.language import translate, warn
 from hasys.cli.manifest_sources import read_manifest_files
+from hasys.cli.output_translation import translate, warn
 from hasys.importing import hasys_v5, keepalived
 from hasys.importing.result import MAX_INPUT_CHARS, ImportResult, node_argument_error, to_comment_text
 from hasys.model.errors import Refused

@@ -14,7 +14,7 @@ import click
 
 from hasys.api.join.token import JOIN_PORT
 from hasys.cli.join_token_output import JOIN_PORT_OPTION, print_tokens
-from hasys.cli.language import echo, translate, warn
+from hasys.cli.output_translation import echo, translate, warn
 from hasys.config import ALONE_ALLOWED, ARBITER, POLICIES, SAFE
 from hasys.model.text import msg
 from hasys.model.timing import PROFILES

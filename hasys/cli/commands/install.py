@@ -11,7 +11,7 @@ from pathlib import Path
 import click
 
 from hasys.cli.context import context_option, context_path
-from hasys.cli.language import echo, warn
+from hasys.cli.output_translation import echo, warn
 from hasys.config.node_yaml_parser import load
 from hasys.model.text import msg
 from hasys.node.installer import (

@@ -8,7 +8,7 @@ from pathlib import Path
 import click
 
 from hasys.api.join.token import parse_token
-from hasys.cli.language import echo, warn
+from hasys.cli.output_translation import echo, warn
 from hasys.config import NodeConfig
 from hasys.model.errors import Refused
 from hasys.model.text import msg

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import click
 
-from hasys.cli.language import echo, translate
+from hasys.cli.output_translation import echo, translate
 from hasys.model.text import msg
 from hasys.node.config_discovery import load_local_config
 from hasys.node.leave import check_quarantine_empty, leave_cluster

@@ -8,8 +8,8 @@ from pathlib import Path
 import click
 
 from hasys.cli.commands import manager_enrollment, manager_install_and_link, notifier
-from hasys.cli.language import echo
 from hasys.cli.optional_dependencies import requires_extra
+from hasys.cli.output_translation import echo
 from hasys.model.log_format import log_to_stderr
 from hasys.model.text import msg
 

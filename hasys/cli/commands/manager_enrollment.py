@@ -16,9 +16,9 @@ from hasys.api.schema.user_roles import Role
 from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.context import context_option, current_cluster_dir
 from hasys.cli.join_token_output import JOIN_PORT_OPTION
-from hasys.cli.language import echo
 from hasys.cli.name_completion import ObjectNameParam
 from hasys.cli.output.printing import output_option, print_json, print_table
+from hasys.cli.output_translation import echo
 from hasys.config import DNS_LABEL
 from hasys.config.member_conversion import member_from_proto
 from hasys.model.errors import ConfigRefused, NotFound

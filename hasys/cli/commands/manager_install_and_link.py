@@ -7,8 +7,8 @@ from pathlib import Path
 
 import click
 
-from hasys.cli.language import echo, warn
 from hasys.cli.optional_dependencies import requires_extra
+from hasys.cli.output_translation import echo, warn
 from hasys.model.text import msg
 from hasys.node.manager_systemd_units import SandboxedService
 

@@ -16,9 +16,9 @@ from hasys.cli import cluster_connection
 from hasys.cli.cluster_connection import timeout_option
 from hasys.cli.context import context_option, context_path, current_cluster_dir
 from hasys.cli.join_token_output import print_tokens
-from hasys.cli.language import echo, warn
 from hasys.cli.name_completion import NODE
 from hasys.cli.output.printing import format_role_and_site, output_option, print_json, print_table
+from hasys.cli.output_translation import echo, warn
 from hasys.config import Member, endpoint
 from hasys.config.member_conversion import member_from_proto
 from hasys.model.errors import Refused, Unavailable
@@ -26,8 +26,8 @@ from hasys.model.text import msg
 from hasys.node import paths as node_paths
 from hasys.node.init_validation import check_dns_label, parse_member
 from hasys.node.join_server_launcher import invite_members, load_local_member
-from hasys.node.machine_identity import load_local_members
 from hasys.node.member_directories import start_command_without_systemd
+from hasys.node.member_machine_verification import load_local_members
 from hasys.node.new_member import NewMember, create_member_dir
 from hasys.node.post_join_cluster_summary import probe_raft_port
 from hasys.util.role_lock import RoleLock
@@ -100,7 +100,7 @@ def here(output: str) -> None:
     The command does not contact any server.
     """
     from hasys.node.join import JoinMarker
-    from hasys.node.process_roles import member_roles
+    from hasys.node.supervised_process_specs import member_roles
 
     rows = []
     for config in load_local_members(node_paths.CLUSTERS_DIR.glob("*/*/node.yaml")):

@@ -14,8 +14,8 @@ from rich.text import Text
 from hasys.api.schema.protobuf_conversion import format_time
 from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.context import context_option
-from hasys.cli.language import translate
 from hasys.cli.output.printing import exact_times_option, make_time_formatter, output_option, print_json, print_table
+from hasys.cli.output_translation import translate
 from hasys.model.errors import Refused
 from hasys.model.text import msg
 from hasys.v1 import api_pb2 as api

@@ -10,8 +10,8 @@ from rich.text import Text
 from hasys.api.schema.json_output import inventory_json
 from hasys.api.schema.prose_fields import get_prose
 from hasys.cli.cluster_connection import run_with_client
-from hasys.cli.language import translate, warn
 from hasys.cli.output.printing import print_json, print_renderables, print_table
+from hasys.cli.output_translation import translate, warn
 from hasys.model.text import msg
 from hasys.v1 import api_pb2 as api
 

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import click
 
-from hasys.cli.language import echo, translate, warn
 from hasys.cli.optional_dependencies import requires_extra
 from hasys.cli.output.printing import output_option, print_json, print_table
+from hasys.cli.output_translation import echo, translate, warn
 from hasys.model.errors import Refused
 from hasys.model.log_format import log_to_stderr
 from hasys.model.text import msg

@@ -16,9 +16,9 @@ from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_conversion import duration, format_elapsed, nanoseconds
 from hasys.cli.cluster_connection import ClusterClient, DurationParam, run_with_client, timeout_option
 from hasys.cli.context import CommandFunction, context_option
-from hasys.cli.language import translate
 from hasys.cli.name_completion import GROUP, NODE, ObjectNameParam, fetch_object_names, name_from_argument_or_option
 from hasys.cli.output.printing import print_message
+from hasys.cli.output_translation import translate
 from hasys.cli.terminal_encoding import decode_argument
 from hasys.cli.time_arguments import TimeParam, to_timestamp
 from hasys.model import compat

@@ -15,7 +15,7 @@ from hasys.config.node_yaml_parser import load
 from hasys.model.errors import ConfigRefused
 from hasys.model.text import msg
 from hasys.node.process_entry import run_guard, run_role
-from hasys.node.process_roles import supervise
+from hasys.node.supervised_process_specs import supervise
 
 _CONFIG_OPTION = click.option(
     "--config", "path", required=True, type=click.Path(path_type=Path), metavar="FILE",
@@ -177,8 +177,8 @@ def store_hold(path: Path, file: Path) -> None:
     The member's groups keep running until their leases expire. While the stores of all members are held, you can
     migrate the state to or from etcd. See 'hasys docs reference/etcd'.
     """
-    from hasys.cli.language import echo
-    from hasys.node.store_hold import stop_store_and_hold_lock
+    from hasys.cli.output_translation import echo
+    from hasys.node.store_stop_for_migration import stop_store_and_hold_lock
 
     stop_event = threading.Event()
     for signum in (signal.SIGTERM, signal.SIGINT):

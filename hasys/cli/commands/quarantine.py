@@ -17,9 +17,9 @@ import click
 from rich.text import Text
 
 from hasys.cli.context import CommandFunction
-from hasys.cli.language import echo, translate
 from hasys.cli.output.printing import output_option, print_json, print_message, print_table
-from hasys.model.rates import format_bytes
+from hasys.cli.output_translation import echo, translate
+from hasys.model.data_rate_and_size_units import format_bytes
 from hasys.model.text import msg
 from hasys.node.quarantine_access import export_entry, expose_entry_data_path, open_quarantine_index
 from hasys.util.quarantine import QuarantineEntry, disk_usage

@@ -16,7 +16,7 @@ import click
 
 from hasys.api.client import load_context
 from hasys.cli.context import context_path
-from hasys.cli.language import echo, translate, warn
+from hasys.cli.output_translation import echo, translate, warn
 from hasys.config import NodeConfig
 from hasys.model import compat
 from hasys.model.errors import HasysError, Refused, Unreached

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import click
 
-from hasys.cli.language import echo, warn
 from hasys.cli.output.printing import output_option, print_json
+from hasys.cli.output_translation import echo, warn
 from hasys.model.text import msg
 from hasys.node import upgrade_restart
 from hasys.node.installer import UNIT_DIR

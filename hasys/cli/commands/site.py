@@ -13,7 +13,7 @@ from hasys.cli.cluster_connection import run_with_client, timeout_option
 from hasys.cli.commands.site_checklist import checklist
 from hasys.cli.commands.site_move import move
 from hasys.cli.context import context_option, require_context_path
-from hasys.cli.language import echo, translate
+from hasys.cli.output_translation import echo, translate
 from hasys.config import NodeConfig
 from hasys.model.text import concat, msg
 from hasys.node.site_takeover import execute_takeover, load_recovering_member, plan_takeover

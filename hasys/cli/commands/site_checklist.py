@@ -12,7 +12,7 @@ from hasys.api.schema.errors import Invalid
 from hasys.api.schema.virtual_ip_interfaces import applies_to_node
 from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.context import context_option
-from hasys.cli.language import translate
+from hasys.cli.output_translation import translate
 from hasys.model.errors import Refused
 from hasys.model.text import msg
 from hasys.v1 import api_pb2 as api

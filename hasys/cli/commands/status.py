@@ -15,10 +15,10 @@ from rich.text import Text
 from hasys.api.schema.json_output import status_json
 from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.context import context_option
-from hasys.cli.language import translate, warn
 from hasys.cli.name_completion import GROUP, group_option, name_from_argument_or_option
+from hasys.cli.output.cluster_status_tables import render_status
 from hasys.cli.output.printing import make_time_formatter, output_option, print_json, print_renderables, stdout_console
-from hasys.cli.output.status import render_status
+from hasys.cli.output_translation import translate, warn
 from hasys.model.errors import HasysError, NotFound
 from hasys.model.text import msg
 from hasys.v1 import api_pb2 as api

@@ -10,8 +10,8 @@ import click
 from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.commands.node_inventory_output import format_size
 from hasys.cli.context import context_option
-from hasys.cli.language import warn
 from hasys.cli.output.printing import print_message
+from hasys.cli.output_translation import warn
 from hasys.model.errors import Refused
 from hasys.model.text import msg
 from hasys.node.support_bundle import (

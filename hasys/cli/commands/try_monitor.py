@@ -17,11 +17,11 @@ from hasys.api.schema.protobuf_conversion import format_duration, format_elapsed
 from hasys.cli import exit_codes
 from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.context import context_option
-from hasys.cli.language import translate
 from hasys.cli.manifest_sources import file_option, read_manifest_files
 from hasys.cli.name_completion import NODE, ObjectNameParam, group_option
 from hasys.cli.object_selection import Selection, parse_targets, raise_if_not_found
 from hasys.cli.output.printing import output_option, print_json, print_table
+from hasys.cli.output_translation import translate
 from hasys.model.errors import Refused
 from hasys.model.text import msg
 from hasys.v1 import api_pb2 as api

@@ -13,9 +13,9 @@ from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_conversion import format_duration, format_elapsed
 from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.context import context_option
-from hasys.cli.language import translate
 from hasys.cli.name_completion import NODE
 from hasys.cli.output.printing import output_option, print_json, print_message, print_table
+from hasys.cli.output_translation import translate
 from hasys.model.errors import Refused
 from hasys.model.text import concat, join_texts, msg
 from hasys.v1 import api_pb2 as api

@@ -17,8 +17,8 @@ from rich.text import Text
 
 from hasys.api.schema.protobuf_conversion import format_time
 from hasys.cli.context import CommandFunction
-from hasys.cli.language import translate
 from hasys.cli.output.tables import MESSAGE_INDENT, Table, TableLayout, wrap_text
+from hasys.cli.output_translation import translate
 from hasys.model.text import msg
 from hasys.v1.api_pb2 import MemberView, NodeView
 

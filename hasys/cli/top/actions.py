@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from google.protobuf.duration_pb2 import Duration
 
-from hasys.cli.language import translate
+from hasys.cli.output_translation import translate
 from hasys.cli.top.cluster_state import ClusterSnapshot, Subject
 from hasys.model.text import msg
 from hasys.v1 import objects_pb2 as pb

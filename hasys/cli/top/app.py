@@ -13,8 +13,8 @@ from textual.widgets import DataTable, Footer, Input, Static
 
 from hasys.cli.cluster_connection import ClusterClient
 from hasys.cli.commands.operations import format_outcome, reword_operation_errors
-from hasys.cli.language import translate
 from hasys.cli.output.printing import styled_state
+from hasys.cli.output_translation import translate
 from hasys.cli.top.actions import KEY_ACTIONS, ActionPrompt, prompt_for_key
 from hasys.cli.top.cluster_state import COLUMNS, Row, Subject, build_rows, format_headline
 from hasys.cli.top.details import render_details

@@ -24,7 +24,7 @@ from hasys.directories.fuse.protocol import (
 )
 from hasys.directories.protocol.changes import Attributes, AttributesChanged, Change, XattrChanged
 from hasys.directories.protocol.storage_interfaces import Touched, TouchedRange
-from hasys.directories.storage.object_store import as_path
+from hasys.directories.storage.file_access_by_id import as_path
 
 _PRIVATE_XATTR_PREFIX = b"trusted.hasys."
 

@@ -9,10 +9,10 @@ from functools import partial
 from hasys.directories import native
 from hasys.directories.fs import syscalls as fs_syscalls
 from hasys.directories.fs.attributes import AttributeHandlers
+from hasys.directories.fs.directory_entry_requests import NamespaceHandlers
 from hasys.directories.fs.file_io import FileHandlers
 from hasys.directories.fs.inode_cache_limiter import CacheLimiter
 from hasys.directories.fs.inode_numbers import LocalInodeNumbers, StableInodeNumbers
-from hasys.directories.fs.namespace_requests import NamespaceHandlers
 from hasys.directories.fs.request_context import RequestContext
 from hasys.directories.fuse.connection import FuseConnection
 from hasys.directories.fuse.event_loop import EventLoop
@@ -20,7 +20,7 @@ from hasys.directories.fuse.mount import increase_read_ahead, mount
 from hasys.directories.fuse.protocol import STATFS_OUT, Op
 from hasys.directories.protocol.primary import Primary
 from hasys.directories.protocol.storage_interfaces import Replicator
-from hasys.directories.storage.object_store import DiskStore
+from hasys.directories.storage.file_access_by_id import DiskStore
 
 
 class FuseFileSystem:

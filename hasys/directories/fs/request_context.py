@@ -16,7 +16,7 @@ from hasys.directories.fuse.protocol import ROOT_NODE, encode_attr_reply, encode
 from hasys.directories.protocol.changes import Allocated, Attributes, AttributesChanged, Change, ObjectId, XattrChanged
 from hasys.directories.protocol.object_ids import preexisting_id
 from hasys.directories.protocol.storage_interfaces import Replicator, Touched, TouchedDirectory, TouchedRange
-from hasys.directories.storage.object_store import DISK_FAILURE_ERRNOS, DiskStore
+from hasys.directories.storage.file_access_by_id import DISK_FAILURE_ERRNOS, DiskStore
 
 ChangeResult: TypeAlias = "tuple[Sequence[Change], bytes]"
 """The changes that a request has made, and the reply for the kernel once every required replica has them."""

@@ -25,7 +25,7 @@ from hasys.directories.protocol.changes import (
 )
 from hasys.directories.protocol.object_diff import digest
 from hasys.directories.protocol.storage_interfaces import ApplyError, DigestDepth, DirEntry, Location, ObjectState
-from hasys.directories.storage.object_store import DiskStore
+from hasys.directories.storage.file_access_by_id import DiskStore
 from hasys.model.text import msg
 
 _DIRECTORY_MODE = stat.S_IFDIR | 0o755

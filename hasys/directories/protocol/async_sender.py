@@ -18,6 +18,7 @@ from itertools import islice
 
 from hasys.directories.protocol.batch_builder import BatchBuilder
 from hasys.directories.protocol.changes import ROOT, Change, ObjectId, Renamed, Written
+from hasys.directories.protocol.connected_replica_state import Peer, ReplicationLimits
 from hasys.directories.protocol.dirty_set import ENTRY_BYTES, DirtySet
 from hasys.directories.protocol.dirty_set_recovery import DirtySetRecovery
 from hasys.directories.protocol.environment_interfaces import Checkpoint, IntentRecord, LocalReplica, Spool
@@ -30,7 +31,6 @@ from hasys.directories.protocol.messages import (
     Unchanged,
 )
 from hasys.directories.protocol.page_digest_diff import BlockFilter
-from hasys.directories.protocol.peer import Peer, ReplicationLimits
 from hasys.directories.protocol.resync_queue import ALL_EXTENTS
 from hasys.directories.protocol.wire import pack
 from hasys.model.text import msg

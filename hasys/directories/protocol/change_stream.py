@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import Protocol
 
 from hasys.directories.protocol.changes import ROOT, Change, Created, Linked, ObjectId, Removed, Renamed, Written
+from hasys.directories.protocol.connected_replica_state import Peer
 from hasys.directories.protocol.intent_cache import ancestor_locations
 from hasys.directories.protocol.messages import Forgotten, Located, ToReceiver
-from hasys.directories.protocol.peer import Peer
 from hasys.directories.protocol.storage_interfaces import ObjectStore
 from hasys.directories.protocol.wire import pack
 

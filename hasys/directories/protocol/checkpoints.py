@@ -11,10 +11,10 @@ from collections.abc import Set as AbstractSet
 from functools import partial
 
 from hasys.directories.protocol.changes import ObjectId
+from hasys.directories.protocol.connected_replica_state import ReplicationLimits
 from hasys.directories.protocol.environment_interfaces import Checkpoint, LocalReplica
 from hasys.directories.protocol.intent_cache import IntentCache
 from hasys.directories.protocol.messages import MergeSegment, StartCheckpoint, TruncateLog
-from hasys.directories.protocol.peer import ReplicationLimits
 
 
 class CheckpointManager:

@@ -7,8 +7,8 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from math import inf
 
+from hasys.directories.protocol.connected_replica_state import Peer, ReplicationLimits
 from hasys.directories.protocol.environment_interfaces import Callback
-from hasys.directories.protocol.peer import Peer, ReplicationLimits
 
 
 @dataclass(slots=True)

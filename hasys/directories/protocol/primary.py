@@ -15,10 +15,10 @@ from hasys.directories.protocol import intent_cache
 from hasys.directories.protocol.async_sender import AsyncSender, SenderContext
 from hasys.directories.protocol.change_stream import ChangeStream
 from hasys.directories.protocol.changes import Attributes, AttributesChanged, Change, ObjectId, Written
+from hasys.directories.protocol.connected_replica_state import Peer, PeerState, ReplicationLimits
 from hasys.directories.protocol.environment_interfaces import Callback, InSyncStore, LocalReplica, PeerConnection, Spool
 from hasys.directories.protocol.in_sync_set import InSyncSet
 from hasys.directories.protocol.messages import Applied, Flush, Flushed, IntentRecords, PutObject, ToPrimary
-from hasys.directories.protocol.peer import Peer, PeerState, ReplicationLimits
 from hasys.directories.protocol.pending_writes import PendingWrites
 from hasys.directories.protocol.replica_set import ReplicaEvent, ReplicaSet
 from hasys.directories.protocol.storage_interfaces import BLOCK_BYTES, Touched

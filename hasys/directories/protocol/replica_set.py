@@ -15,10 +15,10 @@ from hasys.directories.protocol import messages
 from hasys.directories.protocol.async_sender import UNKNOWN_CHECKPOINT, AsyncSender
 from hasys.directories.protocol.change_stream import ChangeStream
 from hasys.directories.protocol.checkpoints import CheckpointManager
+from hasys.directories.protocol.connected_replica_state import Peer, PeerState, ReplicationLimits
 from hasys.directories.protocol.environment_interfaces import Checkpoint, IntentRecord, LocalReplica, PeerConnection
 from hasys.directories.protocol.in_sync_set import InSyncSet
 from hasys.directories.protocol.object_ids import IdGenerator
-from hasys.directories.protocol.peer import Peer, PeerState, ReplicationLimits
 from hasys.directories.protocol.pending_writes import PendingWrites
 from hasys.directories.protocol.resync_queue import LISTING_SIZE, LISTING_SIZE_UNDER_LOAD
 from hasys.directories.protocol.resync_sender import ResyncSender

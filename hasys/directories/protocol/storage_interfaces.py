@@ -1,7 +1,7 @@
 """The interfaces between the replication protocol, a replica's storage and the FUSE file system.
 
-:mod:`hasys.directories.storage.object_store` implements the storage, and the simulations use a model of it. All calls
-come from one thread, and all callbacks run in that thread.
+:mod:`hasys.directories.storage.file_access_by_id` implements the storage, and the simulations use a model of it. All
+calls come from one thread, and all callbacks run in that thread.
 """
 
 from __future__ import annotations

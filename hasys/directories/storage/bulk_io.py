@@ -1,8 +1,8 @@
 """Process many small files with few system calls each.
 
-These are bulk versions of operations that :class:`hasys.directories.storage.object_store.DiskStore` performs by ID. No
-state is kept for a file afterwards. The next sync of the whole file system confirms the write-back, because Linux also
-reports errors for files that were closed long ago.
+These are bulk versions of operations that :class:`hasys.directories.storage.file_access_by_id.DiskStore` performs by
+ID. No state is kept for a file afterwards. The next sync of the whole file system confirms the write-back, because
+Linux also reports errors for files that were closed long ago.
 """
 
 from __future__ import annotations

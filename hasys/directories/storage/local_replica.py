@@ -20,10 +20,10 @@ from hasys.directories.fuse.event_loop import EventLoop
 from hasys.directories.protocol.environment_interfaces import LocalReplica
 from hasys.directories.storage import sole_writer_tracking, standby_read_only_mount
 from hasys.directories.storage.disk_stall_detector import DiskStallDetector
+from hasys.directories.storage.file_access_by_id import DiskStore
 from hasys.directories.storage.incarnation import IncarnationTracker, birth_time
 from hasys.directories.storage.metadata_file import METADATA_DIR, MetadataFile
 from hasys.directories.storage.metadata_writer import MetadataWriter
-from hasys.directories.storage.object_store import DiskStore
 from hasys.directories.storage.offline_change_scan import Finding
 from hasys.directories.storage.spool_file import SpoolFile
 from hasys.directories.storage.write_intent_log import IntentLogFile

@@ -14,7 +14,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from hasys.directories.control_protocol import Directory
-from hasys.directories.storage import bypass_detection, ctime_watermark, standby_read_only_mount
+from hasys.directories.storage import bypassing_writer_detection, ctime_watermark, standby_read_only_mount
 from hasys.directories.storage.ctime_watermark import Heartbeat, Watermark
 from hasys.directories.storage.metadata_file import METADATA_DIR
 from hasys.directories.storage.offline_change_scan import IDLE_LAG_NS, Finding, compute_ctime_cutoff, inspect
@@ -97,7 +97,7 @@ class WriteTracker:
         findings, boot = list[Finding | None](), ctime_watermark.current_boot()
         directories = [tracked for tracked in self._directories if tracked.directory.name in self._to_inspect]
         # The agent has checked this too, but a service that starts at boot may have come in between.
-        if writers := bypass_detection.describe_bypassing_writers(
+        if writers := bypassing_writer_detection.describe_bypassing_writers(
             {tracked.directory.path: tracked.directory.exclude for tracked in directories}
         ):
             raise Refused(writers)

@@ -1,8 +1,8 @@
 """Connections between the workers of two nodes: mutual TLS, ordered messages, and no blocking of the event loop.
 
-The client first names the group in one plain-text line (see :mod:`hasys.directories.listener`); everything after that
-is TLS. The messages of one event loop iteration are sent together at its end. Senders that can slow down check
-:meth:`TlsLink.backlog`.
+The client first names the group in one plain-text line (see :mod:`hasys.directories.replication_listener`); everything
+after that is TLS. The messages of one event loop iteration are sent together at its end. Senders that can slow down
+check :meth:`TlsLink.backlog`.
 """
 
 from __future__ import annotations

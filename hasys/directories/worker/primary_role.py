@@ -13,13 +13,13 @@ from hasys.directories.control_protocol import Event, Peer, PeerStatus, Promote,
 from hasys.directories.fs.filesystem import FuseFileSystem
 from hasys.directories.fuse import mount
 from hasys.directories.fuse.event_loop import EventLoop
+from hasys.directories.protocol.connected_replica_state import PeerState, ReplicationLimits
 from hasys.directories.protocol.messages import ToPrimary
-from hasys.directories.protocol.peer import PeerState, ReplicationLimits
 from hasys.directories.protocol.primary import Primary
 from hasys.directories.protocol.replica_set import ReplicaEvent
 from hasys.directories.storage import standby_read_only_mount
+from hasys.directories.storage.file_access_by_id import DISK_ERROR_PREFIX
 from hasys.directories.storage.local_replica import OpenReplica
-from hasys.directories.storage.object_store import DISK_ERROR_PREFIX
 from hasys.directories.storage.spool_file import SpoolFile
 from hasys.directories.worker.agent_channel import AgentChannel
 from hasys.directories.worker.peer_connections import ConnectError, TlsLink, dial

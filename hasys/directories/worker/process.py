@@ -21,9 +21,9 @@ from hasys.directories.control_protocol import Role, Settings, State, ToWorker, 
 from hasys.directories.fuse.event_loop import EventLoop
 from hasys.directories.protocol.receiver import Receiver
 from hasys.directories.storage import resync_backup_registration, standby_read_only_mount
+from hasys.directories.storage.file_access_by_id import DISK_FAILURE_ERRNOS
 from hasys.directories.storage.local_replica import OpenReplica
 from hasys.directories.storage.mount_watcher import MountWatcher
-from hasys.directories.storage.object_store import DISK_FAILURE_ERRNOS
 from hasys.directories.storage.offline_change_scan import Finding
 from hasys.directories.worker.agent_channel import AgentChannel, bind_private_socket
 from hasys.directories.worker.peer_connections import ConnectError, KeepaliveSender, TlsLink, accept

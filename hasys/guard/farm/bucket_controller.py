@@ -9,8 +9,8 @@ from collections.abc import Callable, Iterable
 
 from hasys.guard.address_filter import FilterError
 from hasys.guard.fence_plan_entries import FarmEntry
+from hasys.guard.injected_dependencies import GuardDependencies
 from hasys.guard.state import GuardState
-from hasys.guard.system_interfaces import GuardDependencies
 from hasys.lease.group_hold_rules import HoldBasis
 from hasys.lease.holder_actions import Revoke, SetBuckets
 from hasys.model.errors import Refused

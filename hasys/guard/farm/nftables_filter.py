@@ -1,4 +1,4 @@
-"""The nftables implementation of :class:`hasys.guard.farm.filter_interface.FarmFilter`."""
+"""The nftables implementation of :class:`hasys.guard.farm.packet_filter_base.FarmFilter`."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from hasys.guard.fence_plan_entries import FarmEntry
 from hasys.guard.nft import HANDLES, STATELESS, TERSE, Nft, NftError
 from hasys.guard.nft_elements import ElementOperation, NftElements
 from hasys.linux.netlink import ETHERNET, RouteNetlink
-from hasys.model.buckets import BUCKET_COUNT
+from hasys.model.farm_bucket_sets import BUCKET_COUNT
 from hasys.model.text import msg
 
 T = TypeVar("T")

@@ -22,7 +22,7 @@ from typing import NamedTuple
 
 from hasys.guard.address_filter_ruleset import chain_suffix, format_element
 from hasys.guard.fence_plan_entries import FarmEntry, RelayEntry, SharedAddressEntry
-from hasys.model.buckets import BUCKET_COUNT
+from hasys.model.farm_bucket_sets import BUCKET_COUNT
 from hasys.model.farm_names import MULTICAST_PROBE_PROTOCOL, multicast_mac
 
 ESTABLISHED_TIMEOUT_SECONDS, CLOSED_TIMEOUT_SECONDS = 10_800, 10

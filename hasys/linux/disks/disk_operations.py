@@ -15,8 +15,8 @@ from hasys.linux.disks import device, mount_namespaces, non_process_holders, pro
 from hasys.linux.disks.device import Disk
 from hasys.linux.disks.forced_unmount import ReleasePolicy, ReleaseResult, release
 from hasys.linux.disks.forked_worker import ProgressCallback, run_with_timeout
+from hasys.linux.disks.mounts_holding_disk import find_related_mounts
 from hasys.linux.disks.process_holders import HolderCriteria, HolderProcess
-from hasys.linux.disks.related_mounts import find_related_mounts
 from hasys.model.mount_table import Mount
 from hasys.model.text import join_texts, msg
 

@@ -15,8 +15,8 @@ from pathlib import Path
 
 from hasys.linux.disks import device
 from hasys.linux.disks.device import holders, kernel_device_name, number_of
+from hasys.linux.disks.mounts_holding_disk import is_below
 from hasys.linux.disks.process_holders import stat_link
-from hasys.linux.disks.related_mounts import is_below
 from hasys.model.mount_table import Mount
 from hasys.model.text import msg
 

@@ -12,6 +12,7 @@ from functools import partial
 from hasys.api.schema.errors import Invalid
 from hasys.manager.auth.accounts import AccountStore
 from hasys.manager.cluster_registry import ClusterRegistry, WatchedCluster
+from hasys.manager.group_name_redaction import Redactor
 from hasys.manager.history.event_store import ALL_TIME, EventStore, StoredEvent, TimeSpan
 from hasys.manager.history.export import MEDIA_TYPES, export_events
 from hasys.manager.history.group_history import GroupHistory, group_terms, map_events_to_moves, reason_terms
@@ -24,7 +25,6 @@ from hasys.manager.notifications.recommended_actions import advice_for
 from hasys.manager.notifications.rules import check_time_zone, get_time_zone
 from hasys.manager.outages.outage_store import OutageLog
 from hasys.manager.outages.tracker import SERVING_PHASES
-from hasys.manager.redaction import Redactor
 from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.event_catalog import Severity

@@ -29,7 +29,7 @@ from hasys.model.text import concat, join_texts, msg
 from hasys.model.timing import format_seconds
 from hasys.node import systemd
 from hasys.node.doctor import software_versions
-from hasys.node.machine_identity import describe_wrong_machine, filter_local_addresses
+from hasys.node.member_machine_verification import describe_wrong_machine, filter_local_addresses
 from hasys.util.certificate_validity import days_left, is_clock_behind, read_validity, wrong_clock_message
 
 GOOD, WARN, BAD = "ok", "look", "bad"

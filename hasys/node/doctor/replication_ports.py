@@ -10,7 +10,7 @@ from pathlib import Path
 from hasys.config import NodeConfig
 from hasys.linux.procfs import read_value
 from hasys.model.errors import HasysError
-from hasys.node.volumes.host import DRBD_CONFIG_DIR
+from hasys.node.volumes.host_drbd_inspection import DRBD_CONFIG_DIR
 from hasys.reconciler import persistent_object_cache
 from hasys.resources.postgresql import local_instance_discovery
 from hasys.v1 import objects_pb2 as pb

@@ -13,8 +13,8 @@ from hasys.model.text import msg
 from hasys.node.new_services.empty_disk import create_and_mount_file_system
 from hasys.node.new_services.setup_commands import run_command
 from hasys.resources.driver import PermanentError
-from hasys.resources.postgresql import adoption
 from hasys.resources.postgresql import local_instance_discovery as clusters
+from hasys.resources.postgresql import pre_adoption_checks
 from hasys.resources.postgresql.settings import scram_verifier
 from hasys.util.files import replace_file
 
@@ -73,7 +73,7 @@ def find_single_cluster() -> str:
 def check_source_is_primary(cluster: clusters.PostgresCluster) -> None:
     """Raise :class:`Refused` if this cluster is a standby or an unfinished restore."""
     try:
-        adoption.check_can_promote(cluster, is_managed=False)
+        pre_adoption_checks.check_can_promote(cluster, is_managed=False)
     except PermanentError as error:
         raise Refused(str(error)) from None
 

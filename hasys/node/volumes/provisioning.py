@@ -15,7 +15,7 @@ from hasys.model.drbd_volume_config import ReplicaPlan, VolumePlan, render_resou
 from hasys.model.errors import Refused
 from hasys.model.text import msg
 from hasys.node import systemd
-from hasys.node.volumes import host as volumes_host
+from hasys.node.volumes import host_drbd_inspection as volumes_host
 from hasys.util.files import PUBLIC_MODE, replace_file
 
 SYSTEMD_UNIT_DIR = Path("/etc/systemd/system")

@@ -16,7 +16,7 @@ from hasys.model.drbd_status import STAND_ALONE, Volume
 from hasys.model.drbd_volume_config import SPLIT_BRAIN
 from hasys.model.errors import Refused
 from hasys.model.text import msg
-from hasys.node.volumes import host as volumes_host
+from hasys.node.volumes import host_drbd_inspection as volumes_host
 from hasys.node.volumes.provisioning import find_mount_point
 from hasys.util.files import sync_directory
 

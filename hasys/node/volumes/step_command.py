@@ -23,7 +23,7 @@ from hasys.model.errors import Refused
 from hasys.model.text import msg
 from hasys.node.config_discovery import load_local_config
 from hasys.node.volumes import data_import, provisioning, resize_remove
-from hasys.node.volumes import host as volumes_host
+from hasys.node.volumes import host_drbd_inspection as volumes_host
 from hasys.node.volumes import repair as volumes_repair
 from hasys.util.quarantine import Origin, Quarantine
 

@@ -21,11 +21,11 @@ from hasys.api.schema.kinds import Ref
 from hasys.lease.wire import parse_secret
 from hasys.model.errors import HasysError, Refused
 from hasys.model.text import msg
+from hasys.reconciler.batched_report_sender import Reporter
 from hasys.reconciler.cache import ObjectCache
 from hasys.reconciler.fence_plan_builder import ref_of
 from hasys.reconciler.replicas.directory.message_conversion import find_async_nodes
 from hasys.reconciler.replicas.replica_record import ReplicaRecordClient
-from hasys.reconciler.reporter import Reporter
 from hasys.reconciler.store_client import StoreClient, set_reported_prose
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application.cgroup import AGENT_DIR, HUNG_AFTER_SECONDS, REPLICAS_DIR, Cgroup

@@ -17,7 +17,7 @@ from hasys.resources.application import postmaster_pid
 from hasys.resources.application.foreground import ForegroundService
 from hasys.resources.application.script_controlled_service import ScriptConfig, ScriptedService
 from hasys.resources.application.service_interface import ServicePaths
-from hasys.resources.application.supervision import SupervisedDriver, command_fingerprint
+from hasys.resources.application.service_restart_supervisor import SupervisedDriver, command_fingerprint
 from hasys.resources.driver import DriverContext
 from hasys.v1 import objects_pb2 as pb
 

@@ -13,7 +13,7 @@ from hasys.api.schema.protobuf_conversion import duration_field_seconds
 from hasys.linux import cgroup
 from hasys.model.errors import HasysError
 from hasys.model.failure_reason_extraction import best_error_line
-from hasys.model.not_ready_detection import is_temporarily_not_ready
+from hasys.model.service_not_ready_detection import is_temporarily_not_ready
 from hasys.model.text import msg
 from hasys.resources.application import output_files, process, script_runner
 from hasys.resources.application.graceful_stop import DEFAULT_GRACE_SECONDS, signal_and_wait_for_exit

@@ -15,9 +15,9 @@ from dataclasses import dataclass
 from enum import Enum
 from pathlib import Path
 
-from hasys.model.encodings import decode
 from hasys.model.errors import Refused
 from hasys.model.text import msg
+from hasys.model.text_file_decoding import decode
 from hasys.resources.driver import PermanentError
 from hasys.util.files import create_and_sync_file, signature, sync_directory
 

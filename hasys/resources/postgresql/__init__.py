@@ -7,7 +7,7 @@ Read the modules in this order:
 - :mod:`hasys.resources.postgresql.promotion`: how a replica becomes the primary.
 - :mod:`hasys.resources.postgresql.synchronous_replication`: how the synchronous standby is added and dropped.
 - :mod:`hasys.resources.postgresql.standby`: how a standby streams, and when it is rewound or cloned.
-- :mod:`hasys.resources.postgresql.decisions`: the rules behind these steps, as pure functions.
+- :mod:`hasys.resources.postgresql.replication_decisions`: the rules behind these steps, as pure functions.
 
 Before a rewind or a clone, :mod:`hasys.resources.postgresql.divergence_quarantine` quarantines the data that the
 primary lacks, and :mod:`hasys.resources.postgresql.wal_archive_catchup` archives the WAL that a former primary still

@@ -13,9 +13,8 @@ from pathlib import Path
 
 from hasys.model.database_replica_record import ReplicaRecord
 from hasys.model.text import msg
-from hasys.resources.postgresql import config_preservation, control_data, divergence, standby_parameters
+from hasys.resources.postgresql import config_preservation, control_data, divergence, standby_required_limits
 from hasys.resources.postgresql.control_data import FIRST_USER_OID, ControlData, ReplicaMarker, ReplicaMarkerKind
-from hasys.resources.postgresql.decisions import was_promoted_outside_hasys
 from hasys.resources.postgresql.divergence import PreservationScope, WalSpan
 from hasys.resources.postgresql.local_instance_discovery import (
     PostgresCluster,
@@ -24,6 +23,7 @@ from hasys.resources.postgresql.local_instance_discovery import (
 )
 from hasys.resources.postgresql.primary_queries import UpstreamState
 from hasys.resources.postgresql.quarantine_writer import QuarantineWriter
+from hasys.resources.postgresql.replication_decisions import was_promoted_outside_hasys
 
 _SERVER_FILES = re.compile(
     r"pg_[a-z_]+|PG_VERSION|base|global|log|postmaster\.(pid|opts)|(standby|recovery)\.signal|backup_manifest"
@@ -191,7 +191,7 @@ def _assess_wal_divergence(
     if synchronous and not rewrites:  # An asynchronous standby. The former primary keeps these records.
         return DivergenceVerdict(PreservationScope.NOTHING)
     commits = divergence.count_commits(cluster, control, spans, upstream.segment_size)
-    limits = standby_parameters.required_limits(cluster)
+    limits = standby_required_limits.required_limits(cluster)
     sessions = limits.get("max_connections", 0) + limits.get("max_worker_processes", 0)
     keep = divergence.choose_what_to_preserve(commits, synchronous=synchronous, max_sessions=sessions)
     if keep is PreservationScope.WAL:

@@ -17,7 +17,7 @@ from hasys.api.schema.protobuf_conversion import duration_field_seconds
 from hasys.model.text import msg
 from hasys.resources import spec_defaults
 from hasys.resources.application.service_interface import ServicePaths
-from hasys.resources.application.supervision import RestartPolicy
+from hasys.resources.application.service_restart_supervisor import RestartPolicy
 from hasys.resources.driver import CgroupTarget, Driver, DriverContext, FenceTarget, PermanentError, State
 from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, ReplicaState
 from hasys.resources.postgresql.replica import PostgresReplica

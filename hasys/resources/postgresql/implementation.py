@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from hasys.api.schema.kinds import postgresql
-from hasys.resources.application.supervision import SupervisedDriver
+from hasys.resources.application.service_restart_supervisor import SupervisedDriver
 from hasys.resources.implementation import (
     Implementation,
 )

@@ -16,20 +16,20 @@ from hasys.model.database_replica_record import Begin, Lead, ReplicaRecord
 from hasys.model.text import msg
 from hasys.resources.application.service_interface import StartFailed
 from hasys.resources.driver import PermanentError, TemporaryError
-from hasys.resources.postgresql import adoption, control_data, unlogged
+from hasys.resources.postgresql import control_data, pre_adoption_checks, unlogged
 from hasys.resources.postgresql.config_maintenance import (
     bypass_config_errors,
     refresh_primary_config_forever,
     restore_managed_precedence,
 )
-from hasys.resources.postgresql.connection_check import wait_until_unreachable
 from hasys.resources.postgresql.control_data import ReplicaMarkerKind, parse_history
 from hasys.resources.postgresql.hasys_login_role import ensure_login, repair_access
 from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, ReplicaState, update_record_with_retry
+from hasys.resources.postgresql.primary_connection_probe import wait_until_unreachable
 from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.settings import ROLE, scram_verifier
 from hasys.resources.postgresql.sql_session import QueryFailed
-from hasys.resources.postgresql.standby_parameters import insufficient_limits
+from hasys.resources.postgresql.standby_required_limits import insufficient_limits
 from hasys.resources.postgresql.synchronous_replication import SyncReplication
 from hasys.resources.postgresql.synchronous_standby_names import SyncStandbyNames
 from hasys.resources.postgresql.torn_wal import is_torn
@@ -148,7 +148,7 @@ class PrimaryRole:
                 context.settings.persistent_file.exists
             )
             await context.cluster.threads.run(
-                lambda: adoption.check_can_promote(context.cluster, is_managed=is_managed)
+                lambda: pre_adoption_checks.check_can_promote(context.cluster, is_managed=is_managed)
             )
             await context.server.ensure_stopped()
             await context.cluster.threads.run(context.cluster.refresh)

@@ -15,6 +15,7 @@ from hasys.resources.driver import PermanentError, TemporaryError
 from hasys.resources.postgresql import control_data, data_directories, rewind_and_clone, unlogged
 from hasys.resources.postgresql.backup_mode import BaseBackup
 from hasys.resources.postgresql.control_data import ReplicaMarkerKind
+from hasys.resources.postgresql.hung_disk_probe import WriteProbe
 from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, ReplicaState, ReplicaStatus
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.resources.postgresql.promotion import PrimaryRole
@@ -24,7 +25,6 @@ from hasys.resources.postgresql.server import PostgresServer
 from hasys.resources.postgresql.settings import ROLE, ManagedConfig
 from hasys.resources.postgresql.sql_session import QueryFailed, Session
 from hasys.resources.postgresql.standby import StandbyRole
-from hasys.resources.postgresql.write_probe import WriteProbe
 from hasys.util.quarantine import Quarantine
 
 REPLICA_GROUP_PREFIX = ".copies."

@@ -31,7 +31,7 @@ from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.resources.postgresql.server_log import CollectorLog
 from hasys.resources.postgresql.settings import FALLBACK_DATABASE
 from hasys.resources.postgresql.sql_session import SESSION_SETTINGS, QueryFailed, Session
-from hasys.resources.postgresql.standby_parameters import insufficient_limits
+from hasys.resources.postgresql.standby_required_limits import insufficient_limits
 
 POLL_SECONDS = 0.01
 """The interval between checks for readiness."""

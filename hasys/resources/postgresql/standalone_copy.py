@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from hasys.resources.postgresql import control_data, data_directories, standby_parameters
+from hasys.resources.postgresql import control_data, data_directories, standby_required_limits
 from hasys.resources.postgresql.atomic_file_io import write_file
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.util.quarantine import copy_tree, disk_usage
@@ -86,7 +86,7 @@ def _write_standalone_config(cluster: PostgresCluster, data: Path, timeline: int
             (data / name).rename(data / f"{name}.original")
     slots = len(list(data.glob("pg_replslot/*")))
     # Origins count too.
-    settings = {**_SETTINGS, **standby_parameters.required_limits(cluster), "max_replication_slots": slots + 100}
+    settings = {**_SETTINGS, **standby_required_limits.required_limits(cluster), "max_replication_slots": slots + 100}
     control = control_data.read_control(cluster)
     # A former primary needs only crash recovery. Archive recovery would empty its unlogged tables.
     if control is not None and not control.was_primary:

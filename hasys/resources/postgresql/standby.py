@@ -30,21 +30,21 @@ from hasys.resources.postgresql.config_maintenance import (
     restore_managed_precedence,
 )
 from hasys.resources.postgresql.control_data import ReplicaMarker, ReplicaMarkerKind
-from hasys.resources.postgresql.decisions import (
+from hasys.resources.postgresql.divergence import PreservationScope
+from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, ReplicaState
+from hasys.resources.postgresql.locales import find_missing_locale
+from hasys.resources.postgresql.primary_queries import UpstreamState, UpstreamUnavailable
+from hasys.resources.postgresql.replica_context import ReplicaContext
+from hasys.resources.postgresql.replication_decisions import (
     RejoinMethod,
     can_modify_data,
     choose_rejoin_method,
     is_ancestor,
     is_wal_removed,
 )
-from hasys.resources.postgresql.divergence import PreservationScope
-from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, ReplicaState
-from hasys.resources.postgresql.locales import find_missing_locale
-from hasys.resources.postgresql.primary_queries import UpstreamState, UpstreamUnavailable
-from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.server import find_postmasters
 from hasys.resources.postgresql.sql_session import QueryFailed
-from hasys.resources.postgresql.standby_parameters import insufficient_limits
+from hasys.resources.postgresql.standby_required_limits import insufficient_limits
 
 POLL_SECONDS = 0.2
 """The interval between checks of the standby."""

@@ -16,7 +16,11 @@ from hasys.model.database_replica_record import Pair
 from hasys.model.errors import Refused
 from hasys.model.text import concat, msg
 from hasys.resources.postgresql.config_maintenance import bypass_config_errors, restore_managed_precedence
-from hasys.resources.postgresql.decisions import (
+from hasys.resources.postgresql.hasys_login_role import ACCESS_DENIED_SQLSTATES, repair_access
+from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, ReplicaState, update_record_with_retry
+from hasys.resources.postgresql.primary_queries import RELEASE_REQUEST_PREFIX
+from hasys.resources.postgresql.replica_context import ReplicaContext
+from hasys.resources.postgresql.replication_decisions import (
     MAX_LAG_SECONDS,
     AckStall,
     CommitSample,
@@ -25,10 +29,6 @@ from hasys.resources.postgresql.decisions import (
     track_ack_stall,
     unacknowledged_commits,
 )
-from hasys.resources.postgresql.hasys_login_role import ACCESS_DENIED_SQLSTATES, repair_access
-from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, ReplicaState, update_record_with_retry
-from hasys.resources.postgresql.primary_queries import RELEASE_REQUEST_PREFIX
-from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.settings import BLOCK_COMMITS
 from hasys.resources.postgresql.slots import SlotTracker
 from hasys.resources.postgresql.sql_session import QueryFailed

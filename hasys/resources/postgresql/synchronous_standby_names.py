@@ -17,7 +17,7 @@ from hasys.resources.postgresql.config_maintenance import (
     is_overridden,
     restore_managed_precedence,
 )
-from hasys.resources.postgresql.decisions import StandbyInfo, have_senders_reloaded
+from hasys.resources.postgresql.replication_decisions import StandbyInfo, have_senders_reloaded
 from hasys.resources.postgresql.server import PostgresServer
 from hasys.resources.postgresql.settings import BLOCK_COMMITS, ManagedConfig
 from hasys.resources.postgresql.sql_session import QueryFailed

@@ -14,7 +14,7 @@ from itertools import islice
 from pathlib import Path
 
 from hasys.directories.fuse import mount
-from hasys.directories.storage import bypass_detection, standby_read_only_mount
+from hasys.directories.storage import bypassing_writer_detection, standby_read_only_mount
 from hasys.linux.disks import process_holders
 from hasys.linux.disks.process_holders import HolderCriteria
 from hasys.model import mount_table
@@ -28,12 +28,12 @@ def describe_bypassing_writers(paths: Sequence[str]) -> str:
     """Describe the processes and containers that could write to ``paths`` without going through a worker, or return
     "".
     """
-    return bypass_detection.describe_writing_processes(dict.fromkeys(paths, ()))
+    return bypassing_writer_detection.describe_writing_processes(dict.fromkeys(paths, ()))
 
 
 def describe_or_kill_mount_users(paths: Sequence[str], kill: bool) -> str:
     """Describe the processes that use the file systems served at ``paths``, and kill them if ``kill`` is true."""
-    table = bypass_detection.mount_table(Path(mount_table.MOUNTINFO_PATH))
+    table = bypassing_writer_detection.mount_table(Path(mount_table.MOUNTINFO_PATH))
     devices = frozenset(m.device for m in table if m.type == "fuse.hasys" and m.point in paths)
     criteria = HolderCriteria(devices=devices)
     holders = process_holders.find_holders(criteria) or process_holders.find_mmap_holders(criteria) if devices else []
@@ -42,7 +42,7 @@ def describe_or_kill_mount_users(paths: Sequence[str], kill: bool) -> str:
         for holder in holders:
             if holder.pid not in spared:
                 process_holders.kill(holder, None)
-    return bypass_detection.format_processes(holders)
+    return bypassing_writer_detection.format_processes(holders)
 
 
 def abort_and_unmount(paths: Collection[str]) -> None:

@@ -29,7 +29,7 @@ from hasys.model.text import concat, join_texts, msg
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.graceful_stop import DEFAULT_GRACE_SECONDS, signal_and_wait_for_exit
 from hasys.resources.application.service_interface import Service, ServiceExit, ServicePaths, ServiceStatus, StartFailed
-from hasys.resources.application.supervision import SupervisedDriver, command_fingerprint
+from hasys.resources.application.service_restart_supervisor import SupervisedDriver, command_fingerprint
 from hasys.resources.driver import DriverContext, PermanentError, TemporaryError
 from hasys.resources.systemd_unit import unit_checks_and_drop_in
 from hasys.resources.systemd_unit.systemctl import RELOAD_TIMEOUT_SECONDS, Systemctl, UnitStatus

@@ -15,7 +15,7 @@ from hasys.linux import procfs
 from hasys.linux.disks import device as devices
 from hasys.linux.disks import non_process_holders
 from hasys.linux.disks.device import Disk
-from hasys.linux.disks.related_mounts import is_mount_of
+from hasys.linux.disks.mounts_holding_disk import is_mount_of
 from hasys.model import compat, mount_table
 from hasys.model.mount_table import Mount
 from hasys.model.text import msg

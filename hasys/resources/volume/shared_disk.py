@@ -16,7 +16,7 @@ from anyio import to_thread
 
 from hasys.api.schema.protobuf_conversion import duration_field_seconds
 from hasys.linux.disks.device import Disk, is_removed, number_of
-from hasys.linux.disks.related_mounts import is_mount_of
+from hasys.linux.disks.mounts_holding_disk import is_mount_of
 from hasys.model import compat
 from hasys.model import mount_table as tables
 from hasys.model.mount_table import Mount

@@ -13,7 +13,7 @@ from hasys.api.schema.kinds import Ref
 from hasys.api.schema.post_lease_stop_time import TIMED_KINDS, can_outlive_lease, unmount_deadline, watchdog_deadline
 from hasys.api.schema.protobuf_conversion import seconds, timing_of
 from hasys.lease.assignments import Assignments, GroupAssignment
-from hasys.model.buckets import from_hex
+from hasys.model.farm_bucket_sets import from_hex
 from hasys.store.state_machine import ClusterStateMachine, ObjectChange
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1.api_pb2 import WatchResponse

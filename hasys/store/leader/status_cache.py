@@ -16,7 +16,7 @@ from typing import NamedTuple
 from hasys.api.schema import protobuf_conversion
 from hasys.model.cluster_view import ClusterView, Group, NodeObservation, Operation
 from hasys.placement.node_conditions import condition_of
-from hasys.store.leader.replica_status import next_displayed_age_change
+from hasys.store.leader.directory_replica_status import next_displayed_age_change
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 

@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from hasys.api.schema import supported_level
 from hasys.config import Member, NodeConfig
 from hasys.store.log import connections
-from hasys.store.log.acceptor import ConnectionAcceptor
+from hasys.store.log.peer_connection_acceptor import ConnectionAcceptor
 from hasys.store.log.peers import Peer, PeerPath, create_peer, open_socket
 from hasys.store.raft.state import OutgoingMessage
 from hasys.v1 import raft_pb2 as pb

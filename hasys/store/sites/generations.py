@@ -28,7 +28,7 @@ from hasys.model.in_sync_set import SITE_GENERATION_STEP
 from hasys.model.placement_records import RECOVERY_JUMP
 from hasys.model.text import msg
 from hasys.store.backup_restore import advance_generation
-from hasys.store.leader.view_conversion import group_of
+from hasys.store.leader.placement_input_conversion import group_of
 from hasys.store.log import file_operations as log_files
 from hasys.store.log.file_format import CorruptData, SnapshotFile
 from hasys.store.log.file_operations import LogDirectory
@@ -36,8 +36,8 @@ from hasys.store.log.membership import Membership, MembershipTracker, StartupInf
 from hasys.store.raft.journal import JOURNAL_FILE, MARKERS_FILE, SNAPSHOT_FILE, Journal, load_journal
 from hasys.store.raft.log import ENTRY_COMMAND, RaftLog
 from hasys.store.record_conversion import group_record, write_record
+from hasys.store.sites.last_no_takeover_timestamp import TakeoverCheck
 from hasys.store.sites.replica_selection import choose_recovery_node, is_in_sync
-from hasys.store.sites.takeover_check_time import TakeoverCheck
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import histories_pb2 as pb
 from hasys.v1 import objects_pb2, store_pb2

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import sys
 
-from hasys.store.log import acceptor, transport
+from hasys.store.log import peer_connection_acceptor, transport
 
 TIMEOUT_SECONDS = 60.0
 CLIENT_FACTOR = 10.0
@@ -16,7 +16,7 @@ CLIENT_FACTOR = 10.0
 
 
 def extend_timeouts() -> None:
-    acceptor.HANDSHAKE_TIMEOUT_SECONDS = transport.CONNECT_TIMEOUT_SECONDS = TIMEOUT_SECONDS
+    peer_connection_acceptor.HANDSHAKE_TIMEOUT_SECONDS = transport.CONNECT_TIMEOUT_SECONDS = TIMEOUT_SECONDS
 
 
 if __name__ == "__main__":

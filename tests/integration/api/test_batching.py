@@ -8,7 +8,7 @@ from selectors import SelectSelector
 
 import pytest
 
-from hasys.api.server.batching import (
+from hasys.api.server.write_call_batching import (
     MAX_BATCH_CALLS,
     MAX_IDLE_POLLS,
     MAX_UNBATCHED_CALLS,

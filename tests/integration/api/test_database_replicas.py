@@ -7,7 +7,7 @@ import pytest
 
 from hasys.api.schema.kinds import Ref
 from hasys.model.errors import Refused
-from hasys.store.leader.view_conversion import group_of as group_view
+from hasys.store.leader.placement_input_conversion import group_of as group_view
 from hasys.v1 import api_pb2, store_pb2
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves

@@ -17,10 +17,10 @@ from anyio.from_thread import start_blocking_portal
 
 from hasys.directories import control_protocol, native
 from hasys.directories.fuse.event_loop import EventLoop
-from hasys.directories.listener import ReplicationListener
 from hasys.directories.protocol.changes import Written
 from hasys.directories.protocol.messages import Alive, Ping
 from hasys.directories.protocol.wire import pack
+from hasys.directories.replication_listener import ReplicationListener
 from hasys.directories.worker.agent_channel import bind_private_socket
 from hasys.directories.worker.peer_connections import ConnectError, TlsLink, accept, dial
 from tests.support.certs import CertificateFiles, ClusterCa, issue, make_ca

@@ -40,12 +40,12 @@ from hasys.directories.fuse.protocol import (
 )
 from hasys.directories.protocol import storage_interfaces, wire
 from hasys.directories.protocol.changes import Removed, Written
+from hasys.directories.protocol.connected_replica_state import Peer, PeerState
 from hasys.directories.protocol.dirty_set import DirtySet
 from hasys.directories.protocol.environment_interfaces import Buffer, LocalReplica
 from hasys.directories.protocol.messages import Applied, ApplyFailed, Flush, Flushed, Message, Ping, PutObject
-from hasys.directories.protocol.peer import Peer, PeerState
 from hasys.directories.protocol.primary import Primary
-from hasys.directories.storage.object_store import DiskStore
+from hasys.directories.storage.file_access_by_id import DiskStore
 from hasys.directories.worker.tls_socket import TLS_RECORD_BYTES
 from hasys.model.errors import HasysError
 from hasys.model.in_sync_set import ReplicaMetadata

@@ -16,7 +16,7 @@ from hasys.directories.protocol.changes import ROOT, STAGING, Created, Renamed, 
 from hasys.directories.protocol.messages import Listing, ListingStep
 from hasys.directories.protocol.resync_receiver import LocatedObjects, ResyncReceiver
 from hasys.directories.protocol.storage_interfaces import DigestDepth
-from hasys.directories.storage.object_store import DiskStore
+from hasys.directories.storage.file_access_by_id import DiskStore
 from hasys.directories.storage.resync_backups import remove_tree
 from tests.support.directories.inline_loop import InlineLoop
 

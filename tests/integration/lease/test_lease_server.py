@@ -14,7 +14,7 @@ from hasys.lease import connectivity_probe
 from hasys.lease.assignments import GroupAssignment
 from hasys.lease.holder import LeaseHolder
 from hasys.lease.wire import Grant, LeaderHint, derive_key, encode
-from hasys.model.buckets import ALL_BUCKETS
+from hasys.model.farm_bucket_sets import ALL_BUCKETS
 from tests.proofs import proves
 from tests.support.lease.server_harness import NETWORKS, SECRET, TIMING, FakeGuard, running_server
 from tests.support.messages import has_message

@@ -15,7 +15,7 @@ import yaml
 from hasys.api.schema.kinds import ref_of
 from hasys.api.schema.manifest import load
 from hasys.api.schema.protobuf_conversion import duration_field_seconds
-from hasys.model.not_ready_detection import NOT_READY_STATUS
+from hasys.model.service_not_ready_detection import NOT_READY_STATUS
 from hasys.modules import templates
 from hasys.modules.builtin import LIBRARY_DIR, builtin_modules
 from hasys.resources.driver import Driver

@@ -13,12 +13,13 @@ import pytest
 
 from hasys.linux.disks import device
 from hasys.model.errors import HasysError
-from hasys.monitors import cpu_memory_check, default_gateways, host_metrics, ping, traffic
+from hasys.monitors import cpu_memory_check, default_gateways, host_metrics, interface_throughput_check, ping
 from hasys.monitors.base import CheckResult, combine_errors
 from hasys.monitors.cpu_memory_check import CpuCheck, MemoryCheck
 from hasys.monitors.disk_health_check import VolumeCheck
 from hasys.monitors.group_phase_check import GroupCheck
 from hasys.monitors.hasys_processes import StoreAndGuardCheck
+from hasys.monitors.interface_throughput_check import TrafficCheck
 from hasys.monitors.mount import MountCheck, read_mounts
 from hasys.monitors.network_interface_check import AddressAssignedCheck, NetworkCheck, VirtualIPCheck
 from hasys.monitors.ping import PingCheck
@@ -27,7 +28,6 @@ from hasys.monitors.process_table import ProcessInfo, ProcessTable
 from hasys.monitors.script import ScriptCheck
 from hasys.monitors.systemd_unit import ServiceCheck
 from hasys.monitors.threads import SerialThreadRunner
-from hasys.monitors.traffic import TrafficCheck
 from hasys.v1 import monitors_pb2 as mpb
 from tests.proofs import proves
 from tests.support.messages import english
@@ -263,7 +263,7 @@ async def test_gateway_ping_requires_ipv4_default_gateway(monkeypatch: pytest.Mo
 @proves("C7")
 async def test_traffic_is_rate_between_two_samples(monkeypatch: pytest.MonkeyPatch) -> None:
     counters = {"eth0": (0, 0)}
-    monkeypatch.setattr(traffic, "read_interface_counters", lambda: dict(counters))
+    monkeypatch.setattr(interface_throughput_check, "read_interface_counters", lambda: dict(counters))
     over = TrafficCheck(mpb.TrafficMonitor(interface="eth0", maximum=1))
     under = TrafficCheck(mpb.TrafficMonitor(interface="eth0", minimum=10**12))
     missing = TrafficCheck(mpb.TrafficMonitor(interface="eth7", minimum=1))

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from hasys.config.node_yaml_parser import load
-from hasys.monitors.inventory import collect_inventory, detect_file_type, list_disks, list_units
+from hasys.monitors.host_inventory import collect_inventory, detect_file_type, list_disks, list_units
 from hasys.node import diagnostics_helper
 from hasys.node.diagnostics_helper import _RoleLog
 from hasys.v1 import api_pb2 as api

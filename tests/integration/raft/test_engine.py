@@ -22,8 +22,8 @@ import pytest
 from hasys.model.errors import ConfigRefused, Refused, Unavailable
 from hasys.model.timing import PROFILES
 from hasys.store.log import proposals
-from hasys.store.log.acceptor import ConnectionAcceptor, ListenError
 from hasys.store.log.connections import MAX_FRAME_BYTES, FrameReader, encode_frame
+from hasys.store.log.peer_connection_acceptor import ConnectionAcceptor, ListenError
 from hasys.store.raft.core import RaftCore
 from hasys.store.raft.engine import DiskFailed, RaftEngine
 from hasys.store.raft.log import LogCompactor

@@ -17,10 +17,10 @@ from hasys.config import ALONE_ALLOWED, ARBITER
 from hasys.directories.protocol import receiver_session
 from hasys.directories.protocol.block_resync import BlockResync
 from hasys.directories.protocol.changes import ObjectId, Written
+from hasys.directories.protocol.connected_replica_state import Peer, PeerState
 from hasys.directories.protocol.environment_interfaces import Callback, Checkpoint, StoreResponse
 from hasys.directories.protocol.in_sync_set import InSyncSet
 from hasys.directories.protocol.messages import StartCheckpoint
-from hasys.directories.protocol.peer import Peer, PeerState
 from hasys.directories.protocol.primary import Primary
 from hasys.directories.protocol.receiver_session import ReceiverSession
 from hasys.directories.protocol.replica_set import ReplicaSet

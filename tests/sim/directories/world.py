@@ -20,8 +20,8 @@ from pkgutil import iter_modules
 
 from hasys.config import ARBITER
 from hasys.directories import protocol
+from hasys.directories.protocol.connected_replica_state import ReplicationLimits
 from hasys.directories.protocol.environment_interfaces import LocalReplica
-from hasys.directories.protocol.peer import ReplicationLimits
 from hasys.directories.protocol.primary import Primary
 from hasys.directories.protocol.receiver import Receiver
 from hasys.model.errors import Refused

@@ -12,7 +12,7 @@ from hasys.lease.holder_actions import SetBuckets
 from hasys.lease.holder_farm_buckets import FarmInstances
 from hasys.lease.leader_view_of_guards import LeadershipProof
 from hasys.lease.wire import Grant, KeepAlive
-from hasys.model.buckets import ALL_BUCKETS
+from hasys.model.farm_bucket_sets import ALL_BUCKETS
 from hasys.model.farm_names import instance_name, is_instance
 from hasys.placement.bucket_distribution import distribute_buckets
 from tests.sim.grants.arbiter import ArbiterSimulation

@@ -11,7 +11,7 @@ from hasys.lease.grantor import Grantor
 from hasys.lease.holder import LeaseHolder
 from hasys.lease.holder_actions import Effect, SetBuckets
 from hasys.lease.wire import Grant, KeepAlive
-from hasys.model.buckets import ALL_BUCKETS
+from hasys.model.farm_bucket_sets import ALL_BUCKETS
 from hasys.model.farm_names import instance_name
 from hasys.model.timing import LEGACY_PROFILES
 from hasys.store.interfaces import LeadershipProof

@@ -25,7 +25,7 @@ from anyio.from_thread import BlockingPortal, start_blocking_portal
 
 from hasys.directories import control_protocol
 from hasys.directories.fuse import mount
-from hasys.directories.listener import ReplicationListener
+from hasys.directories.replication_listener import ReplicationListener
 from hasys.directories.storage import standby_read_only_mount
 from hasys.model.errors import Refused
 from hasys.model.in_sync_set import CopySet, apply_change, initial_set

@@ -20,9 +20,9 @@ from hasys.guard.core import Guard
 from hasys.guard.event_loop import EventLoop
 from hasys.guard.fence import ReleaseProgress
 from hasys.guard.fence_plan_entries import MountEntry, SharedAddressEntry
+from hasys.guard.injected_dependencies import ArbiterWorker, CrashLogFile, FileWriter, GuardDependencies
 from hasys.guard.protocol import StoreEndpoint
 from hasys.guard.state_file import AgentProcess, PersistentState
-from hasys.guard.system_interfaces import ArbiterWorker, CrashLogFile, FileWriter, GuardDependencies
 from hasys.guard.undelivered_reports import Report
 from hasys.guard.watchdog import WatchdogManager
 from hasys.lease import connectivity_probe

@@ -6,9 +6,9 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from hasys.guard.fence_plan_entries import AddressEntry, CgroupEntry
+from hasys.guard.injected_dependencies import FileWriter
 from hasys.guard.protocol import Plan
 from hasys.guard.state_file import AgentProcess, PersistentState
-from hasys.guard.system_interfaces import FileWriter
 from tests.support.guard.fakes import GuardHarness
 
 IP = AddressEntry("eth0", "10.77.0.100", "web-ip")

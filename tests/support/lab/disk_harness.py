@@ -13,7 +13,7 @@ import anyio
 import anyio.lowlevel
 
 from hasys.linux.disks.device import is_in_use, number_of
-from hasys.linux.disks.related_mounts import is_mount_of
+from hasys.linux.disks.mounts_holding_disk import is_mount_of
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application.cgroup import Cgroup, node_cgroup_path
 from hasys.resources.application.output_files import OutputFiles

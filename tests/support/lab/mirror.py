@@ -17,7 +17,7 @@ from hasys.directories.fuse import mount
 from hasys.directories.fuse.event_loop import EventLoop
 from hasys.directories.protocol.changes import ROOT, Change, Created, Linked, ObjectId, Removed, Renamed
 from hasys.directories.protocol.storage_interfaces import ApplyError
-from hasys.directories.storage.object_store import DiskStore
+from hasys.directories.storage.file_access_by_id import DiskStore
 
 
 class Mirror(NullReplicator):

@@ -21,11 +21,11 @@ from hasys.linux.disks.device import Disk
 from hasys.model.errors import Unavailable
 from hasys.model.mount_table import Mount
 from hasys.reconciler.address_filter_registration import AddressRegistrar
+from hasys.reconciler.batched_report_sender import Reporter
 from hasys.reconciler.cache import ObjectCache
 from hasys.reconciler.group_reconciler import GroupReconciler
 from hasys.reconciler.node_context import NodeContext
 from hasys.reconciler.replicas.postgresql import PostgresContext, PostgresReplicaManager
-from hasys.reconciler.reporter import Reporter
 from hasys.reconciler.store_client import AgentReport, WatchBatch
 from hasys.reconciler.work_queue import WorkQueue
 from hasys.resources.adoption_records import RuntimeRecords

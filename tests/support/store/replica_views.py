@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from hasys.store.leader import replica_status
+from hasys.store.leader import directory_replica_status
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
@@ -12,5 +12,7 @@ def build_views(**statuses: pb.CopyStatus) -> list[api.CopyView]:
     group = pb.Group(spec=pb.GroupSpec(nodes=[pb.GroupNode(name="n1"), pb.GroupNode(name="n2")]))
     group.status.directories.CopyFrom(pb.CopySet(writer="n1", members={"n1": "life"}))
     return list(
-        replica_status.replica_views(group, pb.ReplicatedDirectory(status=pb.ResourceStatus(copies=statuses)), None)
+        directory_replica_status.replica_views(
+            group, pb.ReplicatedDirectory(status=pb.ResourceStatus(copies=statuses)), None
+        )
     )

@@ -14,7 +14,7 @@ from hasys.model.database_replica_record import ReplicaRecord
 from hasys.model.in_sync_set import CopySet, ReplicaMetadata
 from hasys.model.placement_records import Assignment, GroupRecord, Phase
 from hasys.model.timing import PROFILES
-from hasys.store.leader.view_conversion import group_of
+from hasys.store.leader.placement_input_conversion import group_of
 from hasys.store.record_conversion import group_record, replica_metadata_message, write_record
 from hasys.store.sites.generations import build_next_generation_state
 from hasys.store.state_machine import ClusterStateMachine

@@ -25,7 +25,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "drill/runner.py", "manager/cluster_state.py", "reconciler/address_", "reconciler/group_teardown.py",
         "reconciler/virtual_ip_index.py",
         "resources/preflight.py", "resources/registry.py", "resources/spec_defaults.py", "store/indexed_objects.py",
-        "store/leader/status.py", "store/leader/view_conversion.py", "store/transaction.py",
+        "store/leader/cluster_status_builder.py", "store/leader/placement_input_conversion.py", "store/transaction.py",
         # Farms, monitors, sites and two other kinds refer to addresses.
         "api/schema/farm_expansion.py", "api/server/local_status_without_quorum.py",
         "reconciler/farm_address_info.py", "api/schema/monitor_validation.py",
@@ -39,22 +39,26 @@ ALLOWED: dict[str, tuple[str, ...]] = {
     # These three kinds have replicas, which have records, reports, checks and commands of their own.
     "ReplicatedVolume": (
         "api/schema/monitor_validation.py", "api/server/replica_record_updates.py", "cli/commands/volume/",
-        "monitors/agent_state.py", "node/doctor/", "reconciler/standby_readiness.py", "reconciler/group_teardown.py",
-        "resources/registry.py", "store/leader/view_conversion.py", "store/backup_restore.py", "workflows/volumes/",
+        "monitors/agent_state_for_checks.py", "node/doctor/", "reconciler/standby_readiness.py",
+        "reconciler/group_teardown.py",
+        "resources/registry.py", "store/leader/placement_input_conversion.py", "store/backup_restore.py",
+        "workflows/volumes/",
         "node/volumes/",
     ),
     "PostgreSQL": (
         "api/schema/quorum_mode_restrictions.py", "api/server/agent_reports.py", "api/server/replica_record_updates.py",
         "cli/commands/what_if.py", "cli/output/site_takeover_forecast.py", "cli/output/lost_node_state_masking.py",
         "node/doctor/",
-        "reconciler/drills.py", "reconciler/replicas/", "resources/registry.py", "store/leader/status.py",
-        "store/leader/view_conversion.py",
+        "reconciler/drills.py", "reconciler/replicas/", "resources/registry.py",
+        "store/leader/cluster_status_builder.py",
+        "store/leader/placement_input_conversion.py",
     ),
     "ReplicatedDirectory": (
         "api/schema/quorum_mode_restrictions.py", "api/server/agent_reports.py", "cli/commands/directory.py",
         "directories/",
         "node/doctor/", "reconciler/drills.py", "reconciler/replicas/", "resources/registry.py",
-        "store/leader/replica_status.py", "store/leader/status.py", "store/leader/view_conversion.py",
+        "store/leader/directory_replica_status.py", "store/leader/cluster_status_builder.py",
+        "store/leader/placement_input_conversion.py",
         "store/backup_restore.py",
     ),
     # A drill starts a systemd of its own for units.

@@ -14,7 +14,7 @@ from hasys.api.schema.validation import check_objects
 from hasys.api.server.agent_reports import plan_report_mutations
 from hasys.model.errors import Refused
 from hasys.model.monitor_failures import MonitorAction
-from hasys.store.leader.view_conversion import group_of
+from hasys.store.leader.placement_input_conversion import group_of
 from hasys.store.metrics import MAX_AGE_SECONDS, StoreMetrics
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb

@@ -5,7 +5,12 @@ from __future__ import annotations
 import itertools
 import random
 
-from hasys.api.server.report_delay import DEADLINE_ROUNDING_SECONDS, SLICE_SECONDS, WINDOW_SECONDS, DelayEstimator
+from hasys.api.server.report_transit_time import (
+    DEADLINE_ROUNDING_SECONDS,
+    SLICE_SECONDS,
+    WINDOW_SECONDS,
+    DelayEstimator,
+)
 
 CLOCK_OFFSET_SECONDS = 1_000_000.0
 """How far the receiver's clock is ahead of the sender's."""

@@ -9,7 +9,7 @@ from hasys.api.client.caller_authentication import USER, Caller
 from hasys.api.schema.errors import CODES, FAULTS, Fault, Invalid, decode_faults, to_status
 from hasys.api.schema.kinds import Ref
 from hasys.api.schema.user_roles import Permissions, Role
-from hasys.api.server.response_filter import ResponseFilter
+from hasys.api.server.response_permission_filter import ResponseFilter
 from hasys.model.text import encode_codes, iter_coded_messages, msg
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb

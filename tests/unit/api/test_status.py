@@ -10,7 +10,7 @@ from random import Random
 import pytest
 
 from hasys.api.client.caller_authentication import ADMIN, Caller
-from hasys.api.client.status_stream import StatusMerger
+from hasys.api.client.status_delta_merger import StatusMerger
 from hasys.api.server.call_context import CallContext
 from hasys.api.server.status_deltas import StatusDiffer, StatusSnapshot
 from hasys.api.server.status_service import SLICE_SECONDS, StatusService

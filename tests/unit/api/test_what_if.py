@@ -13,7 +13,7 @@ from hasys.api.server.call_context import CallContext
 from hasys.api.server.what_if_service import WhatIfService, last_move_durations
 from hasys.model.errors import NotFound
 from hasys.store.leader.assignment_cache import AssignmentCache
-from hasys.store.leader.status import StatusBuilder
+from hasys.store.leader.cluster_status_builder import StatusBuilder
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb

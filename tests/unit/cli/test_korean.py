@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from hasys.api.server.agent_reports import MONITOR_STATES
-from hasys.cli.language import is_korean_selected
+from hasys.cli.output_translation import is_korean_selected
 from hasys.model import event_catalog
 from hasys.model.cluster_view import OperationType, ResourceState, Role
 from hasys.model.placement_records import NodeState, Phase

@@ -22,7 +22,7 @@ from hasys.model import drbd_volume_config
 from hasys.model.drbd_volume_config import VolumePlan
 from hasys.model.errors import Refused
 from hasys.node.volumes import data_import, provisioning, step_command
-from hasys.node.volumes import host as volumes_host
+from hasys.node.volumes import host_drbd_inspection as volumes_host
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves

@@ -14,7 +14,7 @@ import pytest
 from hasys.api.schema.kinds import Ref
 from hasys.model.drbd_status import Peer, Volume
 from hasys.model.errors import Refused
-from hasys.node.volumes import host as volumes_host
+from hasys.node.volumes import host_drbd_inspection as volumes_host
 from hasys.node.volumes import repair as volumes_repair
 from hasys.node.volumes import resize_remove
 from hasys.v1 import objects_pb2 as pb

@@ -14,7 +14,7 @@ from hasys.directories.fs.tree import ID_XATTR, Tree
 from hasys.directories.protocol import object_diff
 from hasys.directories.protocol.changes import ROOT, Attributes, Created, Written
 from hasys.directories.protocol.storage_interfaces import SMALL_FILE_BYTES, ApplyError, DigestDepth, ObjectState
-from hasys.directories.storage.object_store import DiskStore
+from hasys.directories.storage.file_access_by_id import DiskStore
 from tests.support.directories.inline_loop import InlineLoop
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="the marks of objects need root")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from hasys.directories.storage import bypass_detection
+from hasys.directories.storage import bypassing_writer_detection
 from hasys.model import mount_table
 from tests.support.messages import starts_with_message
 
@@ -29,7 +29,7 @@ VIEW_MOUNT = "3 1 8:1 /srv /srv ro shared:1 - ext4 /dev/sda1 rw"
 )
 def test_writable_bind_mount_of_replicated_files_is_reported(view: str, mount: str, source: str | None) -> None:
     table = mount_table.parse_mountinfo(f"{ROOT_MOUNT}\n2 1 {mount} - ext4 /dev/sda1 rw\n{view}")
-    message = bypass_detection.describe_bind_mounts({"/srv": ["cache"]}, table)
+    message = bypassing_writer_detection.describe_bind_mounts({"/srv": ["cache"]}, table)
     assert (
         starts_with_message(message, "directory_bypass.bind_mount", source=source, point="/run/ftp")
         if source
@@ -39,10 +39,10 @@ def test_writable_bind_mount_of_replicated_files_is_reported(view: str, mount: s
 
 def test_bind_mount_is_reported_when_directory_is_its_own_file_system() -> None:
     own = f"{ROOT_MOUNT}\n2 1 8:2 / /srv rw shared:2 - ext4 /dev/sda2 rw"
-    assert not bypass_detection.describe_bind_mounts({"/srv": []}, mount_table.parse_mountinfo(own))
+    assert not bypassing_writer_detection.describe_bind_mounts({"/srv": []}, mount_table.parse_mountinfo(own))
     table = mount_table.parse_mountinfo(f"{own}\n3 1 8:2 /uploads /run/ftp rw shared:2 - ext4 /dev/sda2 rw")
     assert starts_with_message(
-        bypass_detection.describe_bind_mounts({"/srv": []}, table),
+        bypassing_writer_detection.describe_bind_mounts({"/srv": []}, table),
         "directory_bypass.bind_mount",
         source="/srv/uploads",
         point="/run/ftp",

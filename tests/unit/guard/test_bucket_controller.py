@@ -16,8 +16,8 @@ from hasys.lease.holder import ISOLATION_TTLS
 from hasys.lease.holder_actions import StaleEpoch
 from hasys.lease.wire import Grant, encode
 from hasys.model import cluster_level
-from hasys.model.buckets import ALL_BUCKETS, to_hex
 from hasys.model.errors import Refused
+from hasys.model.farm_bucket_sets import ALL_BUCKETS, to_hex
 from hasys.model.farm_names import MAX_INSTANCES_PER_NODE
 from tests.proofs import proves
 from tests.support.guard.fakes import KEY, TIMING, FakeFarmFilter, FakeFileWriter, GuardHarness

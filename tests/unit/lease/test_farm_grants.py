@@ -9,7 +9,7 @@ from hasys.lease.assignments import Assignments, GroupAssignment
 from hasys.lease.farm_grants import FarmGrantor
 from hasys.lease.holder_actions import Extend, Permit, Revoke, SetBuckets
 from hasys.lease.wire import KeepAlive
-from hasys.model.buckets import ALL_BUCKETS
+from hasys.model.farm_bucket_sets import ALL_BUCKETS
 from hasys.model.timing import add_clock_drift_margin
 from tests.proofs import proves
 from tests.sim.grants.manual_farm import FIRST_EIGHT_BUCKETS, HIGH_BUCKETS, LOW_BUCKETS, TIMING, ManualFarm

@@ -12,8 +12,8 @@ from hypothesis import strategies as st
 
 from hasys.lease import wire
 from hasys.lease.wire import DatagramRefused, Grant, GuardHealth, KeepAlive, LeaderHint, decode, derive_key, encode
-from hasys.model.buckets import ALL_BUCKETS
 from hasys.model.errors import Refused
+from hasys.model.farm_bucket_sets import ALL_BUCKETS
 from hasys.model.farm_names import MAX_INSTANCES_PER_NODE
 from hasys.model.network_faults import FaultLevel, InterfaceFault
 from tests.proofs import proves

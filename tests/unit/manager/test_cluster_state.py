@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from hasys.api.client.status_stream import StatusMerger
+from hasys.api.client.status_delta_merger import StatusMerger
 from hasys.api.schema.prose_fields import set_prose
 from hasys.manager.cluster_state import ClusterState, SentRevisions
 from hasys.manager.outages.no_quorum_polling import merge_responses

@@ -19,10 +19,10 @@ from hasys.api.schema.prose_fields import get_prose, set_prose
 from hasys.manager import translation
 from hasys.manager.auth.accounts import User
 from hasys.manager.cluster_registry import ClusterRegistry
+from hasys.manager.group_name_redaction import Redactor
 from hasys.manager.history.export import export_events
 from hasys.manager.notifications.channels.webhook import build_payload
 from hasys.manager.notifications.message_format import MessageFormatter
-from hasys.manager.redaction import Redactor
 from hasys.manager.routes import JSON, PROTOBUF, SESSION_COOKIE, Routes
 from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.translation import translate_response

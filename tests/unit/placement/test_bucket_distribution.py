@@ -3,7 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hasys.model.buckets import ALL_BUCKETS, BUCKET_COUNT
+from hasys.model.farm_bucket_sets import ALL_BUCKETS, BUCKET_COUNT
 from hasys.placement.bucket_distribution import distribute_buckets
 from tests.proofs import proves
 

@@ -6,8 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from hasys.model.buckets import ALL_BUCKETS
 from hasys.model.cluster_view import ClusterView, ResourceState
+from hasys.model.farm_bucket_sets import ALL_BUCKETS
 from hasys.model.monitor_failures import MonitorAction, MonitorFailure
 from hasys.model.placement_records import Phase
 from hasys.placement import farms

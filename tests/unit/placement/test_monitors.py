@@ -11,7 +11,7 @@ from hasys.model.monitor_failures import MonitorAction, MonitorFailure
 from hasys.model.placement_records import Assignment, GroupFailureRecord, GroupRecord, Phase
 from hasys.model.timing import PROFILES
 from hasys.placement import node_selection
-from hasys.placement.redundancy import explain_not_redundant
+from hasys.placement.group_redundancy_check import explain_not_redundant
 from tests.proofs import proves
 from tests.support.messages import english
 from tests.support.placement.builders import make_node, with_changes

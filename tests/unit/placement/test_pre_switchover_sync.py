@@ -13,8 +13,8 @@ from hasys.model.cluster_view import Operation, OperationType
 from hasys.model.placement_records import OperationState, Phase
 from hasys.model.timing import SYNC_TIMEOUT_SECONDS
 from hasys.placement import what_if
+from hasys.placement.group_redundancy_check import explain_not_redundant
 from hasys.placement.pre_switchover_sync import LIFETIME_SECONDS
-from hasys.placement.redundancy import explain_not_redundant
 from tests.proofs import proves
 from tests.support.messages import english, has_message
 from tests.support.placement.decisions import DecisionSummary, decide

@@ -8,7 +8,7 @@ from hasys.model.cluster_view import Candidate, ClusterView, Group
 from hasys.model.placement_records import Assignment, GroupRecord
 from hasys.model.timing import PROFILES
 from hasys.placement import node_selection
-from hasys.placement.redundancy import explain_not_redundant
+from hasys.placement.group_redundancy_check import explain_not_redundant
 from tests.support.placement import builders
 from tests.support.placement.builders import with_changes
 

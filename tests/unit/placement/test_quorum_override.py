@@ -10,8 +10,8 @@ import pytest
 from hasys.model.cluster_view import Candidate, ClusterView, Group, GroupObservation, Operation, OperationType, Resource
 from hasys.model.placement_records import Assignment, GroupRecord, OperationRecord, OperationState, Phase
 from hasys.model.timing import PROFILES
+from hasys.placement.group_redundancy_check import explain_not_redundant
 from hasys.placement.node_conditions import discovery_deadline
-from hasys.placement.redundancy import explain_not_redundant
 from tests.proofs import proves
 from tests.support.messages import has_message
 from tests.support.placement.builders import make_node, with_changes

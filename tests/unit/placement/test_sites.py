@@ -10,7 +10,7 @@ from hasys.model.cluster_view import Candidate, ClusterView, Group, Operation, O
 from hasys.model.placement_records import Assignment, GroupRecord, Phase
 from hasys.model.timing import PROFILES
 from hasys.placement import what_if
-from hasys.placement.redundancy import explain_not_redundant
+from hasys.placement.group_redundancy_check import explain_not_redundant
 from tests.proofs import proves
 from tests.support.messages import english
 from tests.support.placement.builders import make_node

@@ -11,7 +11,7 @@ import pytest
 
 from hasys.api.schema.errors import UnknownKind
 from hasys.api.schema.kinds import Ref
-from hasys.monitors.agent_state import AgentState
+from hasys.monitors.agent_state_for_checks import AgentState
 from hasys.reconciler.monitor_manager import MonitorDependencies, MonitorManager
 from hasys.reconciler.store_client import StoreClient
 from hasys.resources.application.cgroup import Cgroup

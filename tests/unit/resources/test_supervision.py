@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from hasys.resources.application.supervision import STABLE_RUN_SECONDS, RestartPolicy
+from hasys.resources.application.service_restart_supervisor import STABLE_RUN_SECONDS, RestartPolicy
 
 
 def test_first_restart_is_immediate_and_later_ones_back_off() -> None:

@@ -16,7 +16,7 @@ from hasys.placement import decide
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.store.leader import cluster_view, controllers
 from hasys.store.leader.assignment_cache import AssignmentCache
-from hasys.store.leader.status import StatusBuilder
+from hasys.store.leader.cluster_status_builder import StatusBuilder
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from hasys.model.buckets import ALL_BUCKETS
+from hasys.model.farm_bucket_sets import ALL_BUCKETS
 from hasys.store.leader import farm_status
 from hasys.v1 import api_pb2 as api
 from tests.support.placement.farms import EVEN_SHARES, make_view

@@ -6,8 +6,8 @@ import time
 
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from hasys.store.leader import replica_status
-from hasys.store.leader.status import _add_directory_replicas
+from hasys.store.leader import directory_replica_status
+from hasys.store.leader.cluster_status_builder import _add_directory_replicas
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.support.store.replica_views import build_views
@@ -22,7 +22,7 @@ def test_resyncing_replica_is_joining_before_remaining_size_is_known() -> None:
 
 def test_directory_added_to_running_group_shows_not_yet_replicated() -> None:
     views = build_views()
-    assert {(view.state, view.why) for view in views} == {("Unknown", replica_status.NOT_YET_REPLICATED)}
+    assert {(view.state, view.why) for view in views} == {("Unknown", directory_replica_status.NOT_YET_REPLICATED)}
     group = pb.Group(spec=pb.GroupSpec(nodes=[pb.GroupNode(name="n1")]))
     group.status.directories.members["n1"] = "life"
     resource = api.ResourceView()
@@ -39,9 +39,9 @@ def test_a25_remote_replica_lag_is_age_of_its_last_consistent_state() -> None:
         group = pb.Group(spec=pb.GroupSpec(nodes=[pb.GroupNode(name="n1"), pb.GroupNode(name="dr1")]))
         group.status.directories.CopyFrom(pb.CopySet(members={"n1": "a"}, writer="n1", generation=3))
         directory = pb.ReplicatedDirectory(status=pb.ResourceStatus(copies={"n1": primary, "dr1": remote}))
-        views = list(replica_status.replica_views(group, directory, None))
+        views = list(directory_replica_status.replica_views(group, directory, None))
         assert {view.node: view.state for view in views} == {"n1": "Writing", "dr1": "Following"}
-        return replica_status.summarize_unhealthy_replicas(views)
+        return directory_replica_status.summarize_unhealthy_replicas(views)
 
     assert summary(20) == ""
     assert summary(1260) == "dr1 is 21m behind"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from hasys.store.leader import replica_status
+from hasys.store.leader import directory_replica_status
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from tests.support.messages import english
@@ -27,5 +27,7 @@ def test_replica_under_inspection_is_not_in_sync() -> None:
     ("reason", "suffix"), [("No space", " (No space)"), ("it is brought up to date", ""), ("", "")]
 )
 def test_resync_summary_names_what_blocks_it(reason: str, suffix: str) -> None:
-    summary = replica_status.summarize_unhealthy_replicas([api.CopyView(node="n2", state="Joining", why=reason)])
+    summary = directory_replica_status.summarize_unhealthy_replicas(
+        [api.CopyView(node="n2", state="Joining", why=reason)]
+    )
     assert summary == english("replica_status.resyncing", node="n2", size="0 B") + suffix

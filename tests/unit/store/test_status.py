@@ -6,7 +6,7 @@ import pytest
 
 from hasys.model.placement_records import NodeState
 from hasys.placement.node_conditions import NodeCondition
-from hasys.store.leader.status import mark_unknown_if_node_lost, partial_packet_loss_advice
+from hasys.store.leader.cluster_status_builder import mark_unknown_if_node_lost, partial_packet_loss_advice
 from hasys.v1 import api_pb2 as api
 from tests.support.messages import english
 

@@ -9,7 +9,7 @@ from google.protobuf.timestamp_pb2 import Timestamp
 
 from hasys.api.schema import protobuf_conversion
 from hasys.store.leader.assignment_cache import AssignmentCache
-from hasys.store.leader.status import StatusBuilder
+from hasys.store.leader.cluster_status_builder import StatusBuilder
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb

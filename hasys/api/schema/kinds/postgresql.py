@@ -11,7 +11,7 @@ from hasys.v1 import objects_pb2 as pb
 
 if TYPE_CHECKING:
     from hasys.api.schema.field_rules import Problem
-    from hasys.api.schema.pending_apply_state import PendingState
+    from hasys.api.schema.post_apply_state_checks import PendingState
 
 
 def _check_against_state(ref: Ref, database: pb.PostgreSQL, state: PendingState) -> Iterator[Problem]:

@@ -16,10 +16,10 @@ from hasys.cli.commands.apply import ApplyRequest
 from hasys.cli.commands.module import parameters, sources
 from hasys.cli.commands.module.sources import localized
 from hasys.cli.commands.new.replicated_postgresql import local_node_name
-from hasys.cli.commands.new.sites import site_address_option
+from hasys.cli.commands.new.site_address_option import site_address_option
 from hasys.cli.context import context_option, current_cluster_dir
-from hasys.cli.language import echo, translate, warn
 from hasys.cli.output.printing import print_message, print_table
+from hasys.cli.output_translation import echo, translate, warn
 from hasys.model.errors import Refused
 from hasys.model.text import msg
 from hasys.modules import builtin, signed_archive, templates

@@ -11,7 +11,7 @@ import click
 from hasys.api.schema.string_formats import check_label as label_fault
 from hasys.cli.commands.new import directory as directories
 from hasys.cli.commands.new import mariadb, replicated_postgresql, shared_disk_postgresql
-from hasys.cli.commands.new.sites import site_address_option
+from hasys.cli.commands.new.site_address_option import site_address_option
 from hasys.cli.context import context_option
 from hasys.model.errors import Refused
 from hasys.model.text import concat, msg

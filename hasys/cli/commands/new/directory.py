@@ -11,7 +11,7 @@ import click
 from hasys.api.schema.string_formats import check_directory, check_service_unit
 from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.commands.new.replicated_postgresql import local_node_name
-from hasys.cli.language import echo
+from hasys.cli.output_translation import echo
 from hasys.model.errors import Refused
 from hasys.model.text import msg
 from hasys.resources.replicated_directory import mount_points

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from hasys.cli.cluster_connection import run_with_client
-from hasys.cli.language import echo
+from hasys.cli.output_translation import echo
 from hasys.model.text import msg
 from hasys.node.new_services import mariadb
 from hasys.util.files import PUBLIC_MODE, create_and_sync_file

@@ -10,10 +10,10 @@ import click
 
 from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.context import current_cluster_dir
-from hasys.cli.language import echo, translate
+from hasys.cli.output_translation import echo, translate
 from hasys.model.errors import Refused
 from hasys.model.text import msg
-from hasys.node.machine_identity import load_local_members
+from hasys.node.member_machine_verification import load_local_members
 from hasys.node.new_services.postgresql import (
     check_source_is_primary,
     find_single_cluster,

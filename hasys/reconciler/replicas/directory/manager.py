@@ -7,7 +7,7 @@ from contextlib import AbstractAsyncContextManager
 
 import anyio
 
-from hasys.directories.listener import ReplicationListener
+from hasys.directories.replication_listener import ReplicationListener
 from hasys.model.errors import HasysError, Refused
 from hasys.model.text import msg
 from hasys.reconciler.replicas.directory.message_conversion import DirectoryContext

@@ -21,7 +21,7 @@ from anyio.streams.memory import MemoryObjectReceiveStream, MemoryObjectSendStre
 from hasys.directories import control_protocol
 from hasys.directories.control_protocol import Role, Settings, State
 from hasys.directories.fuse import mount
-from hasys.directories.storage import bypass_detection, uninstall_cleanup
+from hasys.directories.storage import bypassing_writer_detection, uninstall_cleanup
 from hasys.directories.storage.local_replica import mark_replica_unmanaged
 from hasys.directories.worker_client import WorkerConnection, WorkerGone, connect, worker_command
 from hasys.model import compat
@@ -190,7 +190,7 @@ async def start_worker(
                 "agent_directory.previous_worker_blocked", "the previous directory worker is still waiting for the disk"
             )
         )
-    if writers := await to_thread.run_sync(bypass_detection.describe_bypassing_writers, paths):
+    if writers := await to_thread.run_sync(bypassing_writer_detection.describe_bypassing_writers, paths):
         raise TemporaryError(writers)
     try:
         # The group's own output is removed whenever it leaves this node, but the worker keeps running.

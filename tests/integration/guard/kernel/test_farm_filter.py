@@ -12,7 +12,7 @@ from collections.abc import Iterator
 import pytest
 
 from hasys.guard.fence_plan_entries import SharedAddressEntry
-from hasys.model.buckets import ALL_BUCKETS
+from hasys.model.farm_bucket_sets import ALL_BUCKETS
 from hasys.model.farm_names import multicast_mac
 from hasys.model.icmp import build_echo_request
 from hasys.resources.virtual_ip.multicast_probe import MulticastProbe

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from hasys.model.buckets import ALL_BUCKETS
+from hasys.model.farm_bucket_sets import ALL_BUCKETS
 from hasys.resources.virtual_ip.multicast_probe import MulticastProbe
 from tests.support.lab.farm import (
     NODE_NAMES,

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from hasys.guard.address_probe import KernelAddressProber
+from hasys.guard.arp_ndp_address_probe import KernelAddressProber
 from hasys.guard.clone_detection import AddressClaim
 from hasys.guard.fence_plan_entries import Address
 from hasys.linux.netlink import RouteNetlink

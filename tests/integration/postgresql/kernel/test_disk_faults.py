@@ -11,7 +11,7 @@ import pytest
 
 from hasys.model.errors import HasysError
 from hasys.resources.driver import TemporaryError
-from hasys.resources.postgresql import write_probe
+from hasys.resources.postgresql import hung_disk_probe
 from hasys.resources.postgresql.interfaces import ReplicaState
 from tests.integration.postgresql.kernel.environment import (
     SKIP_REASON,
@@ -32,8 +32,8 @@ def _run(*argv: object) -> None:
 @pytest.fixture
 async def pair(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Environment]:
     """Yield a primary with its data on a dedicated disk, and its synchronous standby."""
-    monkeypatch.setattr(write_probe, "PROBE_SECONDS", 0.2)
-    monkeypatch.setattr(write_probe, "HUNG_AFTER_SECONDS", 1.5)
+    monkeypatch.setattr(hung_disk_probe, "PROBE_SECONDS", 0.2)
+    monkeypatch.setattr(hung_disk_probe, "HUNG_AFTER_SECONDS", 1.5)
     async with create_environment(2) as env:
         first, second = env.nodes
         image, mount_point = first.directory / "disk.img", first.data.parent
@@ -102,10 +102,10 @@ async def test_slow_disk_is_not_reported_as_hung(pair: Environment, monkeypatch:
     """The probe's write exceeds its timeout, but other writes to the device complete."""
     first = pair.nodes[0]
     count = iter(range(1_000_000))
-    monkeypatch.setattr(write_probe, "completed_writes", lambda device: str(next(count)))
+    monkeypatch.setattr(hung_disk_probe, "completed_writes", lambda device: str(next(count)))
     with frozen_disk(first):
         with suppress(TimeoutError):
-            await pair.wait_until(lambda: first.replica.is_disk_hung, 2 * write_probe.HUNG_AFTER_SECONDS)
+            await pair.wait_until(lambda: first.replica.is_disk_hung, 2 * hung_disk_probe.HUNG_AFTER_SECONDS)
         assert not first.replica.is_disk_hung
 
 

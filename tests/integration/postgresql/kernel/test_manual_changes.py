@@ -13,7 +13,7 @@ import anyio
 import asyncpg
 import pytest
 
-from hasys.resources.postgresql import config_maintenance, connection_check, standby, synchronous_replication
+from hasys.resources.postgresql import config_maintenance, primary_connection_probe, standby, synchronous_replication
 from hasys.resources.postgresql.interfaces import ReplicaState
 from tests.integration.postgresql.kernel.environment import BIN_DIR, PORT, Environment, Node, create_environment
 from tests.support.messages import has_message
@@ -258,8 +258,8 @@ async def _has_database(node: Node) -> bool:
 async def test_server_that_accepts_no_connections_is_restarted_despite_live_sessions(
     env: Environment, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(connection_check, "CHECK_SECONDS", 0.5)
-    monkeypatch.setattr(connection_check, "FAILURE_TIMEOUT_SECONDS", 2)
+    monkeypatch.setattr(primary_connection_probe, "CHECK_SECONDS", 0.5)
+    monkeypatch.setattr(primary_connection_probe, "FAILURE_TIMEOUT_SECONDS", 2)
     primary = env.primary
     await primary.restart_agent()
     await env.wait_for_sync_standby(primary)

@@ -8,7 +8,7 @@ from dataclasses import replace
 import anyio
 import pytest
 
-from hasys.resources.postgresql import decisions, synchronous_replication
+from hasys.resources.postgresql import replication_decisions, synchronous_replication
 from hasys.resources.postgresql.control_data import format_lsn
 from hasys.resources.postgresql.interfaces import ReplicaState
 from hasys.resources.postgresql.settings import BLOCK_COMMITS
@@ -39,7 +39,7 @@ async def test_commit_whose_client_stopped_waiting_is_reported(
     env: Environment, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A driver's timeout cancels the query, but the transaction is committed anyway and visible to others."""
-    monkeypatch.setattr(decisions, "STALL_TIMEOUT_SECONDS", 60)  # Do not drop the standby meanwhile.
+    monkeypatch.setattr(replication_decisions, "STALL_TIMEOUT_SECONDS", 60)  # Do not drop the standby meanwhile.
     primary = env.primary
     with env.sync_standby.paused():
         async with primary.connect() as client:

@@ -22,7 +22,7 @@ from hasys.resources.application import driver as application
 from hasys.resources.application.cgroup import Cgroup, node_cgroup_path
 from hasys.resources.application.output_files import OutputFiles
 from hasys.resources.application.service_interface import ServicePaths
-from hasys.resources.application.supervision import SupervisedDriver
+from hasys.resources.application.service_restart_supervisor import SupervisedDriver
 from hasys.resources.command import CommandDriver
 from hasys.resources.driver import CgroupTarget, Driver, DriverContext, ResourceInstance, State, TemporaryError
 from hasys.resources.systemd_unit.driver import START_LINK, clean_up_after_fence, create_systemd_unit_driver

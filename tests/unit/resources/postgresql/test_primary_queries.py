@@ -7,9 +7,9 @@ import json
 import pytest
 
 from hasys.resources.postgresql import primary_queries
-from hasys.resources.postgresql.decisions import is_wal_removed
 from hasys.resources.postgresql.interfaces import Peer
 from hasys.resources.postgresql.primary_queries import UpstreamState, UpstreamUnavailable
+from hasys.resources.postgresql.replication_decisions import is_wal_removed
 from tests.support.messages import pattern
 
 QUERY_RESULT = {

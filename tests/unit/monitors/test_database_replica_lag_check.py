@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from hasys.monitors.check_factory import with_defaults
-from hasys.monitors.database_replica import ReplicaLagCheck
+from hasys.monitors.database_replica_lag_check import ReplicaLagCheck
 from hasys.resources.postgresql.interfaces import ReplicaState, ReplicaStatus
 from hasys.v1 import monitors_pb2 as mpb
 from tests.proofs import proves

@@ -12,10 +12,10 @@ from hasys.api.schema.json_output import (
 )
 from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_conversion import format_duration, format_elapsed, format_time, nanoseconds
-from hasys.cli.language import translate
 from hasys.cli.output.drill_report import DRILL_OVERDUE_MESSAGE, format_drill_summary
 from hasys.cli.output.printing import TimeFormatter, format_role_and_site, make_table, styled_state
 from hasys.cli.output.tables import SummaryLine
+from hasys.cli.output_translation import translate
 from hasys.model.text import concat, join_texts, msg
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb

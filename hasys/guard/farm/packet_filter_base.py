@@ -11,7 +11,7 @@ from hasys.guard.fence_plan_entries import FarmEntry
 class FarmFilter(Protocol):
     """The packet filter for the farms of one guard.
 
-    Buckets are represented as in :mod:`hasys.model.buckets`. A method that fails raises
+    Buckets are represented as in :mod:`hasys.model.farm_bucket_sets`. A method that fails raises
     :class:`~hasys.guard.address_filter.FilterError` and leaves no more buckets open than before.
     """
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from hasys.linux.disks.related_mounts import find_related_mounts, layers
+from hasys.linux.disks.mounts_holding_disk import find_related_mounts, layers
 from hasys.model.mount_table import parse_mountinfo
 
 ROOT = "22 1 254:0 / / rw - ext4 /dev/vda rw\n"

@@ -13,8 +13,8 @@ from google.protobuf.timestamp_pb2 import Timestamp
 from hasys.api.schema import protobuf_conversion
 from hasys.api.schema.prose_fields import get_prose
 from hasys.model.cluster_view import ClusterView
+from hasys.model.data_rate_and_size_units import format_bytes
 from hasys.model.in_sync_set import RESYNCING
-from hasys.model.rates import format_bytes
 from hasys.model.text import concat, encode_codes, join_texts, msg
 from hasys.model.timing import format_seconds
 from hasys.placement.node_conditions import condition_of

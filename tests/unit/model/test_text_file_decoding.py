@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from hasys.model.encodings import decode
 from hasys.model.errors import Refused
+from hasys.model.text_file_decoding import decode
 from tests.support.messages import english, pattern
 
 TEXT = "# ＨＡ 하트비트 간격(초) → 1\nname: 웹\n"

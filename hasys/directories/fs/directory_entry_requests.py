@@ -8,7 +8,7 @@ import stat as modes
 from collections.abc import Callable
 from contextlib import suppress
 
-from hasys.directories.fs import namespace_operations
+from hasys.directories.fs import create_remove_rename
 from hasys.directories.fs import syscalls as fs_syscalls
 from hasys.directories.fs.inode_cache_limiter import CacheLimiter
 from hasys.directories.fs.request_context import ChangeResult, RequestContext
@@ -227,7 +227,7 @@ class NamespaceHandlers:
                 os.setxattr(b"/proc/self/fd/%d/%s" % (directory, name), ID_XATTR, id_value, follow_symlinks=False)
                 xattrs = self._inherited_xattrs(parent, node)
             except OSError:
-                namespace_operations.undo_create(self._tree, parent, name)
+                create_remove_rename.undo_create(self._tree, parent, name)
                 raise
             node.lookups += 1
             node.id = id
@@ -296,7 +296,7 @@ class NamespaceHandlers:
         def apply() -> ChangeResult:
             node, stat = self._tree.lookup(parent, name)
             id = self._tree.identify(node)
-            namespace_operations.remove(self._tree, parent, name, node, stat)
+            create_remove_rename.remove(self._tree, parent, name, node, stat)
             return (Removed(parent_id, name, id), self._context.mtime_change(parent)), b""
 
         self._context.log_apply_and_replicate(
@@ -334,7 +334,7 @@ class NamespaceHandlers:
                 replaced_id = self._tree.identify(existing[0])
             except FileNotFoundError:
                 existing = None
-            namespace_operations.rename(self._tree, (parent, name, node), (new_parent, new_name, existing), flags)
+            create_remove_rename.rename(self._tree, (parent, name, node), (new_parent, new_name, existing), flags)
             if replaced_id == id:
                 return (), b""
             changes: tuple[Change, ...] = (
@@ -363,7 +363,7 @@ def _create_as_caller(
     old_umask = os.umask(umask)
     fs_syscalls.set_fs_identity(*owner)
     try:
-        namespace_operations.create(directory, name, mode, device, target)
+        create_remove_rename.create(directory, name, mode, device, target)
     finally:
         fs_syscalls.set_fs_identity(0, 0)
         os.umask(old_umask)

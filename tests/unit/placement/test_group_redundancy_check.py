@@ -9,8 +9,8 @@ import pytest
 from hasys.model.cluster_view import Candidate, ClusterView, Group, Node, Role
 from hasys.model.placement_records import Assignment, GroupRecord, NodeState, Phase
 from hasys.model.timing import PROFILES
-from hasys.placement.redundancy import STABLE_SECONDS, explain_not_redundant
-from hasys.placement.roles import role_of
+from hasys.placement.active_standby_roles import role_of
+from hasys.placement.group_redundancy_check import STABLE_SECONDS, explain_not_redundant
 from tests.proofs import proves
 from tests.support.messages import english
 from tests.support.placement.builders import make_node, with_changes

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from hasys.model.not_ready_detection import is_temporarily_not_ready
+from hasys.model.service_not_ready_detection import is_temporarily_not_ready
 
 PG_ISREADY = "/usr/lib/postgresql/15/bin/pg_isready"
 

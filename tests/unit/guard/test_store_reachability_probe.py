@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from hasys.guard.store_probe import INTERVAL_SECONDS, URGENT_INTERVAL_SECONDS
+from hasys.guard.store_reachability_probe import INTERVAL_SECONDS, URGENT_INTERVAL_SECONDS
 from hasys.lease import connectivity_probe
 from hasys.lease.connectivity_probe import NetworkPath, ProbeReply, ProbeRequest
 from hasys.lease.wire import DatagramRefused

@@ -9,7 +9,7 @@ import pytest
 
 from hasys.config import NodeCommand
 from hasys.reconciler.cache import ObjectCache
-from hasys.reconciler.reboot import RebootHandler
+from hasys.reconciler.post_failover_reboot import RebootHandler
 from hasys.reconciler.store_client import WatchBatch
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.v1 import objects_pb2 as pb

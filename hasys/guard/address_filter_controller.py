@@ -10,8 +10,8 @@ from collections.abc import Collection, Iterable, Mapping
 
 from hasys.guard.address_filter import FilterError, FilterModified
 from hasys.guard.farm.bucket_controller import BucketController
+from hasys.guard.injected_dependencies import GuardDependencies
 from hasys.guard.state import GuardState
-from hasys.guard.system_interfaces import GuardDependencies
 from hasys.lease.holder_actions import Permit, Revoke
 from hasys.model.errors import Refused
 from hasys.model.text import join_texts, msg

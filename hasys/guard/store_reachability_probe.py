@@ -6,8 +6,8 @@ import itertools
 from collections import Counter
 
 from hasys.guard.event_loop import Timer
+from hasys.guard.injected_dependencies import GuardDependencies
 from hasys.guard.state import GuardState
-from hasys.guard.system_interfaces import GuardDependencies
 from hasys.lease.connectivity_probe import NetworkPath, ProbeReply, ProbeRequest, encode
 from hasys.model import cluster_level
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from hasys.api.schema.protobuf_conversion import seconds
 from hasys.model.text import concat, msg
-from hasys.monitors.agent_state import AgentState
+from hasys.monitors.agent_state_for_checks import AgentState
 from hasys.monitors.base import Check, CheckResult
 from hasys.resources.postgresql.interfaces import ReplicaState
 from hasys.v1 import monitors_pb2 as mpb

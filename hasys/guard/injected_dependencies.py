@@ -10,7 +10,7 @@ from hasys.guard.address_filter import AddressFilter
 from hasys.guard.arbiter_disk import ArbiterWorker
 from hasys.guard.clone_detection import AddressProber
 from hasys.guard.event_loop import EventLoop
-from hasys.guard.farm.filter_interface import FarmFilter
+from hasys.guard.farm.packet_filter_base import FarmFilter
 from hasys.guard.fence import LinuxMachine
 from hasys.guard.fence_plan_entries import Address
 from hasys.guard.lease_sockets import LeaseSockets

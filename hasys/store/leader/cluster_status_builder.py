@@ -25,12 +25,12 @@ from hasys.model.network_faults import LostTraffic, PathFault, describe_path_fau
 from hasys.model.placement_records import NodeState, Phase
 from hasys.model.text import concat, encode_codes, join_texts, msg
 from hasys.placement import network_fault_failover
+from hasys.placement.active_standby_roles import ACTIVE, explain_not_standby, role_of
 from hasys.placement.farms import instances_by_node
+from hasys.placement.group_redundancy_check import explain_not_redundant
 from hasys.placement.node_conditions import NO_AGENT, STORE_UNREACHABLE, NodeCondition, condition_of
-from hasys.placement.redundancy import explain_not_redundant
-from hasys.placement.roles import ACTIVE, explain_not_standby, role_of
 from hasys.store.interfaces import ConsensusEngine, EngineStatus, site_recovery_hint
-from hasys.store.leader import farm_status, replica_status
+from hasys.store.leader import directory_replica_status, farm_status
 from hasys.store.leader.assignment_cache import AssignmentCache
 from hasys.store.leader.controllers import Controllers
 from hasys.store.leader.farm_instance_controller import instance_blocking_rollout
@@ -419,11 +419,11 @@ def _add_database_replicas(result: api.ResourceView, replicas: Mapping[str, pb.C
 def _add_directory_replicas(
     result: api.ResourceView, group: pb.Group, directory: pb.ReplicatedDirectory, view: ClusterView | None
 ) -> None:
-    replicas = list(replica_status.replica_views(group, directory, view))
+    replicas = list(directory_replica_status.replica_views(group, directory, view))
     result.copies.extend(replicas)
-    if replica_status.is_awaiting_restart(group, directory):  # The directory's own message says so.
+    if directory_replica_status.is_awaiting_restart(group, directory):  # The directory's own message says so.
         return
-    if summary := replica_status.summarize_unhealthy_replicas(replicas):
+    if summary := directory_replica_status.summarize_unhealthy_replicas(replicas):
         _append_message(result, summary)
 
 

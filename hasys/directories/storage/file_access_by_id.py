@@ -11,7 +11,7 @@ from hashlib import blake2b
 from types import MappingProxyType
 
 from hasys.directories.fs import syscalls as fs_syscalls
-from hasys.directories.fs.namespace_operations import (
+from hasys.directories.fs.create_remove_rename import (
     create,
     quote_name,
     remove,
