@@ -35,7 +35,8 @@ CODES = "hasys-codes"
 """The trailing metadata key for the codes of the status text (see :mod:`hasys.model.text`)."""
 
 _MAX_DETAILS_BYTES = 4_000
-"""The size limit of the status text. It is sent in HTTP/2 trailers, which other implementations limit to 8 KiB."""
+"""The size limit of the percent-encoded status text. gRPC clients limit the trailers to 8 KiB by default."""
+_UNESCAPED_CHARACTERS = punctuation.replace("%", "") + " "
 _MAX_FAULTS_BYTES = 2_500
 _MAX_TRAILERS_BYTES = 7_000
 """Codes are added only while the text, the faults and the codes together stay below this size."""
@@ -120,7 +121,7 @@ def to_status(error: HasysError) -> tuple[grpc.StatusCode, str, Trailing]:
         trailing.append((NO_MAJORITY, "1"))
     text = _truncate_error_details(str(error))
     faults = _faults_that_fit_trailer(error.faults if isinstance(error, Invalid) else ())
-    free = _MAX_TRAILERS_BYTES - len(quote(text, safe=punctuation + " ")) - faults.ByteSize() * 4 // 3
+    free = _MAX_TRAILERS_BYTES - len(_percent_encode(text)) - faults.ByteSize() * 4 // 3
     if 0 < len(codes := encode_codes(text)) <= free:
         trailing.append((CODES, codes))
         free -= len(codes)
@@ -185,13 +186,18 @@ def from_status(error: grpc.aio.AioRpcError) -> HasysError:
     return kind(text)
 
 
+def _percent_encode(text: str) -> str:
+    """Return a status text as gRPC sends it, with three bytes for each byte that is not printable ASCII."""
+    return quote(text, safe=_UNESCAPED_CHARACTERS, errors="replace")
+
+
 def _truncate_error_details(text: str) -> str:
-    data = text.encode("utf-8", "replace")
-    if len(data) <= _MAX_DETAILS_BYTES:
+    encoded = _percent_encode(text)
+    if len(encoded) <= _MAX_DETAILS_BYTES:
         return transform_keeping_codes(text, lambda piece: piece.encode("utf-8", "replace").decode("utf-8"))
-    head = data[:_MAX_DETAILS_BYTES].decode("utf-8", "ignore").rpartition("\n")[0] or data[:_MAX_DETAILS_BYTES].decode(
-        "utf-8", "ignore"
-    )
+    split_escape = encoded.find("%", _MAX_DETAILS_BYTES - 2, _MAX_DETAILS_BYTES)
+    prefix = unquote(encoded[: split_escape if split_escape >= 0 else _MAX_DETAILS_BYTES], errors="ignore")
+    head = prefix.rpartition("\n")[0] or prefix
     omitted = text.count("\n") - head.count("\n")
     return (
         concat(head, "\n", msg("validation.more_faults", "... and {count} more", count=omitted))
