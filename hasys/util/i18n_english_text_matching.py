@@ -28,6 +28,8 @@ _CACHE_SIZE = 10_000
 """The number of cached translations. The cache is bounded because a web manager runs for years."""
 _SEPARATORS = ("\n", "; ", ": ", ", ")
 """The separators with which messages are joined, from the loosest to the tightest."""
+_MAX_TAIL_PARTS = 16
+"""The maximum number of parts at the end of a text that are matched together. Each part adds a level of recursion."""
 
 
 class Template:
@@ -124,8 +126,6 @@ class TemplateMatcher:
 
     def _translate_parts(self, text: str, min_weight: int) -> Iterator[str]:
         for separator in _SEPARATORS[: 2 if min_weight else None]:
-            head, found, tail = text.partition(separator)
-            if found and (head, tail) != (
-                translated := (self.translate(head, min_weight), self.translate(tail, min_weight))
-            ):
+            parts = text.split(separator, max(1, text.count(separator) + 1 - _MAX_TAIL_PARTS))
+            if len(parts) > 1 and parts != (translated := [self.translate(part, min_weight) for part in parts]):
                 yield separator.join(translated)
