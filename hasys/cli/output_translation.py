@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import sys
 from collections.abc import Mapping
 from typing import IO, Any
@@ -13,6 +14,8 @@ from hasys.util.i18n import korean_catalog
 
 _LOCALE_VARIABLES = ("LC_ALL", "LC_MESSAGES", "LANG")
 """The first of these variables that is set determines the language."""
+_KOREAN_LOCALE = re.compile(r"(?:ko|kor|korean)(?![a-z])", re.IGNORECASE)
+"""Matches the language of a Korean locale, but not another one that begins alike, such as Konkani in ``kok_IN``."""
 
 
 def translate(text: str, *, err: bool = False) -> str:
@@ -54,7 +57,7 @@ def is_korean_selected(stream: IO[Any], environment: Mapping[str, str]) -> bool:
     """
     explicit = environment.get("HASYS_LANG")
     language = explicit or next((value for name in _LOCALE_VARIABLES if (value := environment.get(name))), "")
-    if not language.lower().startswith("ko") or not (explicit or stream.isatty()):
+    if not _KOREAN_LOCALE.match(language) or not (explicit or stream.isatty()):
         return False
     try:
         "한글".encode(getattr(stream, "encoding", None) or "utf-8")

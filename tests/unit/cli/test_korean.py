@@ -63,6 +63,8 @@ class _FakeStream(io.StringIO):
         ({"LANG": "en_US.UTF-8", "LC_MESSAGES": "ko_KR.UTF-8"}, True),
         ({"LC_MESSAGES": "ko_KR.UTF-8", "LC_ALL": "C.UTF-8"}, False),
         ({"LANG": "ko_KR.eucKR", "LC_ALL": ""}, True),
+        ({"LANG": "korean"}, True),
+        ({"LANG": "kok_IN.UTF-8"}, False),  # This is Konkani.
         ({"LC_ALL": "ko_KR.UTF-8", "HASYS_LANG": "en"}, False),
         ({"LC_ALL": "C", "HASYS_LANG": "ko"}, True),
     ],
