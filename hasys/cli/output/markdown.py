@@ -6,6 +6,7 @@ import re
 import textwrap
 from collections.abc import Iterator, Sequence
 from itertools import groupby, zip_longest
+from unicodedata import east_asian_width
 
 COLUMN_GAP = "  "
 """The separator between two table columns."""
@@ -14,6 +15,8 @@ _CODE_INDENT = " " * 4
 """The prefix of each line of an indented code block."""
 _CELL_SEPARATOR = re.compile(r"(?<!\\)\|")
 _INLINE_CODE, _NO_BREAK_SPACE = re.compile(r"`[^`]+`"), "\N{NO-BREAK SPACE}"
+_FILLER = "\0"
+"""Stands for the second column of a wide character, because ``textwrap`` counts characters."""
 
 
 def reflow_markdown(text: str, width: int) -> str:
@@ -77,10 +80,21 @@ def _wrap_paragraph(paragraph: str, width: int) -> list[str]:
 def _wrap_text(text: str, width: int, indent: str = "") -> list[str]:
     """Wrap text at spaces, but keep inline code together if it fits on one line, because users copy commands."""
     protected = _INLINE_CODE.sub(
-        lambda m: m[0].replace(" ", _NO_BREAK_SPACE) if len(m[0]) + len(indent) <= width else m[0], text
+        lambda m: m[0].replace(" ", _NO_BREAK_SPACE) if len(m[0]) + len(indent) <= width else m[0], _add_fillers(text)
     )
     lines = textwrap.wrap(protected, width, subsequent_indent=indent, break_on_hyphens=False)
-    return [line.replace(_NO_BREAK_SPACE, " ") for line in lines]
+    return [line.replace(_NO_BREAK_SPACE, " ").replace(_FILLER, "") for line in lines]
+
+
+def _add_fillers(text: str) -> str:
+    """Return the text with one character per terminal column. A wide character, such as Hangul, takes two."""
+    if text.isascii():
+        return text
+    return "".join(char + _FILLER if east_asian_width(char) in ("W", "F") else char for char in text)
+
+
+def _display_width(text: str) -> int:
+    return len(_add_fillers(text))
 
 
 def _split_cells(line: str) -> list[str]:
@@ -116,7 +130,8 @@ def _render_table(rows: list[list[str]], width: int) -> Iterator[str]:
 def _render_row(row: Sequence[str], widths: Sequence[int]) -> Iterator[str]:
     cells = [_wrap_text(cell, width) for cell, width in zip(row, widths, strict=False)]
     for parts in zip_longest(*cells, fillvalue=""):
-        yield COLUMN_GAP.join(part.ljust(width) for part, width in zip(parts, widths, strict=False)).rstrip()
+        padded = (part + " " * (width - _display_width(part)) for part, width in zip(parts, widths, strict=False))
+        yield COLUMN_GAP.join(padded).rstrip()
 
 
 def _column_widths(rows: Sequence[Sequence[str]], available: int) -> list[int]:
@@ -125,8 +140,10 @@ def _column_widths(rows: Sequence[Sequence[str]], available: int) -> list[int]:
     Returns an empty list if not even the longest words of the columns fit side by side.
     """
     columns = list(zip_longest(*rows, fillvalue=""))
-    widths = [max(1, *map(len, column)) for column in columns]
-    min_widths = [max((len(word) for cell in column for word in cell.split()), default=1) for column in columns]
+    widths = [max(1, *map(_display_width, column)) for column in columns]
+    min_widths = [
+        max((_display_width(word) for cell in column for word in cell.split()), default=1) for column in columns
+    ]
     if sum(min_widths) > available:
         return []
     while sum(widths) > available:

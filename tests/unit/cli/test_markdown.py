@@ -68,3 +68,12 @@ def test_every_page_fits_a_terminal(page: str) -> None:
         in_code_block ^= line.lstrip().startswith("```")
         too_wide = not in_code_block and len(line) > 80 and not line.startswith(("    ", "#"))
         assert not too_wide or len(re.split(r"\s+", line.strip(" -*"))) == 1, line
+
+
+def test_hangul_counts_as_two_columns_in_a_table() -> None:
+    page = "| Korean | Term |\n|---|---|\n| 감시 노드 | witness |\n| TTL | TTL |\n"
+    assert reflow_markdown(page, 80) == "Korean     Term\n---------  -------\n감시 노드  witness\nTTL        TTL\n"
+
+
+def test_hangul_counts_as_two_columns_in_a_paragraph() -> None:
+    assert reflow_markdown("감시 노드 관찰 노드 `투표 노드`\n", 16) == "감시 노드 관찰\n노드 `투표 노드`\n"
