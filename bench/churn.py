@@ -27,7 +27,7 @@ from typing import Any
 from bench.loopback import LoopbackCluster
 from hasys.api.client import Client, load_context
 from hasys.api.schema.kinds import Ref
-from hasys.api.schema.protobuf_conversion import now
+from hasys.api.schema.protobuf_time_conversion import now
 from hasys.model.errors import HasysError
 from hasys.v1 import objects_pb2 as pb
 

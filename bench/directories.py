@@ -28,7 +28,7 @@ from hasys.directories.fuse import mount
 SERVER_SCRIPT = """
 import os, sys
 from hasys.directories.fs import syscalls
-from hasys.directories.fs.request_context import NullReplicator
+from hasys.directories.fs.shared_fuse_handler_state import NullReplicator
 from hasys.directories.storage.file_access_by_id import DiskStore
 from hasys.directories.fs.filesystem import FuseFileSystem
 from hasys.directories.fs.tree import Tree

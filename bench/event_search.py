@@ -18,7 +18,7 @@ from pathlib import Path
 
 from hasys.manager.database import Database
 from hasys.manager.history.event_store import EventStore, TimeSpan
-from hasys.manager.history.search_query import parse_query
+from hasys.manager.history.search_query_parser import parse_query
 from hasys.model.event_catalog import CATALOG
 from hasys.v1 import objects_pb2 as pb
 

@@ -34,17 +34,17 @@ from bench.loopback import VOTER_NAMES, LoopbackCluster, process_usage
 from bench.store_products import Etcd
 from hasys.api.client import Client, from_node_config, load_context
 from hasys.api.schema.kinds import Ref
-from hasys.api.schema.protobuf_conversion import duration
-from hasys.api.schema.protobuf_conversion import now as wall_clock
+from hasys.api.schema.protobuf_time_conversion import duration
+from hasys.api.schema.protobuf_time_conversion import now as wall_clock
 from hasys.config import Member, NodeConfig
 from hasys.config.member_conversion import member_to_node_spec
 from hasys.config.node_yaml_parser import load
 from hasys.lease.wire import parse_secret
 from hasys.model.errors import HasysError
+from hasys.node.cluster_config_directory_writer import write_member_dir
 from hasys.node.init_validation import ClusterPlan
-from hasys.node.member_directories import write_member_dir
 from hasys.node.pki import CertificateAuthority
-from hasys.reconciler.cache import ObjectCache
+from hasys.reconciler.in_memory_object_cache import ObjectCache
 from hasys.reconciler.monitor_manager import METRICS_INTERVAL_SECONDS
 from hasys.reconciler.store_client import AgentReport, StoreClient, to_batch
 from hasys.store.main import NICE

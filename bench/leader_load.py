@@ -31,7 +31,7 @@ from statistics import median
 
 from bench.loopback import VOTER_NAMES, LoopbackCluster
 from hasys.api.client import Client, from_node_config, load_context
-from hasys.api.schema.protobuf_conversion import now as wall_clock
+from hasys.api.schema.protobuf_time_conversion import now as wall_clock
 from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
 from hasys.lease.holder import LeaseHolder

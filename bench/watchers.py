@@ -17,7 +17,7 @@ import json
 import time
 from contextlib import aclosing
 
-from hasys.api.client.caller_authentication import ADMIN, Caller
+from hasys.api.client.caller_certificate_identity import ADMIN, Caller
 from hasys.api.server.call_context import CallContext
 from hasys.api.server.status_service import StatusService
 from hasys.api.server.stream_limits import StreamLimiter

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from hasys.api.server import agent_reports
 from hasys.monitors import interface_health, monitor_state_machine, network_monitor, threads
-from hasys.node import supervisor, trigger_file_watcher
-from hasys.placement import backoff, group_redundancy_check, role_table_outcomes, switchover_progress
-from hasys.reconciler import delegated_operations, hasys_process_restart, monitor_manager, node_boot_hook
+from hasys.node import file_triggered_operation_runner, supervisor
+from hasys.placement import backoff, group_redundancy_check, role_table_outcomes, switchover_stop_supervisor
+from hasys.reconciler import delegated_operations, hasys_process_restarter, monitor_manager, node_boot_hook
 from hasys.resources import fence_agent
 from hasys.resources.application import output_files, service_restart_supervisor
 from hasys.resources.virtual_ip import announce
@@ -36,7 +36,7 @@ SECTIONS: dict[str, list[tuple[str, str]]] = {
         ("Maximum of that backoff, which doubles with each failure", format_seconds(backoff.MAX_RETRY_SECONDS)),
         (
             "Graceful stop timeout on a node that is cut off from clients",
-            format_seconds(switchover_progress.CUT_OFF_STOP_SECONDS),
+            format_seconds(switchover_stop_supervisor.CUT_OFF_STOP_SECONDS),
         ),
         (
             "Time that a change must last before `RedundancyLost` or `RedundancyBack` is recorded",
@@ -108,14 +108,14 @@ SECTIONS: dict[str, list[tuple[str, str]]] = {
         ),
         ("Maximum concurrent commands per node", str(delegated_operations.MAX_CONCURRENT)),
         ("End of a command's output that `hasys history` retains", format_bytes(agent_reports.MAX_OUTPUT_CHARS)),
-        ("Poll interval of `hasys command-files`", format_seconds(trigger_file_watcher.POLL_SECONDS)),
+        ("Poll interval of `hasys command-files`", format_seconds(file_triggered_operation_runner.POLL_SECONDS)),
         (
             "`hasys node restart-process`: time for the process to exit before it is killed",
-            format_seconds(hasys_process_restart.KILL_GRACE_SECONDS),
+            format_seconds(hasys_process_restarter.KILL_GRACE_SECONDS),
         ),
         (
             "`hasys node restart-process`: time for the new process to start",
-            format_seconds(hasys_process_restart.RESTART_TIMEOUT_SECONDS),
+            format_seconds(hasys_process_restarter.RESTART_TIMEOUT_SECONDS),
         ),
         (
             "`hasys node run`: delays before consecutive restarts",

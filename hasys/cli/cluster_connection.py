@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
 
 import click
 
-from hasys.api.schema.protobuf_conversion import parse_duration, seconds
-from hasys.cli.context import context_path, require_context_path
+from hasys.api.schema.protobuf_time_conversion import parse_duration, seconds
+from hasys.cli.cluster_context_selection import context_path, require_context_path
 from hasys.model.errors import Unreached
 from hasys.model.text import concat
 

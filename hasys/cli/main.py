@@ -8,7 +8,7 @@ import sys
 import click
 
 from hasys import __version__
-from hasys.cli.context import store_context_option
+from hasys.cli.cluster_context_selection import store_context_option
 from hasys.cli.foreign_command_hints import COMMAND_SUGGESTIONS
 from hasys.cli.lazy_group import LazyCommand, LazyGroup
 from hasys.cli.output_translation import prompt_translated

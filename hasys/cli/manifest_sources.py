@@ -8,7 +8,7 @@ from pathlib import Path
 
 import click
 
-from hasys.cli.context import CommandFunction
+from hasys.cli.cluster_context_selection import CommandFunction
 from hasys.cli.output_translation import warn
 from hasys.model.errors import Refused
 from hasys.model.text import msg

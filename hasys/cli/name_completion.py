@@ -10,7 +10,7 @@ from typing import Any
 import click
 
 from hasys.api.schema.kinds import find_kind, metadata
-from hasys.cli.context import CommandFunction
+from hasys.cli.cluster_context_selection import CommandFunction
 from hasys.model.errors import HasysError
 from hasys.model.text import msg
 

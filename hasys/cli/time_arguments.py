@@ -12,7 +12,7 @@ from typing import Any
 import click
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from hasys.api.schema.protobuf_conversion import parse_duration, seconds
+from hasys.api.schema.protobuf_time_conversion import parse_duration, seconds
 from hasys.model.text import msg
 
 _TIME_OF_DAY = re.compile(r"([01]?\d|2[0-3]):([0-5]\d)(?::([0-5]\d))?", re.ASCII)

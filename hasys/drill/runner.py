@@ -11,7 +11,7 @@ from anyio.abc import TaskGroup
 
 from hasys.api.schema import kinds
 from hasys.api.schema.kinds import Resource, kind_name
-from hasys.api.schema.protobuf_conversion import seconds
+from hasys.api.schema.protobuf_time_conversion import seconds
 from hasys.api.schema.virtual_ip_interfaces import applies_to_node
 from hasys.drill.agent_messages import Outcome, Step, send
 from hasys.drill.systemd import SandboxSystemctl

@@ -302,7 +302,7 @@ def _check_reply(reply: dict[str, Any]) -> dict[str, Any]:
     """Return a successful reply, or raise the exception that matches its error code."""
     if reply.get("ok") is True:
         return reply
-    error = json_fields.attach_message_codes(str(reply.get("error", "refused")), reply)
+    error = json_fields.restore_message_codes(str(reply.get("error", "refused")), reply)
     text = msg("guard_client.refused", "guard: {error}", error=error)
     match reply.get("code"):
         case "stale":

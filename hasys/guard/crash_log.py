@@ -18,7 +18,7 @@ from hasys.guard import undelivered_reports
 from hasys.guard.event_loop import EventLoop
 from hasys.guard.fence import FenceJob
 from hasys.guard.injected_dependencies import CrashLogFile
-from hasys.guard.json_fields import attach_message_codes, is_bounded_integer, message_codes_field
+from hasys.guard.json_fields import is_bounded_integer, message_codes_field, restore_message_codes
 from hasys.guard.state_file import PersistentState
 from hasys.guard.undelivered_reports import FenceReport, OverrideReport
 from hasys.guard.watchdog import WatchdogManager, read_sysfs_value
@@ -124,9 +124,9 @@ class CrashLog:
         if isinstance(fencing, list) and fencing and isinstance(fencing[0], dict):
             jobs = [job for job in fencing if isinstance(job, dict)]
             groups = {g: e for job in jobs for g, e in _parse_epochs(job.get("groups")).items()}
-            reasons = join_texts("; ", (attach_message_codes(str(job.get("reason", "")), job) for job in jobs))
+            reasons = join_texts("; ", (restore_message_codes(str(job.get("reason", "")), job) for job in jobs))
             blockers = join_texts(
-                "; ", (attach_message_codes(str(b), job) for job in jobs for b in _as_list(job.get("blockers")))
+                "; ", (restore_message_codes(str(b), job) for job in jobs for b in _as_list(job.get("blockers")))
             )
             stuck = msg("guard_report.unfinished", "; unfinished: {cause}", cause=blockers) if blockers else ""
             cause = (

@@ -85,7 +85,7 @@ def get_text(raw: Mapping[str, Any], field: str) -> str:
     value = raw.get(field)
     if not isinstance(value, str) or not value.isprintable() or len(value) > MAX_TEXT_CHARS:
         raise BadMessage(f"{field}: {safe_repr(value)} is not a single line of at most {MAX_TEXT_CHARS} characters")
-    return attach_message_codes(value, raw)
+    return restore_message_codes(value, raw)
 
 
 def message_codes_field(*texts: str) -> dict[str, str]:
@@ -94,7 +94,7 @@ def message_codes_field(*texts: str) -> dict[str, str]:
     return {"codes": codes} if codes else {}
 
 
-def attach_message_codes(text: str, raw: Mapping[str, Any]) -> str:
+def restore_message_codes(text: str, raw: Mapping[str, Any]) -> str:
     """Return a text of a JSON object with its codes. A missing or invalid member ``codes`` is not an error."""
     codes = raw.get("codes")
     return restore_codes(text, codes) if isinstance(codes, str) else text

@@ -23,9 +23,9 @@ from hasys.guard import (
     arbiter_disk,
     crash_log,
     emergency_reset,
+    filtered_address_list_file,
     ownership_tokens,
     realtime,
-    virtual_ip_persistence,
     worker_thread,
 )
 from hasys.guard.address_filter import AddressFilter
@@ -78,7 +78,7 @@ class GuardProcess:
         self.state_file = StateFile(config.run_dir)
         self.route = RouteNetlink()
         self.address_filter, self.farm_filter, self.netlink_ports, self.filter_error = _open_filters(config, self.route)
-        self.saved_addresses = virtual_ip_persistence.load(config.data_dir / "gated")
+        self.saved_addresses = filtered_address_list_file.load(config.data_dir / "gated")
         root = cgroup.mount_point()
         self.node_cgroup = cgroup.node_path(root, config.instance) if root else None
         persistent = self._load_state()
@@ -187,7 +187,7 @@ class GuardProcess:
             if config.last_resort and has_capability(emergency_reset.CAP_SYS_BOOT)
             else None,
             save_lease_end=lease_end_file.write,
-            save_filtered=virtual_ip_persistence.AddressSaver(
+            save_filtered=filtered_address_list_file.AddressSaver(
                 worker_thread.start_file_writer(config.data_dir / "gated", self.loop), self.saved_addresses
             ).save,
         )

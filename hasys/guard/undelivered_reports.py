@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, fields, replace
 from typing import Any, TypeAlias, TypeVar
 
-from hasys.guard.json_fields import attach_message_codes, is_bounded_integer, message_codes_field
+from hasys.guard.json_fields import is_bounded_integer, message_codes_field, restore_message_codes
 from hasys.model.log_format import escape_to_one_line
 
 
@@ -105,7 +105,7 @@ def _parse_report(raw: object, kind: type[ReportT]) -> ReportT | None:
     if not all(_VALIDATORS[str(f.type)](values[f.name]) for f in fields(kind) if f.name in values):
         return None
     values = {
-        name: normalize_text(attach_message_codes(value, raw)) if isinstance(value, str) else value
+        name: normalize_text(restore_message_codes(value, raw)) if isinstance(value, str) else value
         for name, value in values.items()
     }
     try:

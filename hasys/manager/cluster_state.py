@@ -14,10 +14,10 @@ from typing import TypeVar
 from hasys.api.client.resumable_watch import event_position
 from hasys.api.schema.kinds import KINDS, Ref, ref_of, unwrap_resource
 from hasys.api.schema.prose_fields import get_prose, set_prose
-from hasys.api.schema.protobuf_conversion import format_duration
+from hasys.api.schema.protobuf_time_conversion import format_duration
 from hasys.api.schema.user_roles import Permissions, Role, access_applies_to_user, compute_permissions
 from hasys.manager.group_name_redaction import Redactor
-from hasys.manager.history.search_terms import PUBLIC_REASONS, visibility_scope
+from hasys.manager.history.search_index_tokenizer import PUBLIC_REASONS, visibility_scope
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.placement_records import NodeState
 from hasys.model.text import msg

@@ -12,7 +12,7 @@ import secrets
 import socket
 from collections.abc import Callable
 
-from hasys.api.schema.protobuf_conversion import duration
+from hasys.api.schema.protobuf_time_conversion import duration
 from hasys.manager.auth.accounts import AccountStore
 from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.v1 import manager_pb2 as pb

@@ -30,7 +30,7 @@ from hasys.manager.demo import GUEST_USER, Demo, create_guest_user
 from hasys.manager.history.event_store import EventStore
 from hasys.manager.history.node_metrics import NodeMetricsStore
 from hasys.manager.history.recorder import EventRecorder
-from hasys.manager.history.retention import RetentionPolicy
+from hasys.manager.history.retention_period_setting import RetentionPolicy
 from hasys.manager.live_updates import visible_groups_predicate
 from hasys.manager.notifications.contacts import SecretCipher
 from hasys.manager.notifications.dispatcher import Dispatcher

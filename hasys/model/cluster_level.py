@@ -8,9 +8,9 @@ change. See "A level for all" in docs/decisions.
 
 A new kind, operation type, state machine rule or part of the lease protocol takes the next free level, and needs a row
 in docs/reference/levels.md. A kind records its level in its description (:mod:`hasys.api.schema.kinds`). Every other
-feature records it here and raises :data:`HIGHEST_FEATURE_LEVEL`. :mod:`hasys.api.schema.supported_level` derives the
-level of this version from both. Never assign an existing level to a new feature, because a deployed build of that level
-would receive data that it does not understand.
+feature records it here and raises :data:`HIGHEST_FEATURE_LEVEL`. :mod:`hasys.api.schema.max_supported_cluster_level`
+derives the level of this version from both. Never assign an existing level to a new feature, because a deployed build
+of that level would receive data that it does not understand.
 """
 
 from __future__ import annotations

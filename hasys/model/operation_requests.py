@@ -33,7 +33,7 @@ class OperationType(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Operation:
-    """An operation that has not finished yet."""
+    """An unfinished request that the leader carries out, such as a failover, a fence or a process restart."""
 
     name: str
     type: OperationType

@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from typing import TypeAlias
 
 from hasys.api.schema import string_formats
-from hasys.api.schema.protobuf_conversion import parse_duration
+from hasys.api.schema.protobuf_time_conversion import parse_duration
 from hasys.model.errors import Refused
 from hasys.model.text import msg
 

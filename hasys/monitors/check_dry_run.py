@@ -14,7 +14,7 @@ from google.protobuf.duration_pb2 import Duration
 
 from hasys.api.schema.kinds import Resource, unwrap_resource
 from hasys.api.schema.prose_fields import set_prose
-from hasys.api.schema.protobuf_conversion import duration, seconds
+from hasys.api.schema.protobuf_time_conversion import duration, seconds
 from hasys.config import NodeConfig
 from hasys.linux.netlink import Link, RouteNetlink
 from hasys.model.errors import HasysError

@@ -8,7 +8,7 @@ from typing import Any
 import anyio
 
 from hasys.api.schema.field_rules import fill_defaults
-from hasys.api.schema.protobuf_conversion import seconds
+from hasys.api.schema.protobuf_time_conversion import seconds
 from hasys.model.text import msg
 from hasys.monitors import (
     cpu_memory_check,
@@ -28,8 +28,8 @@ from hasys.monitors import (
     volume_replication,
 )
 from hasys.monitors.base import Check, CheckContext
+from hasys.monitors.host_resolver_for_checks import HostResolver
 from hasys.monitors.monitor_state_machine import EvaluationPolicy, FailureAction, RestartPolicy
-from hasys.monitors.name_resolution import HostResolver
 from hasys.monitors.process_table import ProcessTable
 from hasys.monitors.task import CheckSchedule
 from hasys.monitors.threads import MAX_THREADS, SerialThreadRunner

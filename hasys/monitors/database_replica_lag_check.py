@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from hasys.api.schema.protobuf_conversion import seconds
+from hasys.api.schema.protobuf_time_conversion import seconds
 from hasys.model.text import concat, msg
 from hasys.monitors.agent_state_for_checks import AgentState
 from hasys.monitors.base import Check, CheckResult

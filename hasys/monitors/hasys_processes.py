@@ -10,7 +10,7 @@ import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from hasys.api.schema.protobuf_conversion import duration
+from hasys.api.schema.protobuf_time_conversion import duration
 from hasys.monitors.agent_state_for_checks import AgentState
 from hasys.monitors.base import Check, CheckResult, combine_errors
 from hasys.util.role_lock import RoleLock

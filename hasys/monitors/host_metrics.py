@@ -10,7 +10,7 @@ from pathlib import Path
 import psutil
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from hasys.api.schema.protobuf_conversion import duration
+from hasys.api.schema.protobuf_time_conversion import duration
 from hasys.linux.procfs import read_value
 from hasys.monitors.cpu_memory_check import CpuSampler, memory_percent
 from hasys.monitors.interface_throughput_check import RateMeter

@@ -12,7 +12,7 @@ from urllib.parse import urlsplit
 
 from hasys.model.text import msg
 from hasys.monitors.base import Check, CheckResult
-from hasys.monitors.name_resolution import HostResolver, ResolutionError
+from hasys.monitors.host_resolver_for_checks import HostResolver, ResolutionError
 from hasys.monitors.tcp_self_connect_detection import reject_self_connection
 from hasys.monitors.threads import SerialThreadRunner
 from hasys.v1 import monitors_pb2 as mpb

@@ -7,12 +7,12 @@ from collections.abc import Awaitable, Callable
 import anyio
 
 from hasys.api.schema.field_rules import fill_defaults
-from hasys.api.schema.protobuf_conversion import duration_field_seconds
+from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.config import endpoint
 from hasys.monitors.base import Check
 from hasys.monitors.command_runner import MonitorCommandRunner
+from hasys.monitors.host_resolver_for_checks import HostResolver
 from hasys.monitors.http import HttpCheck
-from hasys.monitors.name_resolution import HostResolver
 from hasys.monitors.ping import PingCheck
 from hasys.monitors.script import ScriptCheck
 from hasys.monitors.task import run_check

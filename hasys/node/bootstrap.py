@@ -9,12 +9,12 @@ from hasys.config import Member, endpoint
 from hasys.model.errors import HasysError, Refused
 from hasys.model.text import msg
 from hasys.node import systemd
+from hasys.node.cluster_config_directory_writer import start_command_without_systemd
 from hasys.node.doctor.host_checks import is_port_in_use
 from hasys.node.init_validation import ClusterPlan
-from hasys.node.installer import install_service
 from hasys.node.join_server_launcher import invite_members
-from hasys.node.member_directories import start_command_without_systemd
 from hasys.node.member_machine_verification import filter_local_addresses
+from hasys.node.systemd_unit_installer import install_service
 from hasys.workflows.progress import ProgressCallback
 
 

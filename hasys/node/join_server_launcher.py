@@ -20,8 +20,8 @@ from hasys.linux import syscalls
 from hasys.model.errors import ConfigRefused, Refused
 from hasys.model.text import concat, msg
 from hasys.node import invitations
+from hasys.node.cluster_config_directory_writer import write_client_dir
 from hasys.node.init_validation import api_endpoints
-from hasys.node.member_directories import write_client_dir
 from hasys.node.member_machine_verification import filter_local_addresses, load_local_members
 from hasys.node.pki import CertificateAuthority
 from hasys.util.files import lock_directory

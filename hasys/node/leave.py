@@ -9,7 +9,7 @@ from contextlib import suppress
 from hasys.config import NodeConfig
 from hasys.model.errors import Refused
 from hasys.model.text import msg
-from hasys.node.installer import remove_drop_ins, remove_service
+from hasys.node.systemd_unit_installer import remove_drop_ins, remove_service
 from hasys.util.quarantine import Quarantine
 from hasys.util.role_lock import RoleLock
 from hasys.workflows.members import evacuate_and_remove

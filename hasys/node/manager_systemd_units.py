@@ -11,7 +11,7 @@ from pathlib import Path
 from hasys.model.errors import Refused
 from hasys.model.text import msg
 from hasys.node import systemd, unit_files
-from hasys.node.installer import UNIT_DIR
+from hasys.node.systemd_unit_installer import UNIT_DIR
 from hasys.workflows.progress import ProgressCallback
 
 

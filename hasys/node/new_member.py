@@ -14,9 +14,9 @@ from hasys.config.node_yaml_parser import load
 from hasys.lease.wire import parse_secret
 from hasys.model.errors import ConfigRefused
 from hasys.model.text import msg
+from hasys.node.cluster_config_directory_writer import write_member_dir
 from hasys.node.etcd_settings import ETCD_PROFILE, access_from_config
 from hasys.node.init_validation import ClusterPlan
-from hasys.node.member_directories import write_member_dir
 from hasys.node.member_machine_verification import load_local_members
 from hasys.node.pki import CertificateAuthority
 from hasys.v1 import api_pb2 as api

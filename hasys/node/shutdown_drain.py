@@ -6,7 +6,7 @@ import asyncio
 import subprocess
 from typing import TYPE_CHECKING
 
-from hasys.api.schema.protobuf_conversion import duration_field_seconds, seconds
+from hasys.api.schema.protobuf_time_conversion import duration_field_seconds, seconds
 from hasys.config import NodeCommand, NodeConfig
 from hasys.guard import client as guard
 from hasys.model.errors import HasysError, Unavailable

@@ -123,7 +123,7 @@ class DecisionBuilder:
         record = placement_records.OperationRecord(placement_records.OperationState.RUNNING, epoch)
         self._add(*transaction_key(operation, self.view), RecordWrite("Operation", operation.name, record))
 
-    def set_progress(self, operation: Operation, message: str) -> None:
+    def set_operation_progress(self, operation: Operation, message: str) -> None:
         """Update the progress message of a running operation."""
         if message != operation.record.message:
             record = replace(operation.record, message=message)

@@ -24,7 +24,7 @@ from hasys.placement import (
     previous_holder_wait,
     role_table_outcomes,
     scheduled_operations,
-    switchover_progress,
+    switchover_stop_supervisor,
 )
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.group_phase import PhaseOverride, has_stale_reports, phase_of
@@ -61,7 +61,7 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
         _record_phase(builder, name, None)
         _schedule_holder_checks(builder, name)
         return
-    switchover_progress.reconcile(builder, name)
+    switchover_stop_supervisor.reconcile(builder, name)
     pre_switchover_sync.reconcile(builder, name)
     directory_replica_eligibility.reconcile(builder, name)
     if wait_reason := directory_replica_eligibility.explain_awaiting_first_reports(builder, name):

@@ -8,7 +8,7 @@ from hasys.model.cluster_view import Group
 from hasys.model.network_faults import FaultLevel, LostTraffic, PathFault, describe_path_fault
 from hasys.model.placement_records import NodeState
 from hasys.model.text import msg
-from hasys.placement import network_fault_failover, post_failover_reboot, switchover_progress
+from hasys.placement import network_fault_failover, post_failover_reboot, switchover_stop_supervisor
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.node_conditions import NO_AGENT, NOT_SEEN_YET, has_recent_contact, node_loss_deadline
 
@@ -64,7 +64,7 @@ def _has_released_or_stopped(name: str, group: Group) -> bool:
     """
     assignment = group.assignment
     is_out = name != assignment.previous_node or name not in group.seen.may_hold
-    return name != assignment.node and (is_out or not switchover_progress.unstopped_resources(group))
+    return name != assignment.node and (is_out or not switchover_stop_supervisor.unstopped_resources(group))
 
 
 def _record_network_path_changes(builder: DecisionBuilder, name: str, cut: tuple[str, ...]) -> None:

@@ -211,7 +211,7 @@ def _move_off_unusable_node(builder: DecisionBuilder, name: str, cause: str) -> 
     """Move a group off a node on which it cannot serve any client.
 
     This is done as a planned move, because the guard is reachable and its release comes sooner than the end of its
-    lease. The stop gets less time than usual (see :func:`hasys.placement.switchover_progress.reconcile`).
+    lease. The stop gets less time than usual (see :func:`hasys.placement.switchover_stop_supervisor.reconcile`).
     """
     group = builder.groups[name]
     holder = group.assignment.node

@@ -94,7 +94,7 @@ def check_progress(builder: DecisionBuilder, op: Operation) -> None:
             ),
         )
         return
-    builder.set_progress(
+    builder.set_operation_progress(
         op,
         msg("placement.restart_progress", "{count} of {total} nodes restarted", count=len(done), total=len(instances)),
     )

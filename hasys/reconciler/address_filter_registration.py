@@ -16,8 +16,8 @@ from hasys.config import NodeConfig
 from hasys.guard.fence_plan_entries import Address, AnyAddress
 from hasys.model.text import msg
 from hasys.monitors.network_monitor import MonitoredNetworks, NetworkMonitor
-from hasys.reconciler.cache import ObjectCache
 from hasys.reconciler.guard_connection import GuardConnection
+from hasys.reconciler.in_memory_object_cache import ObjectCache
 from hasys.resources.spec_defaults import address_of
 from hasys.resources.virtual_ip.addresses import AddressTable
 from hasys.v1 import objects_pb2 as pb

@@ -12,7 +12,7 @@ import anyio
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from hasys.api.schema.kinds import Ref
-from hasys.api.schema.protobuf_conversion import duration
+from hasys.api.schema.protobuf_time_conversion import duration
 from hasys.model import event_catalog
 from hasys.model.errors import HasysError, Refused
 from hasys.reconciler.state_sender_base import ChangeSender

@@ -21,7 +21,7 @@ from hasys.config import CONFIG_VARIABLE
 from hasys.model.errors import HasysError
 from hasys.model.text import concat, msg
 from hasys.reconciler.drills import DrillInconclusive
-from hasys.reconciler.hasys_process_restart import ProcessRestarter
+from hasys.reconciler.hasys_process_restarter import ProcessRestarter
 from hasys.reconciler.store_client import AgentReport, set_reported_prose
 from hasys.resources import fence_agent
 from hasys.resources.adoption_records import RuntimeRecords

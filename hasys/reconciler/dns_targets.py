@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from hasys.api.schema.virtual_ip_interfaces import applies_to_node
-from hasys.reconciler.cache import ObjectCache
+from hasys.reconciler.in_memory_object_cache import ObjectCache
 from hasys.resources import spec_defaults
 from hasys.resources.dns_name.driver import DnsTarget
 from hasys.v1 import objects_pb2 as pb

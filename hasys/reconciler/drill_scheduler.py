@@ -14,10 +14,10 @@ import anyio
 
 from hasys.api.schema.kinds import Ref
 from hasys.api.schema.prose_fields import get_prose
-from hasys.api.schema.protobuf_conversion import duration_field_seconds, event_time, seconds
+from hasys.api.schema.protobuf_time_conversion import duration_field_seconds, event_time, seconds
 from hasys.model.errors import HasysError
 from hasys.model.placement_records import NodeState, Phase
-from hasys.reconciler.cache import ObjectCache
+from hasys.reconciler.in_memory_object_cache import ObjectCache
 from hasys.reconciler.store_client import AgentReport
 from hasys.v1 import objects_pb2 as pb
 

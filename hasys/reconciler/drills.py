@@ -23,20 +23,20 @@ from anyio.abc import Process
 
 from hasys.api.schema.kinds import kind_name, wrap
 from hasys.api.schema.prose_fields import get_prose
-from hasys.api.schema.protobuf_conversion import duration, event_time
+from hasys.api.schema.protobuf_time_conversion import duration, event_time
 from hasys.drill import agent_messages
 from hasys.drill.clone import CLONE_SUBDIR
 from hasys.model import cluster_level
 from hasys.model.errors import HasysError, Refused
 from hasys.model.text import concat, msg
-from hasys.reconciler.cache import ObjectCache
+from hasys.reconciler.in_memory_object_cache import ObjectCache
 from hasys.reconciler.replicas.directory.worker_supervisor import ReplicaChangedDuringFreeze
 from hasys.reconciler.store_client import set_reported_prose
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.drill_behavior import drill_obstacle
-from hasys.resources.postgresql import backup_mode
-from hasys.resources.postgresql.backup_mode import BaseBackup
+from hasys.resources.postgresql import standby_backup_session
 from hasys.resources.postgresql.replica import PostgresReplica
+from hasys.resources.postgresql.standby_backup_session import BaseBackup
 from hasys.util import dataclass_json
 from hasys.util.files import ensure_private_directory, replace_file
 from hasys.v1 import api_pb2
@@ -341,7 +341,7 @@ class DrillCoordinator:
 
         No freeze is needed, because WAL replay repairs whatever changes during the copy.
         """
-        async with self._spawn("clone", paths, "--last", ",".join(backup_mode.COPY_LAST)) as process:
+        async with self._spawn("clone", paths, "--last", ",".join(standby_backup_session.COPY_LAST)) as process:
             run_pass = _make_clone_pass_runner(process)
             await run_pass()
             async with database.backup_mode(f"{paths[0]}/{CLONE_SUBDIR}") as age:

@@ -16,7 +16,7 @@ from hasys.guard.fence_plan_entries import (
 )
 from hasys.guard.protocol import Plan
 from hasys.placement.start_order import Step, StepState
-from hasys.reconciler.cache import ObjectCache
+from hasys.reconciler.in_memory_object_cache import ObjectCache
 from hasys.reconciler.resource_runner import ResourceRunner
 from hasys.resources.driver import (
     AddressTarget,

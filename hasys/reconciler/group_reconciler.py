@@ -25,7 +25,7 @@ from hasys.model.text import msg
 from hasys.placement import start_order
 from hasys.placement.start_order import Step
 from hasys.reconciler.desired_role import DesiredRole, DesiredState, compute_desired_state
-from hasys.reconciler.farm_readiness import FarmReadiness
+from hasys.reconciler.farm_readiness_reporter import FarmReadiness
 from hasys.reconciler.fence_plan_builder import (
     abandon_stuck_disks,
     can_take_over,

@@ -31,17 +31,17 @@ from hasys.monitors.load_balancer_checks import BackendCheckFactory
 from hasys.reconciler import node_boot_hook, persistent_object_cache
 from hasys.reconciler.address_filter_registration import AddressRegistrar, NetworkWatcher
 from hasys.reconciler.batched_report_sender import Reporter
-from hasys.reconciler.cache import ObjectCache
 from hasys.reconciler.delegated_operations import CommandExecutor
 from hasys.reconciler.dns_targets import find_dns_target
 from hasys.reconciler.drill_scheduler import DrillScheduler
 from hasys.reconciler.drills import DrillCoordinator
-from hasys.reconciler.farm_address_info import find_farm
+from hasys.reconciler.farm_lookup_for_address_drivers import find_farm
 from hasys.reconciler.fence_plan_builder import ref_of
 from hasys.reconciler.group_reconciler import GroupReconciler
 from hasys.reconciler.guard_connection import GuardConnection
-from hasys.reconciler.guard_reports import GuardReporter
-from hasys.reconciler.hasys_process_restart import ProcessRestarter
+from hasys.reconciler.guard_report_forwarder import GuardReporter
+from hasys.reconciler.hasys_process_restarter import ProcessRestarter
+from hasys.reconciler.in_memory_object_cache import ObjectCache
 from hasys.reconciler.membership_sender import StoreMembershipSender
 from hasys.reconciler.monitor_manager import MonitorDependencies, MonitorManager
 from hasys.reconciler.node_boot_hook import run_common_start
@@ -58,7 +58,7 @@ from hasys.reconciler.replicas.replica_record import ReplicaRecordClient
 from hasys.reconciler.split_brain_record import SplitBrainRecorder
 from hasys.reconciler.standby_readiness import StandbyReadiness
 from hasys.reconciler.store_client import StoreClient, merge_initial_listing
-from hasys.reconciler.two_node_takeover_list import StandbyGroupsSender
+from hasys.reconciler.two_node_standby_groups_sender import StandbyGroupsSender
 from hasys.reconciler.virtual_ip_index import AddressIndex
 from hasys.reconciler.work_queue import FORGET, WorkQueue
 from hasys.resources.adoption_records import RuntimeRecords

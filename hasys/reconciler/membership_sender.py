@@ -15,8 +15,8 @@ from hasys.config import Member
 from hasys.config.member_conversion import member_from_proto
 from hasys.guard.protocol import StoreEndpoint
 from hasys.model.errors import Refused
-from hasys.reconciler.cache import ObjectCache
 from hasys.reconciler.guard_connection import GuardConnection
+from hasys.reconciler.in_memory_object_cache import ObjectCache
 from hasys.reconciler.state_sender_base import ChangeSender
 
 log = logging.getLogger(__name__)

@@ -16,7 +16,7 @@ from anyio.abc import TaskGroup
 from hasys.api.schema.kinds import Ref
 from hasys.api.schema.monitor_validation import monitor_type
 from hasys.api.schema.prose_fields import set_prose
-from hasys.api.schema.protobuf_conversion import seconds
+from hasys.api.schema.protobuf_time_conversion import seconds
 from hasys.model.errors import HasysError
 from hasys.model.farm_names import farm_of
 from hasys.model.text import msg
@@ -28,7 +28,7 @@ from hasys.monitors.host_metrics import HostMetrics
 from hasys.monitors.monitor_state_machine import MonitorState, Verdict
 from hasys.monitors.task import MonitorCallbacks, MonitorTask
 from hasys.reconciler.batched_report_sender import Reporter
-from hasys.reconciler.cache import ObjectCache
+from hasys.reconciler.in_memory_object_cache import ObjectCache
 from hasys.reconciler.store_client import AgentReport, StoreClient, set_reported_prose
 from hasys.resources import driver as resources_driver
 from hasys.resources.application.cgroup import AGENT_DIR, GROUPS_DIR, Cgroup

@@ -10,8 +10,8 @@ from anyio.abc import TaskGroup
 from hasys.api.schema.kinds import Resource
 from hasys.reconciler.address_filter_registration import AddressRegistrar
 from hasys.reconciler.batched_report_sender import Reporter
-from hasys.reconciler.cache import ObjectCache
 from hasys.reconciler.guard_connection import GuardConnection
+from hasys.reconciler.in_memory_object_cache import ObjectCache
 from hasys.reconciler.replicas.interfaces import ReplicaManager
 from hasys.resources.driver import Driver, DriverContext
 from hasys.resources.orphan_cleanup import OrphanCleaner

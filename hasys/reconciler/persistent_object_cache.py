@@ -16,7 +16,7 @@ from google.protobuf.message import DecodeError
 
 from hasys.api.schema import kinds
 from hasys.config import NodeConfig
-from hasys.reconciler.cache import ObjectCache
+from hasys.reconciler.in_memory_object_cache import ObjectCache
 from hasys.reconciler.state_sender_base import ChangeSender
 from hasys.reconciler.store_client import WatchBatch
 from hasys.util.files import replace_file

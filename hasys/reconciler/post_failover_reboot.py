@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable
 from hasys.config import NodeCommand
 from hasys.model.errors import HasysError
 from hasys.model.text import msg
-from hasys.reconciler.cache import ObjectCache
+from hasys.reconciler.in_memory_object_cache import ObjectCache
 from hasys.reconciler.state_sender_base import ChangeSender
 from hasys.resources.adoption_records import RuntimeRecords
 

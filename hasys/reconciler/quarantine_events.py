@@ -11,7 +11,7 @@ from anyio import to_thread
 from hasys.api.schema.kinds import Ref
 from hasys.model import event_catalog
 from hasys.model.errors import HasysError
-from hasys.reconciler.cache import ObjectCache
+from hasys.reconciler.in_memory_object_cache import ObjectCache
 from hasys.reconciler.store_client import AgentReport, set_reported_prose
 from hasys.util.quarantine import Quarantine, QuarantineEntry
 from hasys.v1 import objects_pb2 as pb

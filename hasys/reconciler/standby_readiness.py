@@ -14,7 +14,7 @@ import anyio
 
 from hasys.api.schema.kinds import Resource
 from hasys.model.log_format import escape_to_one_line
-from hasys.reconciler.cache import ObjectCache
+from hasys.reconciler.in_memory_object_cache import ObjectCache
 from hasys.v1 import objects_pb2 as pb
 
 log = logging.getLogger(__name__)

@@ -15,7 +15,7 @@ from dataclasses import replace
 import anyio
 
 from hasys.api.schema.kinds.command import KIND
-from hasys.api.schema.protobuf_conversion import duration_field_seconds
+from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.model.errors import HasysError
 from hasys.model.failure_reason_extraction import best_error_line
 from hasys.model.text import concat

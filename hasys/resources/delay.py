@@ -5,7 +5,7 @@ from __future__ import annotations
 import anyio
 
 from hasys.api.schema.kinds.delay import KIND
-from hasys.api.schema.protobuf_conversion import duration_field_seconds
+from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.driver import Driver, DriverContext, FenceTarget, State
 from hasys.resources.implementation import Implementation

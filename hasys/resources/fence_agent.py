@@ -16,7 +16,7 @@ from pathlib import Path
 
 import anyio
 
-from hasys.api.schema.protobuf_conversion import duration_field_seconds
+from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.model.errors import Refused
 from hasys.model.log_format import escape_to_one_line
 from hasys.model.text import concat, join_texts, msg

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import OrderedDict
 
 from hasys.api.schema.kinds import MEMBER_KINDS, Ref
-from hasys.api.schema.supported_level import highest_common_level
+from hasys.api.schema.max_supported_cluster_level import highest_common_level
 from hasys.model.addresses import strip_prefix_length
 from hasys.v1 import objects_pb2 as pb
 

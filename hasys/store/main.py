@@ -16,7 +16,7 @@ import signal
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from pathlib import Path
 
-from hasys.api.schema import supported_level
+from hasys.api.schema import max_supported_cluster_level
 from hasys.api.server import ApiServer
 from hasys.api.server.call_context import CommandWriter, RpcMethod, service_methods
 from hasys.api.server.maintenance_service import MaintenanceService
@@ -29,7 +29,8 @@ from hasys.model.errors import HasysError
 from hasys.model.log_format import log_to_stderr
 from hasys.model.text import join_texts, msg
 from hasys.model.timing import Timing, format_seconds
-from hasys.store import cluster_object_sync
+from hasys.store import cluster_and_node_object_updates
+from hasys.store.commit_and_node_metrics_cache import StoreMetrics
 from hasys.store.etcd.engine import EtcdEngine
 from hasys.store.interfaces import EngineCallbacks
 from hasys.store.leader.assignment_cache import AssignmentCache
@@ -37,14 +38,13 @@ from hasys.store.leader.cluster_status_builder import StatusBuilder
 from hasys.store.leader.controllers import Controllers
 from hasys.store.leader.guard_reachability import ReachabilityMonitor
 from hasys.store.leader.lease_server import LeaseServer
-from hasys.store.leader.link_down_leader_check import is_isolated_by_own_link_failure
+from hasys.store.leader.own_link_failure_detection import is_isolated_by_own_link_failure
 from hasys.store.log.file_operations import LogDirectory
 from hasys.store.log.shutdown_reasons import DiskFailed, TakeOverAsSite, YieldToSite
 from hasys.store.member_list_resolution import MemberRegistry
-from hasys.store.metrics import StoreMetrics
 from hasys.store.raft.engine import RaftEngine
 from hasys.store.sites import generations
-from hasys.store.sites.last_no_takeover_timestamp import TakeoverCheck
+from hasys.store.sites.site_takeover_check_time_file import TakeoverCheck
 from hasys.store.state_machine import ClusterStateMachine, ObjectChange
 from hasys.store.watch import WatchHub
 from hasys.util.cancellation import run_until_cancelled
@@ -70,7 +70,7 @@ class Store:
     def __init__(self, config: NodeConfig) -> None:
         self.config = config
         self.machine = ClusterStateMachine()
-        self._timing, _ = cluster_object_sync.current_timing(config, self.machine)
+        self._timing, _ = cluster_and_node_object_updates.current_timing(config, self.machine)
         self.engine = _create_engine(config, self._timing, self.machine, self._engine_callbacks())
         self.assigned = AssignmentCache(self.machine, self._watchdog_timeout, self.engine.awaited_remote_members)
         self.leases = LeaseServer(config, self.engine, self.assigned, self._timing)
@@ -167,10 +167,10 @@ class Store:
         """
         if changes and all(change.ref.kind != "Cluster" for change in changes):
             return
-        supported_level.check_supported(self.machine.level)
+        max_supported_cluster_level.check_supported(self.machine.level)
         if self.machine.successor == self.config.name:
             self._is_successor.set()
-        timing, ttl_max = cluster_object_sync.current_timing(self.config, self.machine)
+        timing, ttl_max = cluster_and_node_object_updates.current_timing(self.config, self.machine)
         if timing != self._timing:
             log.info(
                 "timing changed: ttl %s, heartbeat %s", format_seconds(timing.ttl), format_seconds(timing.heartbeat)

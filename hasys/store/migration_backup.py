@@ -12,7 +12,7 @@ from collections.abc import Sequence
 
 from google.protobuf.message import DecodeError
 
-from hasys.api.schema.protobuf_conversion import now
+from hasys.api.schema.protobuf_time_conversion import now
 from hasys.config import NodeConfig
 from hasys.model.errors import Refused
 from hasys.model.text import msg

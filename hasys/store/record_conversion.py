@@ -13,7 +13,7 @@ from google.protobuf.message import Message
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from hasys.api.schema.prose_fields import get_prose, prose_fields, set_prose
-from hasys.api.schema.protobuf_conversion import duration, seconds
+from hasys.api.schema.protobuf_time_conversion import duration, seconds
 from hasys.model import placement_records
 from hasys.model.database_replica_record import ReplicaRecord
 from hasys.model.farm_bucket_sets import from_hex, to_hex

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Mapping
 from hasys.api.schema.cycle_detection import find_cycle
 from hasys.api.schema.farm_expansion import forbidden_changed_field, is_run_by_group_itself
 from hasys.api.schema.kinds import KINDS, Ref, Resource, copy_object, has_same_labels, ref_of, unwrap, unwrap_resource
-from hasys.api.schema.protobuf_conversion import duration, seconds, timing_of
+from hasys.api.schema.protobuf_time_conversion import duration, seconds, timing_of
 from hasys.api.schema.resource_claims import are_both_farms
 from hasys.model import cluster_level
 from hasys.model.addresses import strip_prefix_length

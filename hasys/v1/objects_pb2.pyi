@@ -4438,7 +4438,7 @@ Global___OperationSpec: _TypeAlias = OperationSpec  # noqa: Y015
 
 @_typing.final
 class Author(_message.Message):
-    """Identifies the user on whose behalf a call was made. See hasys/api/client/caller_authentication.py."""
+    """Identifies the user on whose behalf a call was made. See hasys/api/client/caller_certificate_identity.py."""
 
     DESCRIPTOR: _descriptor.Descriptor
 

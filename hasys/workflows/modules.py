@@ -17,9 +17,9 @@ from hasys.modules.site_addresses import add_site_addresses
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.apply import apply_manifests
 from hasys.workflows.manifest_warnings import find_warnings
+from hasys.workflows.new_group_node_selection import check_server_requirements, eligible_nodes
 from hasys.workflows.per_site_virtual_ips import GroupAddresses, parse_virtual_address, resolve_addresses
 from hasys.workflows.progress import ProgressCallback, ignore_progress
-from hasys.workflows.server_selection import check_server_requirements, eligible_nodes
 from hasys.workflows.volumes import module_volume_setup
 from hasys.workflows.wait import wait_until_running
 

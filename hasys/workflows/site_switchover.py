@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.prose_fields import get_prose
-from hasys.api.schema.protobuf_conversion import duration
+from hasys.api.schema.protobuf_time_conversion import duration
 from hasys.model.errors import Conflict, HasysError, Refused, Unavailable, Unknown
 from hasys.model.text import join_texts, msg
 from hasys.model.timing import SYNC_TIMEOUT_SECONDS

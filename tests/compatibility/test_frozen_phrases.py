@@ -18,8 +18,8 @@ import anyio
 import grpc
 import pytest
 
-from hasys.api.client.caller_authentication import Authenticator
-from hasys.api.schema import protobuf_conversion
+from hasys.api.client.caller_certificate_identity import Authenticator
+from hasys.api.schema import protobuf_time_conversion
 from hasys.api.schema.errors import REASON, Fault, Invalid, NotAMember, UnknownKind, from_status, to_status
 from hasys.api.schema.kinds import Ref
 from hasys.api.schema.render import to_json
@@ -175,8 +175,8 @@ async def test_older_agent_sees_processes_in_last_line(
     assert ('{"processes": true}' in output) == has_processes
 
 
-# 4. An adopted quorum override. The three tests are in tests/unit/reconciler/test_two_node_takeover_list.py (the
-# reader) and in tests/unit/guard/test_quorum_override.py (the writer).
+# 4. An adopted quorum override. The three tests are in tests/unit/reconciler/test_two_node_standby_groups_sender.py
+# (the reader) and in tests/unit/guard/test_quorum_override.py (the writer).
 
 OLD_REPORT_FIELDS = ("serial", "time", "group", "epoch", "begun", "cause", "since", "why")
 ADOPTED = OverrideReport(8, 2.5, "web", 5, False, "the leader took it over as epoch 6", 1.5, "fire", adopted=True)
@@ -262,7 +262,7 @@ def node_view(*, cut: tuple[str, ...] = (), expires_in: int = 10**9) -> api.Node
         PROFILES["default"], 0.0, 0.0, now=100.0, nodes={"n1": make_node("n1", 100.0, unreachable_addresses=cut)}
     )
     node = pb.Node(metadata=pb.Metadata(name="n1"))
-    node.status.certificate_ends.seconds = protobuf_conversion.now().seconds + expires_in
+    node.status.certificate_ends.seconds = protobuf_time_conversion.now().seconds + expires_in
     return StatusBuilder._node_status(builder, node, view, {})
 
 

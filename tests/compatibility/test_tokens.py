@@ -11,7 +11,7 @@ from typing import Any, cast
 
 import pytest
 
-from hasys.api.client.caller_authentication import MANAGER, NODE, Caller
+from hasys.api.client.caller_certificate_identity import MANAGER, NODE, Caller
 from hasys.api.client.impersonation import UserIdentity
 from hasys.api.schema.errors import NO_ROLE, REASON
 from hasys.cli.lazy_group import _exit
@@ -32,9 +32,9 @@ from hasys.node import unit_files
 from hasys.node.shutdown_drain import DRAIN_REASON
 from hasys.placement.decision import Event
 from hasys.placement.operations import DRILL_COMMAND_PREFIX
-from hasys.resources.dns_name import nameserver
+from hasys.resources.dns_name import dns_query_and_update_client
 from hasys.resources.load_balancer.driver import DRAINING_MESSAGE
-from hasys.resources.postgresql import control_data, primary_queries, settings, slots
+from hasys.resources.postgresql import control_data, remote_primary_queries, settings, user_replication_slot_tracker
 from hasys.v1 import objects_pb2 as pb
 
 
@@ -58,8 +58,8 @@ from hasys.v1 import objects_pb2 as pb
         (drbd_volume_config.SPLIT_BRAIN, "split brain"),
         (settings._START_CONF_MARKER, "# hasys starts and stops this cluster"),
         (settings._WAS_MANUAL, "# previous mode: manual\n"),
-        (slots._COMMENT_PREFIX, "hasys slots: "),
-        (primary_queries.RELEASE_REQUEST_PREFIX, "hasys leaves: "),
+        (user_replication_slot_tracker._COMMENT_PREFIX, "hasys slots: "),
+        (remote_primary_queries.RELEASE_REQUEST_PREFIX, "hasys leaves: "),
     ],
 )
 def test_token_is_unchanged(token: str, expected: str) -> None:
@@ -126,5 +126,5 @@ def test_placeholders_in_advice_are_unchanged() -> None:
 
 def test_markers_in_other_systems_are_still_recognized() -> None:
     assert unit_files._HEADER.match("# Written by hasys (0a1b2c), anew at each upgrade\n")
-    assert nameserver._STAMP.fullmatch("hasys: history=1 epoch=2 node=n1")
+    assert dns_query_and_update_client._STAMP.fullmatch("hasys: history=1 epoch=2 node=n1")
     assert restored_ruleset_detection._RECORD.search('comment "hasys origin boot 7"')

@@ -13,7 +13,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, TypeVar, cast
 
-from hasys.api.client.caller_authentication import Authenticator
+from hasys.api.client.caller_certificate_identity import Authenticator
 from hasys.api.schema import manifest
 from hasys.api.schema.errors import Denied, decode_faults
 from hasys.guard import arbiter_disk, crash_log
@@ -26,10 +26,10 @@ from hasys.lease.wire import parse_secret
 from hasys.model import drbd_status as model_drbd_status
 from hasys.model import mount_table
 from hasys.model.errors import ConfigRefused, Refused
-from hasys.node import trigger_file_watcher
+from hasys.node import file_triggered_operation_runner
 from hasys.node.init_validation import parse_member
 from hasys.node.telemetry.endpoint import MetricsEndpoint
-from hasys.reconciler.guard_reports import note_to_event
+from hasys.reconciler.guard_report_forwarder import note_to_event
 from hasys.resources import fence_agent
 from hasys.util.http_server import MAX_REQUEST_BYTES
 from hasys.v1 import api_pb2
@@ -170,8 +170,8 @@ def _command_file(data: bytes) -> None:
     path.write_bytes(data)
     status = api_pb2.StatusResponse()
     status.groups.add(name="web", mode="Mirror", active="n1", nodes={"n1": "Active", "n2": "Standby"})
-    for name, groups in trigger_file_watcher.consume_command_files(path.parent):
-        for spec in trigger_file_watcher.build_operations(name, groups, "n1", status):
+    for name, groups in file_triggered_operation_runner.consume_command_files(path.parent):
+        for spec in file_triggered_operation_runner.build_operations(name, groups, "n1", status):
             spec.SerializeToString()
     assert not path.exists()
 

@@ -8,9 +8,9 @@ from typing import Any
 
 from google.protobuf.message import DecodeError
 
-from hasys.api.client.caller_authentication import ADMIN, NODE, USER, Caller
+from hasys.api.client.caller_certificate_identity import ADMIN, NODE, USER, Caller
 from hasys.api.client.impersonation import UserIdentity
-from hasys.api.schema import supported_level
+from hasys.api.schema import max_supported_cluster_level
 from hasys.api.server.authorization import Authorizer
 from hasys.api.server.call_context import CallContext, CommandWriter, RpcMethod, service_methods
 from hasys.api.server.maintenance_service import MaintenanceService
@@ -19,9 +19,9 @@ from hasys.api.server.resources_service import ResourcesService
 from hasys.api.server.stream_limits import StreamLimiter
 from hasys.config import Member, NodeConfig
 from hasys.model.errors import HasysError
+from hasys.store.commit_and_node_metrics_cache import StoreMetrics
 from hasys.store.log.membership import Membership
 from hasys.store.member_list_resolution import MemberRegistry
-from hasys.store.metrics import StoreMetrics
 from hasys.store.node_watches import NodeWatches
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.store.watch import WatchHub
@@ -110,7 +110,7 @@ def _grant_editor_access(machine: ClusterStateMachine) -> None:
     access.access.metadata.name = cluster.cluster.metadata.name = "demo"
     access.access.spec.person, access.access.spec.role = "kim", pb.Access.Editor
     access.access.spec.groups.append("web")
-    cluster.cluster.status.level = supported_level.LEVEL
+    cluster.cluster.status.level = max_supported_cluster_level.LEVEL
     mutations = [store_pb2.Mutation(put_spec=obj) for obj in (access, cluster)]
     response = machine.apply(machine.revision + 1, store_pb2.Command(id="in", mutations=mutations).SerializeToString())
     assert store_pb2.Outcome.FromString(response).done

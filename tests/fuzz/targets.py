@@ -21,7 +21,7 @@ import yaml
 from google.protobuf.message import DecodeError
 
 from hasys.api import client
-from hasys.api.client.caller_authentication import Caller
+from hasys.api.client.caller_certificate_identity import Caller
 from hasys.api.schema import field_rules, manifest
 from hasys.api.schema.errors import TooLarge
 from hasys.api.schema.validation import check_objects

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from hasys.api.schema.supported_level import LEVEL
+from hasys.api.schema.max_supported_cluster_level import LEVEL
 from hasys.cli.main import COMMANDS
 from tools.packages import Release, client, manpages, shrink, tree
 

@@ -23,7 +23,7 @@ WALL_CLOCK_CALLS = {
     ("datetime", "today"),
 }
 ALLOWED_READERS = {
-    "api/schema/protobuf_conversion.py": "timestamps of objects and events",
+    "api/schema/protobuf_time_conversion.py": "timestamps of objects and events",
     "reconciler/batched_report_sender.py": "timestamps of the agent's events",
     "reconciler/replicas/directory/worker_supervisor.py": "display of when a replica stopped making progress",
     "directories/storage/ctime_watermark.py": "comparison with file ctimes, which the kernel takes from the same clock",
@@ -48,7 +48,9 @@ ALLOWED_READERS = {
     "node/join_server.py": "the time that a joining machine compares with its own, and log timestamps",
     "node/join.py": "the clock skew between two machines, which affects certificates",
     "cli/output/printing.py": "whether a displayed time is today",
-    "node/upgrade_restart.py": "turns of members that upgrade at once; safety depends only on the health checks",
+    "node/post_upgrade_process_restarter.py": (
+        "turns of members that upgrade at once; safety depends only on the health checks"
+    ),
     "cli/connection_diagnosis.py": "a message that a certificate has expired",
     "api/server/caller_permission_lookup.py": "the expiry of a web manager that has not connected for months",
     "api/server/authorization.py": "the hour at which a web manager last connected",
@@ -91,10 +93,10 @@ def test_decision_logic_does_not_import_timestamp_helper() -> None:
     importers = {
         str(p.relative_to(PACKAGE))
         for p in PACKAGE.rglob("*.py")
-        if "hasys.api.schema.protobuf_conversion" in p.read_text("utf-8")
+        if "hasys.api.schema.protobuf_time_conversion" in p.read_text("utf-8")
         for node in ast.walk(ast.parse(p.read_text("utf-8")))
         if isinstance(node, ast.ImportFrom)
-        and node.module == "hasys.api.schema.protobuf_conversion"
+        and node.module == "hasys.api.schema.protobuf_time_conversion"
         and any(name.name == "now" for name in node.names)
     }
     decision_modules = {

@@ -40,7 +40,7 @@ from hasys.model.database_replica_record import ReplicaRecord
 from hasys.model.network_faults import FaultLevel, InterfaceFault, InterfaceLossPolicy
 from hasys.model.placement_records import Assignment, GroupRecord, Phase
 from hasys.placement import what_if
-from hasys.placement.active_standby_roles import role_of
+from hasys.placement.displayed_node_role import role_of
 from hasys.placement.farms import bucket_mask_to_percent
 from hasys.placement.node_conditions import condition_of
 from tests.scenarios.world import World

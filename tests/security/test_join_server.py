@@ -23,8 +23,8 @@ from hasys.api.join.client import JoinHandler, JoinOffer, fetch_files
 from hasys.api.join.token import JoinToken
 from hasys.model.errors import HasysError, Refused, Unreached
 from hasys.node import invitations, join_server
+from hasys.node.cluster_config_directory_writer import write_cluster_directories
 from hasys.node.init_validation import parse_member, plan_cluster
-from hasys.node.member_directories import write_cluster_directories
 from tests.proofs import proves
 from tests.support.messages import pattern
 

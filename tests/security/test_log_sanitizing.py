@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from hasys.api.client.caller_authentication import Caller
+from hasys.api.client.caller_certificate_identity import Caller
 from hasys.api.server.agent_reports import plan_report_mutations
 from hasys.config.node_yaml_parser import load
 from hasys.lease.wire import parse_secret

@@ -13,7 +13,7 @@ from hasys.config import TAKEOVER_POLICIES
 from hasys.directories.protocol.changes import ROOT, Created, Linked
 from hasys.directories.protocol.environment_interfaces import Checkpoint, IntentRecord
 from hasys.directories.protocol.messages import Listing, ListingReply, ListingStep, PutObject, ToReceiver
-from hasys.directories.protocol.resync_located_objects import ObjectLocations
+from hasys.directories.protocol.resync_object_location_tracker import ObjectLocations
 from hasys.directories.protocol.resync_queue import ALL_EXTENTS
 from hasys.directories.protocol.resync_sender import ResyncSender
 from tests.proofs import proves

@@ -22,7 +22,7 @@ from hasys.api.client.rpc_caller import ServerPool
 from hasys.api.client.status_delta_merger import StatusMerger
 from hasys.api.schema.event_filter import compile_filter
 from hasys.api.schema.kinds import Ref
-from hasys.api.schema.protobuf_conversion import duration
+from hasys.api.schema.protobuf_time_conversion import duration
 from hasys.v1 import api_pb2
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb

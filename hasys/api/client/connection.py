@@ -11,7 +11,7 @@ import grpc
 from google.protobuf.message import Message
 from grpc_health.v1 import health_pb2
 
-from hasys.api.client.caller_authentication import LEADER_HEALTH_SERVICE
+from hasys.api.client.caller_certificate_identity import LEADER_HEALTH_SERVICE
 from hasys.api.client.tls import CHANNEL_OPTIONS, TlsIdentity
 from hasys.model.errors import HasysError, NoMajority, Unknown
 from hasys.model.text import msg

@@ -11,7 +11,7 @@ from typing import Any, Self, TypeVar
 import grpc
 from google.protobuf.message import Message
 
-from hasys.api.client.caller_authentication import REQUEST_ID_KEY
+from hasys.api.client.caller_certificate_identity import REQUEST_ID_KEY
 from hasys.api.client.connection import CONNECT_TIMEOUT, ServerConnection, await_response
 from hasys.api.client.context import Context
 from hasys.api.client.retry import UNREACHABLE_TIMEOUT, Backoff, FirstResponseDeadline

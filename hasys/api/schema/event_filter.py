@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from hasys.api.schema.errors import Invalid
 from hasys.api.schema.kinds import group_of
-from hasys.api.schema.protobuf_conversion import nanoseconds
+from hasys.api.schema.protobuf_time_conversion import nanoseconds
 from hasys.model.text import msg
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 
-from hasys.api.schema.protobuf_conversion import nanoseconds
+from hasys.api.schema.protobuf_time_conversion import nanoseconds
 from hasys.model.text import concat, msg, restore_codes
 from hasys.v1 import objects_pb2 as pb
 

@@ -12,7 +12,7 @@ from google.protobuf.duration_pb2 import Duration
 from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 
-from hasys.api.schema.protobuf_conversion import format_duration, nanoseconds, parse_duration
+from hasys.api.schema.protobuf_time_conversion import format_duration, nanoseconds, parse_duration
 from hasys.api.schema.string_formats import FORMAT_CHECKS
 from hasys.model.text import msg
 from hasys.v1 import rules_pb2

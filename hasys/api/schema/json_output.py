@@ -7,7 +7,7 @@ from typing import Any
 
 from google.protobuf.message import Message
 
-from hasys.api.schema.protobuf_conversion import format_duration, format_elapsed, format_time, seconds
+from hasys.api.schema.protobuf_time_conversion import format_duration, format_elapsed, format_time, seconds
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb

@@ -20,7 +20,7 @@ from hasys.api.schema import field_rules, yaml_tree
 from hasys.api.schema.errors import Fault
 from hasys.api.schema.kinds import API_VERSION, KINDS, Kind, Ref, ref_of, wrap
 from hasys.api.schema.manifest_hints import did_you_mean_suffix, suggest_yaml_list
-from hasys.api.schema.protobuf_conversion import parse_duration
+from hasys.api.schema.protobuf_time_conversion import parse_duration
 from hasys.api.schema.render import to_json, to_yaml
 from hasys.api.schema.validation import check_object
 from hasys.api.schema.yaml_tree import Scalar, YamlList, YamlMapping, YamlSyntaxError, YamlValue, scalar_type

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator
 
 from hasys.api.schema.errors import Fault
 from hasys.api.schema.kinds import ref_of
-from hasys.api.schema.protobuf_conversion import requested_timing
+from hasys.api.schema.protobuf_time_conversion import requested_timing
 from hasys.api.schema.resource_claims import StateReader
 from hasys.model.text import msg
 from hasys.v1 import objects_pb2 as pb

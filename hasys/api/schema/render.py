@@ -13,7 +13,7 @@ from google.protobuf.message import Message
 from hasys.api.schema.field_rules import FieldInfo, fields_of, fill_defaults, shorthand_of
 from hasys.api.schema.kinds import API_VERSION, copy_object, kind_of, spec_of, unwrap
 from hasys.api.schema.prose_fields import CODES_FIELD, prose_fields
-from hasys.api.schema.protobuf_conversion import format_duration, format_time
+from hasys.api.schema.protobuf_time_conversion import format_duration, format_time
 from hasys.api.schema.yaml_tree import scalar_type
 from hasys.model.text import CodedText
 from hasys.v1 import objects_pb2 as pb

@@ -26,7 +26,7 @@ from hasys.api.schema.kinds import (
     unwrap_resource,
 )
 from hasys.api.schema.post_apply_state_checks import PendingState
-from hasys.api.schema.protobuf_conversion import requested_timing
+from hasys.api.schema.protobuf_time_conversion import requested_timing
 from hasys.api.schema.resource_claims import (
     StateReader,
 )

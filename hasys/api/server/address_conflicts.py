@@ -14,7 +14,7 @@ from hasys.api.schema.kinds import Ref, ref_of
 from hasys.model.addresses import strip_prefix_length
 from hasys.model.placement_records import NodeState
 from hasys.model.text import msg
-from hasys.store.metrics import StoreMetrics
+from hasys.store.commit_and_node_metrics_cache import StoreMetrics
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
 

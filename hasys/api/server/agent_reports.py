@@ -8,11 +8,11 @@ from dataclasses import dataclass
 from google.protobuf.message import Message
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from hasys.api.client.caller_authentication import NODE, Caller
+from hasys.api.client.caller_certificate_identity import NODE, Caller
 from hasys.api.schema.errors import TooLarge
 from hasys.api.schema.kinds import Ref, copy_object, executing_node_of, ref_of, unwrap_resource
 from hasys.api.schema.prose_fields import clear_codes, replace_prose, set_prose
-from hasys.api.schema.protobuf_conversion import event_time, seconds
+from hasys.api.schema.protobuf_time_conversion import event_time, seconds
 from hasys.api.server.call_context import MAX_LOG_COMMAND_BYTES
 from hasys.model.log_format import escape_to_one_line
 from hasys.model.text import msg

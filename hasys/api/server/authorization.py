@@ -15,11 +15,11 @@ from typing import Any
 
 from google.protobuf.message import Message
 
-from hasys.api.client.caller_authentication import ADMIN, MANAGER, NODE, Caller
+from hasys.api.client.caller_certificate_identity import ADMIN, MANAGER, NODE, Caller
 from hasys.api.schema.errors import Denied, Fault, Invalid, Relist
 from hasys.api.schema.kinds import KINDS, Ref, copy_object, kind_of, ref_of, unwrap
 from hasys.api.schema.operation_validation import drilled_groups
-from hasys.api.schema.protobuf_conversion import now
+from hasys.api.schema.protobuf_time_conversion import now
 from hasys.api.schema.user_roles import Permissions, Role
 from hasys.api.server.call_context import CallContext, CommandWriter, RpcMethod
 from hasys.api.server.caller_permission_lookup import AccessIndex

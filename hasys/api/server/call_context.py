@@ -11,9 +11,9 @@ from typing import Any
 from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 
-from hasys.api.client.caller_authentication import Caller
+from hasys.api.client.caller_certificate_identity import Caller
 from hasys.api.schema.errors import Invalid, TooLarge
-from hasys.api.schema.protobuf_conversion import now
+from hasys.api.schema.protobuf_time_conversion import now
 from hasys.model.errors import Conflict, HasysError, NotFound, Refused
 from hasys.model.text import msg, restore_codes
 from hasys.store.interfaces import ConsensusEngine

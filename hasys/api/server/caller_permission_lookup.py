@@ -6,7 +6,7 @@ import asyncio
 import time
 from collections.abc import Sequence
 
-from hasys.api.client.caller_authentication import MANAGER, Caller
+from hasys.api.client.caller_certificate_identity import MANAGER, Caller
 from hasys.api.schema.errors import Denied
 from hasys.api.schema.kinds import KINDS, Ref, metadata, ref_of
 from hasys.api.schema.user_roles import Permissions, Role, access_applies_to_user, compute_permissions

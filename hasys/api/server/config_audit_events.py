@@ -9,7 +9,7 @@ from typing import Any
 
 from hasys.api.schema.kinds import Ref, has_same_labels, ref_of, unwrap
 from hasys.api.schema.prose_fields import set_prose
-from hasys.api.schema.protobuf_conversion import event_time
+from hasys.api.schema.protobuf_time_conversion import event_time
 from hasys.api.schema.render import manifest_of
 from hasys.model import event_catalog
 from hasys.model.log_format import escape_to_one_line

@@ -12,7 +12,7 @@ from typing import Any
 
 import grpc
 
-from hasys.api.client.caller_authentication import REQUEST_ID_KEY, Caller, get_request_id
+from hasys.api.client.caller_certificate_identity import REQUEST_ID_KEY, Caller, get_request_id
 from hasys.api.client.rpc_caller import LEADER_KEY
 from hasys.api.client.tls import CHANNEL_OPTIONS, MAX_CALLS_PER_CONNECTION, TlsIdentity
 from hasys.api.schema.errors import CODES, FAULTS, NO_MAJORITY, NOTHING_CHANGED, REASON, to_status

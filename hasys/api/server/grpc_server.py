@@ -17,7 +17,7 @@ from google.protobuf.message import Message
 from grpc_health.v1 import health, health_pb2_grpc
 from grpc_reflection.v1alpha import reflection
 
-from hasys.api.client.caller_authentication import (
+from hasys.api.client.caller_certificate_identity import (
     CERTIFICATE_KEY,
     FORWARDED_KEY,
     NODE,
@@ -50,8 +50,8 @@ from hasys.config import Member, NodeConfig
 from hasys.model.errors import HasysError, Refused, Unavailable
 from hasys.model.network_faults import LostTraffic, PathFault
 from hasys.model.text import msg
+from hasys.store.commit_and_node_metrics_cache import StoreMetrics
 from hasys.store.interfaces import ConsensusEngine
-from hasys.store.metrics import StoreMetrics
 from hasys.store.node_watches import NodeWatches
 from hasys.store.state_machine import ClusterStateMachine, ObjectChange
 from hasys.store.watch import WatchHub

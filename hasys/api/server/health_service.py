@@ -13,7 +13,7 @@ from typing import Any
 
 from grpc_health.v1 import health, health_pb2
 
-from hasys.api.client.caller_authentication import LEADER_HEALTH_SERVICE
+from hasys.api.client.caller_certificate_identity import LEADER_HEALTH_SERVICE
 
 _REFRESH_SECONDS = 1.0
 """The interval at which the status is refreshed for watchers. A single check always gets the current status."""
@@ -32,7 +32,7 @@ class HealthService(health.aio.HealthServicer):  # type: ignore[misc,name-define
         """``can_serve`` returns whether calls that arrive here are served, by this server or by the leader.
 
         ``local_services`` need no other member and always report SERVING. For ``has_leader``, see
-        :data:`hasys.api.client.caller_authentication.LEADER_HEALTH_SERVICE`.
+        :data:`hasys.api.client.caller_certificate_identity.LEADER_HEALTH_SERVICE`.
         """
         super().__init__()
         self._has_leader = has_leader

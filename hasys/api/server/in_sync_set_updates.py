@@ -10,7 +10,7 @@ from dataclasses import replace
 
 from hasys.api.schema.kinds import Ref
 from hasys.api.schema.prose_fields import set_prose
-from hasys.api.schema.protobuf_conversion import now
+from hasys.api.schema.protobuf_time_conversion import now
 from hasys.config import TAKEOVER_POLICIES
 from hasys.model.errors import NotFound, Refused
 from hasys.model.in_sync_set import Add, Begin, Change, Drop, GiveBack, Report, Settle, apply_change

@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Callable, Iterator
 
 from hasys.api.schema.errors import Invalid
 from hasys.api.schema.kinds import wrap
-from hasys.api.schema.protobuf_conversion import now
+from hasys.api.schema.protobuf_time_conversion import now
 from hasys.api.server.call_context import CallContext, CommandWriter
 from hasys.config import API_PORT, DNS_LABEL, LEASE_PORT, MAX_MEMBERS, MAX_VOTERS, RAFT_PORT, Member, NodeConfig
 from hasys.config.member_conversion import member_from_proto, member_to_node_spec

@@ -15,7 +15,7 @@ from typing import Any
 import grpc
 from google.protobuf.message import DecodeError
 
-from hasys.api.client.caller_authentication import Caller
+from hasys.api.client.caller_certificate_identity import Caller
 from hasys.api.client.tls import CHANNEL_OPTIONS, TlsIdentity
 from hasys.api.schema.errors import Invalid, from_status, to_status
 from hasys.api.schema.kinds import Ref

@@ -8,7 +8,7 @@ import secrets
 from hasys.api.schema.errors import Denied, Fault, Invalid
 from hasys.api.schema.kinds import Ref
 from hasys.api.schema.operation_validation import check_operation
-from hasys.api.schema.protobuf_conversion import format_time, now
+from hasys.api.schema.protobuf_time_conversion import format_time, now
 from hasys.api.server.call_context import CallContext, CommandWriter
 from hasys.model import cluster_level
 from hasys.model.errors import Conflict, NotFound

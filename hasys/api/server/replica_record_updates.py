@@ -10,7 +10,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from hasys.api.schema.kinds import KINDS, Ref
-from hasys.api.schema.protobuf_conversion import now
+from hasys.api.schema.protobuf_time_conversion import now
 from hasys.model.database_replica_record import Begin, Change, Lead, Pair, ReplicaRecord, apply_change
 from hasys.model.errors import NotFound, Refused
 from hasys.model.text import msg

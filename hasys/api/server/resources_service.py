@@ -12,7 +12,7 @@ from hasys.api.schema.errors import Fault, Invalid, Relist, TooLarge, UnknownKin
 from hasys.api.schema.event_filter import compile_filter
 from hasys.api.schema.field_rules import fill_defaults
 from hasys.api.schema.kinds import KINDS, Ref, has_labels, ref_of, resource_kind, unwrap, unwrap_resource
-from hasys.api.schema.protobuf_conversion import expand_timing, seconds
+from hasys.api.schema.protobuf_time_conversion import expand_timing, seconds
 from hasys.api.schema.quorum_mode_restrictions import check_ttl_for_etcd, check_two_node_replication
 from hasys.api.schema.resource_claims import exclude_blocked_objects, find_blocking_resources, find_replaced
 from hasys.api.schema.validation import check_objects
@@ -29,7 +29,7 @@ from hasys.api.server.stream_limits import MAX_AGENT_STREAMS, MAX_STREAMS_PER_AG
 from hasys.model import cluster_level, compat
 from hasys.model.errors import Conflict, HasysError, NotFound
 from hasys.model.text import msg
-from hasys.store.metrics import MAX_REPORTS_PER_SECOND, StoreMetrics
+from hasys.store.commit_and_node_metrics_cache import MAX_REPORTS_PER_SECOND, StoreMetrics
 from hasys.store.node_watches import NodeWatches
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.store.watch import WatchHub

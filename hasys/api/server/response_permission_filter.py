@@ -14,7 +14,7 @@ from typing import Any
 
 from google.protobuf.message import Message
 
-from hasys.api.client.caller_authentication import Caller
+from hasys.api.client.caller_certificate_identity import Caller
 from hasys.api.schema.errors import Denied, Invalid
 from hasys.api.schema.kinds import Ref, copy_object, group_of, ref_of
 from hasys.api.schema.prose_fields import get_prose, set_prose

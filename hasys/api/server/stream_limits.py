@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from hasys.api.client.caller_authentication import Caller
+from hasys.api.client.caller_certificate_identity import Caller
 from hasys.api.schema.errors import TooLarge
 from hasys.model.text import msg
 

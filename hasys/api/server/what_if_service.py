@@ -10,7 +10,7 @@ from typing import TypeVar
 from hasys.api.schema.errors import Invalid
 from hasys.api.schema.kinds import Ref
 from hasys.api.schema.prose_fields import set_prose
-from hasys.api.schema.protobuf_conversion import duration, seconds
+from hasys.api.schema.protobuf_time_conversion import duration, seconds
 from hasys.api.server.call_context import CallContext
 from hasys.api.server.operations_service import validate_operation
 from hasys.model.cluster_view import ClusterView, Group

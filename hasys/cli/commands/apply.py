@@ -12,7 +12,7 @@ from hasys.api.schema.field_rules import fill_defaults
 from hasys.api.schema.kinds import Ref, copy_object, metadata, ref_of
 from hasys.api.schema.manifest import Manifests, load, to_json, to_yaml
 from hasys.cli.cluster_connection import ClusterClient, run_with_client, timeout_option
-from hasys.cli.context import context_option
+from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.lazy_group import KubectlFlagsCommand
 from hasys.cli.manifest_sources import file_option, read_manifest_files
 from hasys.cli.name_completion import group_option

@@ -10,7 +10,7 @@ from pathlib import Path
 import click
 
 from hasys.cli import cluster_connection
-from hasys.cli.context import context_option
+from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.output_translation import echo
 from hasys.config.node_yaml_parser import load
 from hasys.model.errors import Refused

@@ -13,7 +13,7 @@ import yaml
 from cryptography import x509
 
 from hasys.api.schema import string_formats
-from hasys.cli.context import context_option, context_path
+from hasys.cli.cluster_context_selection import context_option, context_path
 from hasys.cli.output.printing import output_option, print_json, print_table, stdout_console
 from hasys.cli.output_translation import echo
 from hasys.config import DNS_LABEL
@@ -21,7 +21,7 @@ from hasys.config.node_yaml_parser import load, read_yaml
 from hasys.model.errors import ConfigRefused, Refused
 from hasys.model.text import msg
 from hasys.node.certificate_renewal import renew_and_report
-from hasys.node.member_directories import write_client_dir
+from hasys.node.cluster_config_directory_writer import write_client_dir
 from hasys.node.pki import (
     CertificateAuthority,
     IssuedCertificate,
@@ -151,7 +151,7 @@ def keep(path: Path) -> None:
     """
     import asyncio
 
-    from hasys.api.client.certificate_report import report_certificate
+    from hasys.api.client.member_certificate_reporter import report_certificate
 
     config = load(path)
     renew_and_report(

@@ -15,7 +15,7 @@ from typing import NoReturn
 import click
 
 from hasys.cli.cluster_connection import DurationParam, run_with_client
-from hasys.cli.context import context_option
+from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.name_completion import group_option
 from hasys.cli.output.drill_report import DRILL_OVERDUE_MESSAGE
 from hasys.model import compat

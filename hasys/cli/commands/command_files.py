@@ -7,8 +7,8 @@ from pathlib import Path
 import click
 
 from hasys.cli.cluster_connection import run_with_client
-from hasys.cli.context import context_option
-from hasys.node.trigger_file_watcher import (
+from hasys.cli.cluster_context_selection import context_option
+from hasys.node.file_triggered_operation_runner import (
     watch_directory,
 )
 

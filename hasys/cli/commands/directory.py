@@ -8,9 +8,9 @@ import click
 
 from hasys.api.schema.json_output import replica_json
 from hasys.api.schema.prose_fields import get_prose
-from hasys.api.schema.protobuf_conversion import format_duration
+from hasys.api.schema.protobuf_time_conversion import format_duration
 from hasys.cli.cluster_connection import ClusterClient, DurationParam, run_with_client
-from hasys.cli.context import context_option
+from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.name_completion import fetch_object_names
 from hasys.cli.output.printing import (
     TimeFormatter,

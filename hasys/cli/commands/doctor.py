@@ -25,7 +25,7 @@ from hasys.node.doctor.connectivity import check_connectivity
 from hasys.node.doctor.dns import check_dns_names
 from hasys.node.doctor.firewall import check_firewall
 from hasys.node.doctor.host_checks import BAD, GOOD, WARN, Finding
-from hasys.node.doctor.replication_ports import replication_ports
+from hasys.node.doctor.replication_port_lookup import replication_ports
 from hasys.node.doctor.saved_nftables_rules import check_saved_rulesets
 from hasys.node.doctor.uid_gid_consistency import check_file_owners
 from hasys.node.member_machine_verification import load_local_members

@@ -8,9 +8,9 @@ import click
 
 from hasys.api.schema.json_output import drill_json
 from hasys.api.schema.prose_fields import get_prose
-from hasys.api.schema.protobuf_conversion import format_elapsed
+from hasys.api.schema.protobuf_time_conversion import format_elapsed
 from hasys.cli.cluster_connection import DurationParam, run_with_client
-from hasys.cli.context import context_option
+from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.name_completion import GROUP, NODE
 from hasys.cli.output.printing import output_option, print_json, print_message, print_table
 from hasys.cli.terminal_encoding import decode_argument

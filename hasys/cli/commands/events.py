@@ -18,9 +18,9 @@ from hasys.api.schema.failover_timeline import START_REASONS, Timeline, build_ti
 from hasys.api.schema.json_output import event_json
 from hasys.api.schema.kinds import metadata, wrap
 from hasys.api.schema.prose_fields import get_prose
-from hasys.api.schema.protobuf_conversion import format_elapsed, format_time
+from hasys.api.schema.protobuf_time_conversion import format_elapsed, format_time
 from hasys.cli.cluster_connection import ClusterClient, run_with_client
-from hasys.cli.context import context_option
+from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.name_completion import GROUP, NODE, group_option, name_from_argument_or_option
 from hasys.cli.object_selection import Selection, Target, complete_event_subject, parse_targets, raise_if_not_found
 from hasys.cli.output.cluster_status_tables import EVENT_COLUMNS, EVENT_OPTIONAL_COLUMNS, event_row

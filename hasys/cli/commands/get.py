@@ -11,7 +11,7 @@ from hasys.api.schema.kinds import KINDS, Ref, copy_object, metadata, ref_of, un
 from hasys.api.schema.manifest import to_json, to_yaml
 from hasys.api.schema.prose_fields import replace_prose
 from hasys.cli.cluster_connection import ClusterClient, run_with_client
-from hasys.cli.context import context_option
+from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.lazy_group import KubectlFlagsCommand
 from hasys.cli.name_completion import group_option
 from hasys.cli.object_selection import (

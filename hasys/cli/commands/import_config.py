@@ -8,7 +8,7 @@ from pathlib import Path
 import click
 
 from hasys.api.schema.manifest import load
-from hasys.cli.context import CommandFunction
+from hasys.cli.cluster_context_selection import CommandFunction
 from hasys.cli.manifest_sources import read_manifest_files
 from hasys.cli.output_translation import translate, warn
 from hasys.importing import hasys_v5, keepalived

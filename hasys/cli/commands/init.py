@@ -26,13 +26,13 @@ from hasys.node.bootstrap import (
     require_local_member,
     start_service_and_invite_members,
 )
-from hasys.node.etcd_settings import ETCD_PROFILE, access_from_options, check_etcd_compatibility
-from hasys.node.init_validation import ClusterPlan, assign_sites, parse_member, plan_cluster
-from hasys.node.member_directories import (
+from hasys.node.cluster_config_directory_writer import (
     check_directories_absent,
     start_command_without_systemd,
     write_cluster_directories,
 )
+from hasys.node.etcd_settings import ETCD_PROFILE, access_from_options, check_etcd_compatibility
+from hasys.node.init_validation import ClusterPlan, assign_sites, parse_member, plan_cluster
 from hasys.util.files import PUBLIC_MODE, create_and_sync_file
 
 _POLICY_NOTICES = {

@@ -10,11 +10,11 @@ from pathlib import Path
 
 import click
 
-from hasys.cli.context import context_option, context_path
+from hasys.cli.cluster_context_selection import context_option, context_path
 from hasys.cli.output_translation import echo, warn
 from hasys.config.node_yaml_parser import load
 from hasys.model.text import msg
-from hasys.node.installer import (
+from hasys.node.systemd_unit_installer import (
     UNIT_DIR,
     CommandFileWatchConfig,
     install_service,

@@ -7,8 +7,8 @@ from collections.abc import Sequence
 
 import click
 
+from hasys.cli.cluster_context_selection import context_option, current_cluster_dir
 from hasys.cli.commands.member import recreate_member_dir
-from hasys.cli.context import context_option, current_cluster_dir
 from hasys.cli.join_token_output import JOIN_PORT_OPTION, print_tokens
 from hasys.cli.name_completion import NODE
 from hasys.cli.output.printing import output_option, print_json

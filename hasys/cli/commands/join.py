@@ -13,11 +13,11 @@ from hasys.config import NodeConfig
 from hasys.model.errors import Refused
 from hasys.model.text import msg
 from hasys.node import systemd
-from hasys.node.installer import install_service
 from hasys.node.join import (
     JoinAttempt,
 )
 from hasys.node.post_join_cluster_summary import wait_for_cluster
+from hasys.node.systemd_unit_installer import install_service
 
 
 @click.command()

@@ -7,7 +7,7 @@ import sys
 import click
 
 from hasys.cli.cluster_connection import ClusterClient, run_with_client
-from hasys.cli.context import context_option
+from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.name_completion import NODE
 from hasys.cli.output_translation import warn
 from hasys.model.farm_names import node_of

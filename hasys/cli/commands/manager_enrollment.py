@@ -11,10 +11,10 @@ from pathlib import Path
 import click
 
 from hasys.api.schema.kinds import KINDS, Ref, wrap
-from hasys.api.schema.protobuf_conversion import format_time
+from hasys.api.schema.protobuf_time_conversion import format_time
 from hasys.api.schema.user_roles import Role
 from hasys.cli.cluster_connection import ClusterClient, run_with_client
-from hasys.cli.context import context_option, current_cluster_dir
+from hasys.cli.cluster_context_selection import context_option, current_cluster_dir
 from hasys.cli.join_token_output import JOIN_PORT_OPTION
 from hasys.cli.name_completion import ObjectNameParam
 from hasys.cli.output.printing import output_option, print_json, print_table
@@ -23,10 +23,10 @@ from hasys.config import DNS_LABEL
 from hasys.config.member_conversion import member_from_proto
 from hasys.model.errors import ConfigRefused, NotFound
 from hasys.model.text import msg
+from hasys.node.cluster_config_directory_writer import write_client_dir
 from hasys.node.init_validation import api_endpoints
 from hasys.node.invitations import MANAGER_SUFFIX
 from hasys.node.join_server_launcher import invite_members
-from hasys.node.member_directories import write_client_dir
 from hasys.node.pki import CertificateAuthority, fingerprint
 from hasys.v1 import objects_pb2 as pb
 

@@ -14,7 +14,7 @@ from hasys.api.schema.json_output import pick_fields
 from hasys.api.schema.prose_fields import get_prose
 from hasys.cli import cluster_connection
 from hasys.cli.cluster_connection import timeout_option
-from hasys.cli.context import context_option, context_path, current_cluster_dir
+from hasys.cli.cluster_context_selection import context_option, context_path, current_cluster_dir
 from hasys.cli.join_token_output import print_tokens
 from hasys.cli.name_completion import NODE
 from hasys.cli.output.printing import format_role_and_site, output_option, print_json, print_table
@@ -24,9 +24,9 @@ from hasys.config.member_conversion import member_from_proto
 from hasys.model.errors import Refused, Unavailable
 from hasys.model.text import msg
 from hasys.node import paths as node_paths
+from hasys.node.cluster_config_directory_writer import start_command_without_systemd
 from hasys.node.init_validation import check_dns_label, parse_member
 from hasys.node.join_server_launcher import invite_members, load_local_member
-from hasys.node.member_directories import start_command_without_systemd
 from hasys.node.member_machine_verification import load_local_members
 from hasys.node.new_member import NewMember, create_member_dir
 from hasys.node.post_join_cluster_summary import probe_raft_port

@@ -11,9 +11,9 @@ import click
 from google.protobuf.timestamp_pb2 import Timestamp
 from rich.text import Text
 
-from hasys.api.schema.protobuf_conversion import format_time
+from hasys.api.schema.protobuf_time_conversion import format_time
 from hasys.cli.cluster_connection import run_with_client
-from hasys.cli.context import context_option
+from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.output.printing import exact_times_option, make_time_formatter, output_option, print_json, print_table
 from hasys.cli.output_translation import translate
 from hasys.model.errors import Refused

@@ -13,9 +13,9 @@ import click
 from hasys.api.schema.errors import Invalid
 from hasys.api.schema.kinds import RESOURCE_KINDS
 from hasys.api.schema.prose_fields import get_prose
-from hasys.api.schema.protobuf_conversion import duration, format_elapsed, nanoseconds
+from hasys.api.schema.protobuf_time_conversion import duration, format_elapsed, nanoseconds
 from hasys.cli.cluster_connection import ClusterClient, DurationParam, run_with_client, timeout_option
-from hasys.cli.context import CommandFunction, context_option
+from hasys.cli.cluster_context_selection import CommandFunction, context_option
 from hasys.cli.name_completion import GROUP, NODE, ObjectNameParam, fetch_object_names, name_from_argument_or_option
 from hasys.cli.output.printing import print_message
 from hasys.cli.output_translation import translate

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import click
 
-from hasys.cli.context import context_option
+from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.terminal_encoding import decode_argument
 from hasys.config.node_yaml_parser import load
 from hasys.model.errors import ConfigRefused

@@ -16,7 +16,7 @@ from typing import Any
 import click
 from rich.text import Text
 
-from hasys.cli.context import CommandFunction
+from hasys.cli.cluster_context_selection import CommandFunction
 from hasys.cli.output.printing import output_option, print_json, print_message, print_table
 from hasys.cli.output_translation import echo, translate
 from hasys.model.data_rate_and_size_units import format_bytes

@@ -15,7 +15,7 @@ import sys
 import click
 
 from hasys.api.client import load_context
-from hasys.cli.context import context_path
+from hasys.cli.cluster_context_selection import context_path
 from hasys.cli.output_translation import echo, translate, warn
 from hasys.config import NodeConfig
 from hasys.model import compat

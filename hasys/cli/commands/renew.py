@@ -11,8 +11,8 @@ import click
 from hasys.cli.output.printing import output_option, print_json
 from hasys.cli.output_translation import echo, warn
 from hasys.model.text import msg
-from hasys.node import upgrade_restart
-from hasys.node.installer import UNIT_DIR
+from hasys.node import post_upgrade_process_restarter
+from hasys.node.systemd_unit_installer import UNIT_DIR
 
 
 @click.command()
@@ -36,19 +36,19 @@ def renew(unit_dir: Path, for_level: int | None, remove: bool, needed: bool, dry
     are Ready and the groups are redundant again. The programs of the groups are not affected. The packages run this
     command automatically after an upgrade.
     """
-    members = upgrade_restart.find_installed_members(unit_dir, warn)
+    members = post_upgrade_process_restarter.find_installed_members(unit_dir, warn)
     if remove:
-        upgrade_restart.remove_all_services(unit_dir, members, echo)
+        post_upgrade_process_restarter.remove_all_services(unit_dir, members, echo)
         return
     if for_level is not None:
         for member in members:
-            upgrade_restart.check_level_supported(for_level, member.config)
+            post_upgrade_process_restarter.check_level_supported(for_level, member.config)
         return
     with redirect_stdout(sys.stderr) if output == "json" else nullcontext():
         if not members:
             _print_installation_advice(unit_dir)
         replaced = {
-            member.config.name: upgrade_restart.restart_member_after_upgrade(
+            member.config.name: post_upgrade_process_restarter.restart_member_after_upgrade(
                 member, unit_dir, echo, warn, needed=needed, dry_run=dry_run
             )
             for member in members
@@ -65,7 +65,7 @@ def _print_installation_advice(unit_dir: Path) -> None:
             path=sys.executable,
         )
     )
-    for path in upgrade_restart.configs_of_other_installations(unit_dir):
+    for path in post_upgrade_process_restarter.configs_of_other_installations(unit_dir):
         echo(
             msg(
                 "cli_renew.switch_installation",
@@ -73,7 +73,7 @@ def _print_installation_advice(unit_dir: Path) -> None:
                 path=path,
             )
         )
-    for idle_path in upgrade_restart.configs_without_service(unit_dir):
+    for idle_path in post_upgrade_process_restarter.configs_without_service(unit_dir):
         echo(
             msg(
                 "cli_renew.start_existing_node",

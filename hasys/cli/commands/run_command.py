@@ -5,9 +5,9 @@ from __future__ import annotations
 import click
 
 from hasys.api.schema.prose_fields import get_prose
-from hasys.api.schema.protobuf_conversion import parse_duration
+from hasys.api.schema.protobuf_time_conversion import parse_duration
 from hasys.cli.cluster_connection import run_with_client
-from hasys.cli.context import context_option
+from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.name_completion import NODE
 from hasys.cli.terminal_encoding import decode_argument
 from hasys.model.errors import Refused

@@ -10,9 +10,9 @@ from pathlib import Path
 import click
 
 from hasys.cli.cluster_connection import run_with_client, timeout_option
+from hasys.cli.cluster_context_selection import context_option, require_context_path
 from hasys.cli.commands.site_checklist import checklist
 from hasys.cli.commands.site_move import move
-from hasys.cli.context import context_option, require_context_path
 from hasys.cli.output_translation import echo, translate
 from hasys.config import NodeConfig
 from hasys.model.text import concat, msg

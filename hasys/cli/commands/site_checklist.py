@@ -11,7 +11,7 @@ from rich.cells import cell_len, set_cell_size
 from hasys.api.schema.errors import Invalid
 from hasys.api.schema.virtual_ip_interfaces import applies_to_node
 from hasys.cli.cluster_connection import ClusterClient, run_with_client
-from hasys.cli.context import context_option
+from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.output_translation import translate
 from hasys.model.errors import Refused
 from hasys.model.text import msg

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import click
 
 from hasys.cli.cluster_connection import DurationParam, run_with_client, timeout_option
-from hasys.cli.context import context_option
+from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.output_translation import echo, translate
 from hasys.model.text import msg
 from hasys.model.timing import format_seconds

@@ -14,7 +14,7 @@ from rich.text import Text
 
 from hasys.api.schema.json_output import status_json
 from hasys.cli.cluster_connection import ClusterClient, run_with_client
-from hasys.cli.context import context_option
+from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.name_completion import GROUP, group_option, name_from_argument_or_option
 from hasys.cli.output.cluster_status_tables import render_status
 from hasys.cli.output.printing import make_time_formatter, output_option, print_json, print_renderables, stdout_console

@@ -8,8 +8,8 @@ from pathlib import Path
 import click
 
 from hasys.cli.cluster_connection import run_with_client
+from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.commands.node_inventory_output import format_size
-from hasys.cli.context import context_option
 from hasys.cli.output.printing import print_message
 from hasys.cli.output_translation import warn
 from hasys.model.errors import Refused

@@ -13,10 +13,10 @@ from hasys.api.schema.json_output import pick_fields
 from hasys.api.schema.manifest import load
 from hasys.api.schema.monitor_validation import monitored_nodes
 from hasys.api.schema.prose_fields import get_prose
-from hasys.api.schema.protobuf_conversion import format_duration, format_elapsed
+from hasys.api.schema.protobuf_time_conversion import format_duration, format_elapsed
 from hasys.cli import exit_codes
 from hasys.cli.cluster_connection import ClusterClient, run_with_client
-from hasys.cli.context import context_option
+from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.manifest_sources import file_option, read_manifest_files
 from hasys.cli.name_completion import NODE, ObjectNameParam, group_option
 from hasys.cli.object_selection import Selection, parse_targets, raise_if_not_found

@@ -11,7 +11,7 @@ from hasys.api.schema.json_output import (
     format_failover_bound,
 )
 from hasys.api.schema.prose_fields import get_prose
-from hasys.api.schema.protobuf_conversion import format_duration, format_elapsed, format_time, nanoseconds
+from hasys.api.schema.protobuf_time_conversion import format_duration, format_elapsed, format_time, nanoseconds
 from hasys.cli.output.drill_report import DRILL_OVERDUE_MESSAGE, format_drill_summary
 from hasys.cli.output.printing import TimeFormatter, format_role_and_site, make_table, styled_state
 from hasys.cli.output.tables import SummaryLine

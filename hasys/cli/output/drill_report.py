@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from hasys.api.schema.prose_fields import get_prose
-from hasys.api.schema.protobuf_conversion import format_elapsed
+from hasys.api.schema.protobuf_time_conversion import format_elapsed
 from hasys.cli.output.printing import TimeFormatter
 from hasys.model.text import msg
 from hasys.v1 import objects_pb2 as pb

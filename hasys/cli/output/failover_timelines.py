@@ -10,7 +10,7 @@ from google.protobuf.timestamp_pb2 import Timestamp
 from rich.text import Text
 
 from hasys.api.schema.failover_timeline import Timeline, TimelineMark
-from hasys.api.schema.protobuf_conversion import duration, format_duration, format_time
+from hasys.api.schema.protobuf_time_conversion import duration, format_duration, format_time
 from hasys.cli.output_translation import translate
 from hasys.model.log_format import escape_to_one_line
 from hasys.model.text import join_texts, msg

@@ -15,8 +15,8 @@ from rich.cells import cell_len
 from rich.console import Console, RenderableType
 from rich.text import Text
 
-from hasys.api.schema.protobuf_conversion import format_time
-from hasys.cli.context import CommandFunction
+from hasys.api.schema.protobuf_time_conversion import format_time
+from hasys.cli.cluster_context_selection import CommandFunction
 from hasys.cli.output.tables import MESSAGE_INDENT, Table, TableLayout, wrap_text
 from hasys.cli.output_translation import translate
 from hasys.model.text import msg

@@ -15,8 +15,8 @@ from hasys.directories.storage.local_replica import read_lag
 from hasys.model.cluster_view import Group
 from hasys.model.errors import HasysError
 from hasys.model.text import msg
+from hasys.resources.postgresql.last_replayed_commit_time import is_consistent_replica, recovery_point
 from hasys.resources.postgresql.local_instance_discovery import find_cluster
-from hasys.resources.postgresql.recovery_point import is_consistent_replica, recovery_point
 from hasys.store.leader.placement_input_conversion import group_of
 from hasys.store.sites.replica_selection import choose_recovery_node, has_no_directory_replica, is_in_sync
 from hasys.store.state_machine import ClusterStateMachine

@@ -7,8 +7,8 @@ import os
 import stat as modes
 
 from hasys.directories.fs import syscalls as fs_syscalls
-from hasys.directories.fs.request_context import ChangeResult, RequestContext
 from hasys.directories.fs.setid_bits import clear_setid_bits
+from hasys.directories.fs.shared_fuse_handler_state import ChangeResult, RequestContext
 from hasys.directories.fs.tree import ABSENT_XATTR_BITS, FILE, Node
 from hasys.directories.fuse.connection import Handler
 from hasys.directories.fuse.protocol import (

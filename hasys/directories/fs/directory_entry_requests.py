@@ -11,7 +11,7 @@ from contextlib import suppress
 from hasys.directories.fs import create_remove_rename
 from hasys.directories.fs import syscalls as fs_syscalls
 from hasys.directories.fs.inode_cache_limiter import CacheLimiter
-from hasys.directories.fs.request_context import ChangeResult, RequestContext
+from hasys.directories.fs.shared_fuse_handler_state import ChangeResult, RequestContext
 from hasys.directories.fs.tree import ABSENT_XATTR_BITS, ID_XATTR, RESERVED_NAMES, Node
 from hasys.directories.fuse.connection import Handler
 from hasys.directories.fuse.protocol import (

@@ -13,7 +13,7 @@ from hasys.directories.fs.directory_entry_requests import NamespaceHandlers
 from hasys.directories.fs.file_io import FileHandlers
 from hasys.directories.fs.inode_cache_limiter import CacheLimiter
 from hasys.directories.fs.inode_numbers import LocalInodeNumbers, StableInodeNumbers
-from hasys.directories.fs.request_context import RequestContext
+from hasys.directories.fs.shared_fuse_handler_state import RequestContext
 from hasys.directories.fuse.connection import FuseConnection
 from hasys.directories.fuse.event_loop import EventLoop
 from hasys.directories.fuse.mount import increase_read_ahead, mount

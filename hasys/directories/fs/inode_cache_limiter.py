@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from itertools import islice
 
-from hasys.directories.fs.request_context import RequestContext
+from hasys.directories.fs.shared_fuse_handler_state import RequestContext
 from hasys.directories.fs.tree import DIRECTORY, Node
 from hasys.directories.fuse.connection import notify
 from hasys.directories.fuse.protocol import INVAL_ENTRY, NOTIFY_INVAL_ENTRY

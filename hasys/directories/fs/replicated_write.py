@@ -11,8 +11,8 @@ import stat as modes
 from functools import partial
 
 from hasys.directories.fs import syscalls as fs_syscalls
-from hasys.directories.fs.request_context import RequestContext
 from hasys.directories.fs.setid_bits import clear_setid_bits
+from hasys.directories.fs.shared_fuse_handler_state import RequestContext
 from hasys.directories.fs.tree import Node
 from hasys.directories.fuse.protocol import WRITE_KILL_SUIDGID, WRITE_OUT
 from hasys.directories.protocol.changes import Change, Written

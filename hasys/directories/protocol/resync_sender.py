@@ -27,7 +27,7 @@ from hasys.directories.protocol.messages import (
     ToReceiver,
     chunk_records,
 )
-from hasys.directories.protocol.resync_located_objects import ObjectLocations
+from hasys.directories.protocol.resync_object_location_tracker import ObjectLocations
 from hasys.directories.protocol.resync_queue import (
     ALL_EXTENTS,
     BACKED_UP_REASON,

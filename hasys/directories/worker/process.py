@@ -20,7 +20,7 @@ from hasys.directories import control_protocol, native
 from hasys.directories.control_protocol import Role, Settings, State, ToWorker, control_socket_path, handoff_socket_path
 from hasys.directories.fuse.event_loop import EventLoop
 from hasys.directories.protocol.receiver import Receiver
-from hasys.directories.storage import resync_backup_registration, standby_read_only_mount
+from hasys.directories.storage import resync_backup_quarantine_indexer, standby_read_only_mount
 from hasys.directories.storage.file_access_by_id import DISK_FAILURE_ERRNOS
 from hasys.directories.storage.local_replica import OpenReplica
 from hasys.directories.storage.mount_watcher import MountWatcher
@@ -324,7 +324,9 @@ class Worker:
 
     def _register_backups(self) -> None:
         if self._opened is not None:
-            register = partial(resync_backup_registration.register_backups, self._opened.settings, self._opened.roots)
+            register = partial(
+                resync_backup_quarantine_indexer.register_backups, self._opened.settings, self._opened.roots
+            )
             self._loop.run_in_thread(register, self._on_backups_registered)
 
     def _on_backups_registered(self, error: str) -> None:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from hasys.importing.keepalived import scripts
+from hasys.importing.keepalived import script_setting_parser
 from hasys.importing.keepalived.parser import ConfigEntry
-from hasys.importing.keepalived.scripts import Script
+from hasys.importing.keepalived.script_setting_parser import Script
 from hasys.importing.keepalived.setting_tracker import SettingTracker
 from hasys.importing.result import ImportResult
 from hasys.model.text import msg
@@ -46,7 +46,7 @@ class NotifyTranslator:
         setting = self._settings.consume_first(owner, name)
         if setting is None:
             return None
-        script = scripts.parse_script(setting, self._user)
+        script = script_setting_parser.parse_script(setting, self._user)
         if script.error:
             self._settings.skip(setting, script.error)
             return None

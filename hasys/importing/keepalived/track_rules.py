@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping
 from typing import TypeAlias
 
 from hasys.api.schema import string_formats
-from hasys.importing.keepalived import scripts, stop_script_detection
+from hasys.importing.keepalived import script_setting_parser, stop_script_detection
 from hasys.importing.keepalived.addresses import interface_name_error
 from hasys.importing.keepalived.parser import ConfigEntry
 from hasys.importing.keepalived.setting_tracker import SettingTracker
@@ -91,7 +91,7 @@ class TrackTranslator:
         if setting is None:
             self._settings.skip(definition, msg("keepalived.script_missing", "no script is specified"))
             return {}
-        script = scripts.parse_script(setting, self._user, accepts_user=False)
+        script = script_setting_parser.parse_script(setting, self._user, accepts_user=False)
         if script.error or script.ignored_hint:
             self._settings.skip(setting, script.error or script.ignored_hint)
         if script.error:
@@ -111,7 +111,7 @@ class TrackTranslator:
             "failures": self._read_number(definition, "fall", 1),
         }
 
-    def _warn_if_stops_keepalived(self, script: scripts.Script, line: int) -> None:
+    def _warn_if_stops_keepalived(self, script: script_setting_parser.Script, line: int) -> None:
         inspection = stop_script_detection.inspect_command(script.command, self._read_script)
         if inspection.stops_keepalived:
             self._result.note(

@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from http import HTTPStatus
 from typing import Any
 
-from hasys.importing.keepalived import scripts, stop_script_detection
+from hasys.importing.keepalived import script_setting_parser, stop_script_detection
 from hasys.importing.keepalived.parser import ConfigEntry
 from hasys.importing.keepalived.setting_tracker import SettingTracker
 from hasys.importing.keepalived.track_rules import clamped_duration
@@ -164,7 +164,9 @@ class VirtualServerTranslator:
         setting = next((entry for entry in reals[0].children if entry.name == "notify_down"), None)
         if setting is None or _parse_endpoint(reals[0].words[1:], frontends[0][1])[1] != frontends[0][1]:
             return False
-        inspection = stop_script_detection.inspect_command(scripts.parse_script(setting).command, self._read_script)
+        inspection = stop_script_detection.inspect_command(
+            script_setting_parser.parse_script(setting).command, self._read_script
+        )
         return inspection.stops_keepalived or bool(inspection.unreadable)
 
     # ------------------------------------------------------------ translation
@@ -346,9 +348,9 @@ class VirtualServerTranslator:
             self._settings.consume_value(checker, "user") or self._user,
         )
         script = (
-            scripts.parse_script(path, user, accepts_user=False)
+            script_setting_parser.parse_script(path, user, accepts_user=False)
             if path is not None
-            else scripts.Script(error=msg("keepalived.script_missing", "no script is specified"))
+            else script_setting_parser.Script(error=msg("keepalived.script_missing", "no script is specified"))
         )
         if script.error:
             self._settings.skip(path or checker, script.error)

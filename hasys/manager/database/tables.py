@@ -81,8 +81,8 @@ EVENTS = sa.Table(
     sa.Index("events_by_grade", "grade", "id"),
 )
 
-# The full-text index of the events (hasys/manager/history/search_terms.py): FTS5 in SQLite, tsvector in PostgreSQL.
-# Migration 0002 creates it.
+# The full-text index of the events (hasys/manager/history/search_index_tokenizer.py): FTS5 in SQLite, tsvector in
+# PostgreSQL. Migration 0002 creates it.
 EVENT_TERMS = sa.table("event_words", sa.column("rowid", sa.BigInteger), sa.column("words", sa.Text))
 
 EVENT_WATERMARKS = sa.Table(

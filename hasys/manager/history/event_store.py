@@ -16,7 +16,7 @@ import sqlalchemy as sa
 from hasys.manager.database import Database
 from hasys.manager.database.tables import EVENT_TERMS, EVENT_WATERMARKS, EVENTS
 from hasys.manager.history.failover_timelines import group_of_lifecycle_event
-from hasys.manager.history.search_terms import SearchQuery, SearchTerm, event_index_terms, field_term
+from hasys.manager.history.search_index_tokenizer import SearchQuery, SearchTerm, event_index_terms, field_term
 from hasys.model.errors import Unavailable
 from hasys.model.event_catalog import Severity
 from hasys.model.text import msg

@@ -11,9 +11,9 @@ from datetime import datetime, tzinfo
 import xlsxwriter
 
 from hasys.api.schema.prose_fields import get_prose
-from hasys.api.schema.protobuf_conversion import format_time
+from hasys.api.schema.protobuf_time_conversion import format_time
 from hasys.manager.history.event_store import StoredEvent
-from hasys.manager.history.search_terms import event_group
+from hasys.manager.history.search_index_tokenizer import event_group
 from hasys.manager.translation import translate_text
 from hasys.model.text import msg
 

@@ -12,7 +12,7 @@ from hasys.api.schema.failover_timeline import (
     Timeline,
     build_timeline,
 )
-from hasys.manager.history.search_terms import event_group
+from hasys.manager.history.search_index_tokenizer import event_group
 from hasys.v1 import objects_pb2 as pb
 
 TIMELINE_REASONS = (

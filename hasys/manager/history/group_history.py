@@ -27,7 +27,7 @@ from hasys.manager.history.event_store import EventStore, StoredEvent, TimeSpan
 from hasys.manager.history.failover_timelines import is_move_start
 from hasys.manager.history.interruption_events import CONTEXTUAL_REASONS
 from hasys.manager.history.outage_correction import MAX_REPORT_LAG_MICROS
-from hasys.manager.history.search_terms import SearchQuery, SearchTerm, event_group, field_term
+from hasys.manager.history.search_index_tokenizer import SearchQuery, SearchTerm, event_group, field_term
 from hasys.manager.outages.outage_store import OutageLog
 from hasys.manager.outages.tracker import GroupStatePeriod
 from hasys.model.farm_names import is_instance

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Sequence
 
 from hasys.manager.cluster_registry import WatchedCluster
 from hasys.manager.history.event_store import EventStore
-from hasys.manager.history.retention import RetentionPolicy
+from hasys.manager.history.retention_period_setting import RetentionPolicy
 from hasys.manager.outages.outage_store import OutageLog
 from hasys.model.errors import HasysError, Unavailable
 from hasys.v1 import objects_pb2 as pb

@@ -29,7 +29,7 @@ from hasys.manager.notifications.outbox import (
 )
 from hasys.manager.notifications.rules import get_time_zone, is_silence_expired, parse_time_of_day, select_contacts
 from hasys.manager.notifications.send_threads import run_in_thread
-from hasys.manager.notifications.stale_incidents import current_state_if_outdated
+from hasys.manager.notifications.stale_incident_detection import current_state_if_outdated
 from hasys.manager.notifications.state import NotificationState, new_id
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import Unavailable

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from hasys.manager.history.search_terms import event_group
+from hasys.manager.history.search_index_tokenizer import event_group
 from hasys.manager.notifications import manager_event_reasons
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.event_catalog import Severity

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from hasys.manager.history.search_terms import event_group
+from hasys.manager.history.search_index_tokenizer import event_group
 from hasys.manager.notifications import manager_event_reasons
 from hasys.model.event_catalog import CATALOG, format_advice
 from hasys.v1 import objects_pb2 as objects

@@ -5,6 +5,6 @@ contacts, rules and silences from the manager, and stores them for the time when
 only if neither the manager nor a notifier that precedes it by name can do so. If in doubt it sends, because a duplicate
 is better than a lost alert.
 
-``registry`` and ``service`` are the manager's side, ``process`` and ``peers`` the notifier's. ``coordinator`` decides
-which process sends a message, and ``protocol`` protects the data that the processes exchange.
+``registry`` and ``service`` are the manager's side, ``process`` and ``manager_and_peer_connections`` the notifier's.
+``coordinator`` decides which process sends a message, and ``protocol`` protects the data that the processes exchange.
 """

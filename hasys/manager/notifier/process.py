@@ -24,7 +24,7 @@ from hasys.manager.notifications.contacts import SecretCipher
 from hasys.manager.notifications.dispatcher import Dispatcher
 from hasys.manager.notifications.send_threads import run_in_thread
 from hasys.manager.notifications.state import NotificationState
-from hasys.manager.notifier import peers
+from hasys.manager.notifier import manager_and_peer_connections
 from hasys.manager.notifier.protocol import Invitation, ca_digest, parse_token
 from hasys.manager.notifier.sender_selection import SenderCoordinator
 from hasys.manager.v1 import manager_pb2 as pb
@@ -54,7 +54,9 @@ async def join(directory: Path, notifier_token: str, cluster_token: str) -> Invi
                 directory=directory,
             )
         )
-    await run_in_thread(partial(peers.sync_with_manager, invitation, pb.SenderState(name=invitation.name)))
+    await run_in_thread(
+        partial(manager_and_peer_connections.sync_with_manager, invitation, pb.SenderState(name=invitation.name))
+    )
     await asyncio.to_thread(directory.mkdir, mode=0o700, parents=True, exist_ok=True)
     data_dir.create()
     cluster_dir = await join_manager(cluster_token, data_dir.clusters / invitation.cluster)
@@ -146,7 +148,10 @@ class FallbackNotifier:
             requested_at = self._monotonic()
             try:
                 self.on_response(
-                    await run_in_thread(partial(peers.sync_with_manager, self._invitation, self.state())), requested_at
+                    await run_in_thread(
+                        partial(manager_and_peer_connections.sync_with_manager, self._invitation, self.state())
+                    ),
+                    requested_at,
                 )
             except Unavailable as error:
                 self.on_failure(str(error))
@@ -158,7 +163,7 @@ class FallbackNotifier:
 
         async def query(name: str, address: str, port: int) -> None:
             requested_at = self._monotonic()
-            state = await peers.query_peer(address, port, self.peers.peer_key)
+            state = await manager_and_peer_connections.query_peer(address, port, self.peers.peer_key)
             if state is not None and state.name == name:
                 self.coordinator.update_sender(state, requested_at)
 
@@ -278,7 +283,9 @@ async def serve(directory: Path) -> None:
         )
         server = None
         try:
-            server = await peers.serve_peers(None, invitation.port, lambda: notifier.peers.peer_key, notifier.state)
+            server = await manager_and_peer_connections.serve_peers(
+                None, invitation.port, lambda: notifier.peers.peer_key, notifier.state
+            )
         except OSError as error:
             log.error("cannot listen on port %d, so other notifiers will send duplicates: %s", invitation.port, error)
         try:

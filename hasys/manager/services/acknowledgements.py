@@ -11,7 +11,7 @@ from hasys.manager.auth.accounts import AccountStore
 from hasys.manager.cluster_registry import ClusterRegistry, WatchedCluster
 from hasys.manager.history.event_store import ALL_TIME, EventStore, StoredEvent
 from hasys.manager.history.group_history import group_terms
-from hasys.manager.history.search_terms import SearchQuery, SearchTerm, event_group, field_term
+from hasys.manager.history.search_index_tokenizer import SearchQuery, SearchTerm, event_group, field_term
 from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.v1 import manager_pb2 as pb
 from hasys.model.errors import NotFound, Refused

@@ -17,9 +17,9 @@ from hasys.manager.history.event_store import ALL_TIME, EventStore, StoredEvent,
 from hasys.manager.history.export import MEDIA_TYPES, export_events
 from hasys.manager.history.group_history import GroupHistory, group_terms, map_events_to_moves, reason_terms
 from hasys.manager.history.protobuf_conversion import availability_to_proto, move_to_proto, timestamp_from_micros
-from hasys.manager.history.retention import RetentionPolicy
-from hasys.manager.history.search_query import parse_query
-from hasys.manager.history.search_terms import PUBLIC_REASONS, SearchQuery, SearchTerm, field_term
+from hasys.manager.history.retention_period_setting import RetentionPolicy
+from hasys.manager.history.search_index_tokenizer import PUBLIC_REASONS, SearchQuery, SearchTerm, field_term
+from hasys.manager.history.search_query_parser import parse_query
 from hasys.manager.live_updates import GroupFilter
 from hasys.manager.notifications.recommended_actions import advice_for
 from hasys.manager.notifications.rules import check_time_zone, get_time_zone

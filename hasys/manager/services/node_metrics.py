@@ -16,7 +16,7 @@ from hasys.manager.history.protobuf_conversion import (
     move_to_proto,
     timestamp_from_micros,
 )
-from hasys.manager.history.search_terms import SearchQuery, SearchTerm, field_term
+from hasys.manager.history.search_index_tokenizer import SearchQuery, SearchTerm, field_term
 from hasys.manager.live_updates import GroupFilter
 from hasys.manager.outages.outage_store import OutageLog
 from hasys.manager.rpc_dispatch import Requester

@@ -13,7 +13,7 @@ from enum import StrEnum
 
 from google.protobuf.message import Message
 
-from hasys.api.schema.protobuf_conversion import seconds
+from hasys.api.schema.protobuf_time_conversion import seconds
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
 

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from itertools import groupby
 
 from hasys.api.schema.failover_timeline import Timeline, TimelineMark
-from hasys.api.schema.protobuf_conversion import nanoseconds
+from hasys.api.schema.protobuf_time_conversion import nanoseconds
 from hasys.v1 import objects_pb2 as pb
 
 Attributes = dict[str, str | int | float | bool]

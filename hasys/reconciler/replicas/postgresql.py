@@ -22,8 +22,8 @@ from hasys.lease.wire import parse_secret
 from hasys.model.errors import HasysError, Refused
 from hasys.model.text import msg
 from hasys.reconciler.batched_report_sender import Reporter
-from hasys.reconciler.cache import ObjectCache
 from hasys.reconciler.fence_plan_builder import ref_of
+from hasys.reconciler.in_memory_object_cache import ObjectCache
 from hasys.reconciler.replicas.directory.message_conversion import find_async_nodes
 from hasys.reconciler.replicas.replica_record import ReplicaRecordClient
 from hasys.reconciler.store_client import StoreClient, set_reported_prose

@@ -8,7 +8,7 @@ from dataclasses import asdict
 from hasys.api.schema.kinds import Ref
 from hasys.model.database_replica_record import Change, ReplicaRecord
 from hasys.model.errors import Refused
-from hasys.reconciler.cache import ObjectCache
+from hasys.reconciler.in_memory_object_cache import ObjectCache
 from hasys.reconciler.store_client import StoreClient
 from hasys.resources.postgresql.interfaces import ReplicaRecordStore
 from hasys.store.record_conversion import replica_record_of

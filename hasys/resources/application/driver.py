@@ -12,8 +12,8 @@ import os
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 
-from hasys.api.schema.protobuf_conversion import duration_field_seconds
-from hasys.resources.application import postmaster_pid
+from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
+from hasys.resources.application import stale_postmaster_pid_removal
 from hasys.resources.application.foreground import ForegroundService
 from hasys.resources.application.script_controlled_service import ScriptConfig, ScriptedService
 from hasys.resources.application.service_interface import ServicePaths
@@ -73,6 +73,8 @@ def _database_script(spec: pb.DatabaseSpec, action: str) -> pb.Script:
 
 
 def _remove_stale_pid_file(spec: pb.DatabaseSpec) -> None:
-    directory = postmaster_pid.data_directory(spec.start, spec.env)
-    if directory and postmaster_pid.remove_if_stale(os.path.join(spec.working_directory or "/", directory)):
+    directory = stale_postmaster_pid_removal.data_directory(spec.start, spec.env)
+    if directory and stale_postmaster_pid_removal.remove_if_stale(
+        os.path.join(spec.working_directory or "/", directory)
+    ):
         log.info("removed stale %s/postmaster.pid, which named a process of another machine", directory)

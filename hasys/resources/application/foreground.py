@@ -6,7 +6,7 @@ import signal
 
 import anyio
 
-from hasys.api.schema.protobuf_conversion import duration_field_seconds
+from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.model.failure_reason_extraction import best_error_line
 from hasys.model.text import msg
 from hasys.resources import spec_defaults

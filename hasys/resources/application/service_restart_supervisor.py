@@ -9,7 +9,7 @@ import anyio
 from anyio import to_thread
 from google.protobuf.message import Message
 
-from hasys.api.schema.protobuf_conversion import duration_field_seconds
+from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.model.errors import HasysError
 from hasys.model.text import join_texts, msg
 from hasys.resources import spec_defaults

@@ -13,14 +13,20 @@ from dataclasses import dataclass, replace
 
 import anyio
 
-from hasys.api.schema.protobuf_conversion import duration_field_seconds
+from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.model.errors import HasysError
 from hasys.model.failure_reason_extraction import best_error_line
 from hasys.model.text import concat, join_texts, msg
 from hasys.resources.application import output_files, script_runner
 from hasys.resources.application.service_interface import ServicePaths, build_command
-from hasys.resources.dns_name import nameserver
-from hasys.resources.dns_name.nameserver import OWNER_PREFIX, DnsCredentials, DnsError, NameRecords, OwnerStamp
+from hasys.resources.dns_name import dns_query_and_update_client
+from hasys.resources.dns_name.dns_query_and_update_client import (
+    OWNER_PREFIX,
+    DnsCredentials,
+    DnsError,
+    NameRecords,
+    OwnerStamp,
+)
 from hasys.resources.driver import Driver, DriverContext, FenceTarget, State
 from hasys.v1 import objects_pb2 as pb
 
@@ -101,7 +107,7 @@ class DnsNameDriver(Driver):
     async def _update_name_at_server(self, server: str, target: DnsTarget, stamp: OwnerStamp) -> bool:
         """Update the name at ``server`` unless a later owner has written it. Return whether anything changed."""
         credentials = credentials_of(self._spec)
-        records = await nameserver.query(server, self._name, credentials)
+        records = await dns_query_and_update_client.query(server, self._name, credentials)
         owner = records.owner()
         if owner is not None and owner != stamp and owner[:2] >= stamp[:2]:
             raise DnsError(
@@ -119,9 +125,11 @@ class DnsNameDriver(Driver):
             return False
         ttl = round(duration_field_seconds(self._spec, "ttl"))
         try:
-            await nameserver.replace_records(server, self._name, records, target.addresses, stamp, ttl, credentials)
+            await dns_query_and_update_client.replace_records(
+                server, self._name, records, target.addresses, stamp, ttl, credentials
+            )
         except DnsError:  # The reply may be lost, or signed unusually as by Samba.
-            current = await nameserver.query(server, self._name, credentials)
+            current = await dns_query_and_update_client.query(server, self._name, credentials)
             if current.owner() != stamp or not _resolves_to(current, target):
                 raise
         return True
@@ -161,7 +169,7 @@ async def preflight_error(spec: pb.DnsNameSpec) -> str:
     name, errors = spec.name.rstrip(".").lower(), list[str]()
     for server in spec.servers:
         try:
-            await nameserver.query(server, name, credentials_of(spec))
+            await dns_query_and_update_client.query(server, name, credentials_of(spec))
         except DnsError as e:
             errors.append(str(e))
     return errors[0] if errors and len(errors) == len(spec.servers) else ""

@@ -16,7 +16,7 @@ from typing import Any
 
 import anyio
 
-from hasys.api.schema.protobuf_conversion import duration_field_seconds
+from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.config import endpoint
 from hasys.model.errors import HasysError
 from hasys.model.text import msg

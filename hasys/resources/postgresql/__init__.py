@@ -10,8 +10,8 @@ Read the modules in this order:
 - :mod:`hasys.resources.postgresql.replication_decisions`: the rules behind these steps, as pure functions.
 
 Before a rewind or a clone, :mod:`hasys.resources.postgresql.divergence_quarantine` quarantines the data that the
-primary lacks, and :mod:`hasys.resources.postgresql.wal_archive_catchup` archives the WAL that a former primary still
-owes to the archive.
+primary lacks, and :mod:`hasys.resources.postgresql.former_primary_wal_archiver` archives the WAL that a former primary
+still owes to the archive.
 
 The PostgreSQL client library is imported when the first replica runs.
 """

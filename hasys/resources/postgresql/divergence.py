@@ -17,7 +17,7 @@ from hasys.model.database_replica_record import ReplicaRecord
 from hasys.resources.postgresql import control_data
 from hasys.resources.postgresql.control_data import ControlData, ReplicaMarker, ReplicaMarkerKind
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
-from hasys.resources.postgresql.primary_queries import UpstreamState
+from hasys.resources.postgresql.remote_primary_queries import UpstreamState
 
 _SEGMENT = re.compile(r"([0-9A-F]{8})([0-9A-F]{8})([0-9A-F]{8})")
 _RECORD = re.compile(r"rmgr: (Transaction|LogicalMessage) .*? tx: +(\d+), .*? desc: (.*)")

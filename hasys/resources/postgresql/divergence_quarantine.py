@@ -21,8 +21,8 @@ from hasys.resources.postgresql.local_instance_discovery import (
     read_setting_query_result,
     start_setting_query,
 )
-from hasys.resources.postgresql.primary_queries import UpstreamState
 from hasys.resources.postgresql.quarantine_writer import QuarantineWriter
+from hasys.resources.postgresql.remote_primary_queries import UpstreamState
 from hasys.resources.postgresql.replication_decisions import was_promoted_outside_hasys
 
 _SERVER_FILES = re.compile(

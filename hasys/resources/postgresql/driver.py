@@ -13,7 +13,7 @@ from typing import Protocol
 
 import anyio
 
-from hasys.api.schema.protobuf_conversion import duration_field_seconds
+from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.model.text import msg
 from hasys.resources import spec_defaults
 from hasys.resources.application.service_interface import ServicePaths

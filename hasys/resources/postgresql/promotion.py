@@ -16,7 +16,7 @@ from hasys.model.database_replica_record import Begin, Lead, ReplicaRecord
 from hasys.model.text import msg
 from hasys.resources.application.service_interface import StartFailed
 from hasys.resources.driver import PermanentError, TemporaryError
-from hasys.resources.postgresql import control_data, pre_adoption_checks, unlogged
+from hasys.resources.postgresql import control_data, pre_adoption_checks, unlogged_table_preservation
 from hasys.resources.postgresql.config_maintenance import (
     bypass_config_errors,
     refresh_primary_config_forever,
@@ -32,7 +32,7 @@ from hasys.resources.postgresql.sql_session import QueryFailed
 from hasys.resources.postgresql.standby_required_limits import insufficient_limits
 from hasys.resources.postgresql.synchronous_replication import SyncReplication
 from hasys.resources.postgresql.synchronous_standby_names import SyncStandbyNames
-from hasys.resources.postgresql.torn_wal import is_torn
+from hasys.resources.postgresql.torn_wal_detection import is_torn
 
 READER_GRACE_SECONDS = 0.2
 """The time for which read-only queries may delay the replay."""
@@ -154,7 +154,7 @@ class PrimaryRole:
             await context.cluster.threads.run(context.cluster.refresh)
             await context.cluster.threads.run(self._check_data_is_promotable, record)
             await context.cluster.threads.run(context.settings.write_persistent)
-            await context.cluster.threads.run(unlogged.hide_init_forks, context.cluster)
+            await context.cluster.threads.run(unlogged_table_preservation.hide_init_forks, context.cluster)
             if not record.primary:
                 await self._create_login_role()
             elif record.primary == context.node:
@@ -354,7 +354,7 @@ class PrimaryRole:
             while await context.server.session.query_value("select pg_is_in_recovery()"):  # noqa: ASYNC110
                 await anyio.sleep(0.005)
         await context.cluster.threads.run(control_data.write_standby_signal, context.cluster)
-        await unlogged.restore_unlogged_after_promotion(context.server)
+        await unlogged_table_preservation.restore_unlogged_after_promotion(context.server)
         timeline = await context.server.session.query_value(_TIMELINE_QUERY)
         if timeline != new_timeline:
             raise TemporaryError(

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from hasys.model.text import msg
 from hasys.resources.driver import PermanentError
-from hasys.resources.postgresql import data_directories, standalone_copy
+from hasys.resources.postgresql import data_copy_for_admin_inspection, data_directories
 from hasys.resources.postgresql.atomic_file_io import write_file
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.util.quarantine import NoSpace, Origin, Quarantine, copy_tree, disk_usage
@@ -30,8 +30,10 @@ class QuarantineWriter:
 
     def save_cluster(self, reason: str, timeline: int | None = None) -> None:
         """Save a copy of the whole cluster that can be started."""
-        with self._new_entry(self.cluster.data, reason, standalone_copy.required_space(self.cluster)) as location:
-            standalone_copy.create(self.cluster, location, timeline)
+        with self._new_entry(
+            self.cluster.data, reason, data_copy_for_admin_inspection.required_space(self.cluster)
+        ) as location:
+            data_copy_for_admin_inspection.create(self.cluster, location, timeline)
 
     def save_wal(self, reason: str, names: Sequence[str], instructions: str) -> None:
         """Save copies of these files from ``pg_wal``, with ``instructions`` as their README."""

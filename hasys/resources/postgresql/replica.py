@@ -12,8 +12,7 @@ from hasys.model.errors import HasysError
 from hasys.model.text import concat, msg
 from hasys.resources.application.service_interface import ServiceExit, ServicePaths, StartFailed
 from hasys.resources.driver import PermanentError, TemporaryError
-from hasys.resources.postgresql import control_data, data_directories, rewind_and_clone, unlogged
-from hasys.resources.postgresql.backup_mode import BaseBackup
+from hasys.resources.postgresql import control_data, data_directories, rewind_and_clone, unlogged_table_preservation
 from hasys.resources.postgresql.control_data import ReplicaMarkerKind
 from hasys.resources.postgresql.hung_disk_probe import WriteProbe
 from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, ReplicaState, ReplicaStatus
@@ -25,6 +24,7 @@ from hasys.resources.postgresql.server import PostgresServer
 from hasys.resources.postgresql.settings import ROLE, ManagedConfig
 from hasys.resources.postgresql.sql_session import QueryFailed, Session
 from hasys.resources.postgresql.standby import StandbyRole
+from hasys.resources.postgresql.standby_backup_session import BaseBackup
 from hasys.util.quarantine import Quarantine
 
 REPLICA_GROUP_PREFIX = ".copies."
@@ -176,7 +176,7 @@ class PostgresReplica:
         """
         context = self._context
         await context.cluster.threads.run(rewind_and_clone.restore_local_files, context.cluster)
-        await context.cluster.threads.run(unlogged.restore_init_forks, context.cluster)
+        await context.cluster.threads.run(unlogged_table_preservation.restore_init_forks, context.cluster)
         is_restore = await context.cluster.threads.run((context.cluster.data / "recovery.signal").exists)
         if was_primary and not is_restore:  # Opening a restore would end its recovery early.
             await context.cluster.threads.run(control_data.remove_signal_files, context.cluster)

@@ -8,7 +8,7 @@ from enum import StrEnum
 
 from hasys.model.database_replica_record import ReplicaRecord
 from hasys.resources.postgresql.control_data import ControlData, ReplicaMarker, ReplicaMarkerKind
-from hasys.resources.postgresql.primary_queries import UpstreamState
+from hasys.resources.postgresql.remote_primary_queries import UpstreamState
 
 STALL_TIMEOUT_SECONDS = 1.0
 """The time that commits wait for a synchronous standby that acknowledges nothing, before it is dropped."""

@@ -16,9 +16,9 @@ from hasys.resources.postgresql import (
     config_preservation,
     control_data,
     data_directories,
+    former_primary_wal_archiver,
     log_preservation,
-    primary_queries,
-    wal_archive_catchup,
+    remote_primary_queries,
 )
 from hasys.resources.postgresql.control_data import FIRST_USER_OID, ReplicaMarker, ReplicaMarkerKind
 from hasys.resources.postgresql.interfaces import Peer, ReplicaState
@@ -27,7 +27,7 @@ from hasys.resources.postgresql.local_instance_discovery import (
     read_setting_query_result,
     start_setting_query,
 )
-from hasys.resources.postgresql.primary_queries import UpstreamState
+from hasys.resources.postgresql.remote_primary_queries import UpstreamState
 from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.server import TOOL_TIMEOUT_SECONDS
 
@@ -62,7 +62,7 @@ async def rewind(context: ReplicaContext, peer: Peer, primary: UpstreamState) ->
         "--progress",
         "-D",
         str(context.cluster.data),
-        f"--source-server={primary_queries.conninfo(context.cluster, peer)} dbname=postgres",
+        f"--source-server={remote_primary_queries.conninfo(context.cluster, peer)} dbname=postgres",
     ]
     if context.cluster.version >= 15:
         args.append(f"--config-file={context.cluster.config}")
@@ -72,11 +72,11 @@ async def rewind(context: ReplicaContext, peer: Peer, primary: UpstreamState) ->
         "pg_rewind",
         *args,
         timeout=TOOL_TIMEOUT_SECONDS,
-        environment=primary_queries.libpq_environment(context.password),
+        environment=remote_primary_queries.libpq_environment(context.password),
     )
     await context.cluster.threads.run(restore_local_files, context.cluster)
     if not error:
-        await context.cluster.threads.run(wal_archive_catchup.mark_inherited_wal_archived, context.cluster)
+        await context.cluster.threads.run(former_primary_wal_archiver.mark_inherited_wal_archived, context.cluster)
     elif not _REWIND_STARTED.search(context.server.tool_output):
         await context.cluster.threads.run(control_data.write_standby_signal, context.cluster)
         await context.cluster.threads.run(control_data.write_marker, context.cluster, fallback_marker)
@@ -120,7 +120,7 @@ async def clone(context: ReplicaContext, peer: Peer, primary: UpstreamState, cau
     )
     context.set_state(ReplicaState.COPYING, message)
     await context.server.ensure_stopped()
-    required_bytes = await primary_queries.query_size(context.cluster, peer, context.password)
+    required_bytes = await remote_primary_queries.query_size(context.cluster, peer, context.password)
     owned = await context.cluster.threads.run(
         data_directories.check_clone_target, context.cluster, primary.tablespaces, required_bytes
     )
@@ -128,7 +128,7 @@ async def clone(context: ReplicaContext, peer: Peer, primary: UpstreamState, cau
     await context.cluster.threads.run(data_directories.create_tablespace_dirs, context.cluster, primary.tablespaces)
     args = [
         "-d",
-        primary_queries.conninfo(context.cluster, peer),
+        remote_primary_queries.conninfo(context.cluster, peer),
         "-D",
         str(context.cluster.data),
         "-c",
@@ -142,7 +142,7 @@ async def clone(context: ReplicaContext, peer: Peer, primary: UpstreamState, cau
         "pg_basebackup",
         *args,
         timeout=TOOL_TIMEOUT_SECONDS,
-        environment=primary_queries.libpq_environment(context.password),
+        environment=remote_primary_queries.libpq_environment(context.password),
     )
     await context.cluster.threads.run(restore_local_files, context.cluster)
     return error

@@ -19,10 +19,10 @@ from hasys.resources.postgresql import (
     control_data,
     data_directories,
     divergence_quarantine,
-    primary_queries,
+    former_primary_wal_archiver,
+    remote_primary_queries,
     rewind_and_clone,
-    unlogged,
-    wal_archive_catchup,
+    unlogged_table_preservation,
 )
 from hasys.resources.postgresql.config_maintenance import (
     is_overridden,
@@ -33,7 +33,7 @@ from hasys.resources.postgresql.control_data import ReplicaMarker, ReplicaMarker
 from hasys.resources.postgresql.divergence import PreservationScope
 from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, ReplicaState
 from hasys.resources.postgresql.locales import find_missing_locale
-from hasys.resources.postgresql.primary_queries import UpstreamState, UpstreamUnavailable
+from hasys.resources.postgresql.remote_primary_queries import UpstreamState, UpstreamUnavailable
 from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.replication_decisions import (
     RejoinMethod,
@@ -158,12 +158,12 @@ class StandbyRole:
         context = self._context
         await context.cluster.threads.run(self._protect_foreign_server, peer)
         await context.server.ensure_stopped()
-        await context.cluster.threads.run(unlogged.restore_init_forks, context.cluster)
+        await context.cluster.threads.run(unlogged_table_preservation.restore_init_forks, context.cluster)
         await context.cluster.threads.run(rewind_and_clone.restore_local_files, context.cluster)
         control = await context.cluster.threads.run(control_data.read_control, context.cluster)
         marker = await context.cluster.threads.run(control_data.read_marker, context.cluster)
         try:
-            primary = await primary_queries.query_state(context.cluster, peer, context.node, context.password)
+            primary = await remote_primary_queries.query_state(context.cluster, peer, context.node, context.password)
         except UpstreamUnavailable:
             if (
                 control is None
@@ -238,7 +238,7 @@ class StandbyRole:
         """Quarantine the data that would be lost. Raise ``PermanentError`` if there is no space for it."""
         context = self._context
         if marker.note is ReplicaMarkerKind.PRIMARY:
-            await wal_archive_catchup.archive_pending_wal(context, primary)
+            await former_primary_wal_archiver.archive_pending_wal(context, primary)
         context.set_state(
             ReplicaState.STARTING,
             msg("postgresql.preserving_data", "quarantining any data that {node} lacks", node=peer.name),
@@ -325,7 +325,7 @@ class StandbyRole:
                 node=peer.name,
             ),
         )
-        await primary_queries.query_state(context.cluster, peer, context.node, context.password, release=True)
+        await remote_primary_queries.query_state(context.cluster, peer, context.node, context.password, release=True)
         return False
 
     async def _rewind_or_clone(
@@ -337,7 +337,7 @@ class StandbyRole:
         error = await rewind_and_clone.rewind(context, peer, primary) if method is RejoinMethod.REWIND else clone_reason
         new_marker = await context.cluster.threads.run(control_data.read_marker, context.cluster)
         if error and method is RejoinMethod.REWIND and new_marker.note is ReplicaMarkerKind.PRIMARY:
-            latest = await primary_queries.query_state(context.cluster, peer, context.node, context.password)
+            latest = await remote_primary_queries.query_state(context.cluster, peer, context.node, context.password)
             if latest.timeline != primary.timeline:
                 return  # The primary went down, which is no reason to discard this data.
         if error:
@@ -392,7 +392,7 @@ class StandbyRole:
         """Check a running server once, update the status, and stop the server if it needs a restart or a rebuild."""
         context = self._context
         if peer != self._followed_peer:
-            if await context.cluster.threads.run(unlogged.has_hidden_forks, context.cluster):
+            if await context.cluster.threads.run(unlogged_table_preservation.has_hidden_forks, context.cluster):
                 # It was started for promotion and must not replay WAL like that.
                 await context.server.stop(STOP_TIMEOUT_SECONDS)
                 return
@@ -464,7 +464,7 @@ class StandbyRole:
             )
             context.set_state(ReplicaState.IN_SYNC if is_sync_standby else ReplicaState.FOLLOWING, message, **metrics)
         if peer is not None and self._is_running_replaced_binary(now):
-            primary = await primary_queries.query_state(context.cluster, peer, context.node, context.password)
+            primary = await remote_primary_queries.query_state(context.cluster, peer, context.node, context.password)
             if await self._request_permission_to_modify(peer, primary):
                 await context.server.stop(STOP_TIMEOUT_SECONDS)
         elif not receiver and now > self._streamed_at + RECHECK_SECONDS and peer is not None:
@@ -482,7 +482,7 @@ class StandbyRole:
         """
         context = self._context
         try:
-            primary = await primary_queries.query_state(
+            primary = await remote_primary_queries.query_state(
                 context.cluster, peer, context.node, context.password, position=position
             )
         except UpstreamUnavailable:
@@ -498,8 +498,8 @@ class StandbyRole:
             return
         self._compared_stream, context = (peer, self._receiver_pid), self._context
         with suppress(UpstreamUnavailable):
-            local = await context.server.session.query_value(primary_queries.LIBRARIES_QUERY)
-            self._library_warning = await primary_queries.compare_extensions_and_collations(
+            local = await context.server.session.query_value(remote_primary_queries.LIBRARIES_QUERY)
+            self._library_warning = await remote_primary_queries.compare_extensions_and_collations(
                 context.cluster, peer, context.password, local
             )
 
@@ -509,9 +509,9 @@ class StandbyRole:
         control = await context.cluster.threads.run(control_data.read_control, context.cluster)
         if peer is None or control is None:
             return
-        primary = await primary_queries.query_state(context.cluster, peer, context.node, context.password)
+        primary = await remote_primary_queries.query_state(context.cluster, peer, context.node, context.password)
         if needed := self._awaited_wal_segment_start(primary.segment_size):
-            primary = await primary_queries.query_state(
+            primary = await remote_primary_queries.query_state(
                 context.cluster, peer, context.node, context.password, position=needed
             )
         self._wal_removed = is_wal_removed(needed, primary)
@@ -541,7 +541,7 @@ class StandbyRole:
         """Find out why the standby does not stream, and stop it if it has diverged or its WAL is gone."""
         context = self._context
         try:
-            primary = await primary_queries.query_state(
+            primary = await remote_primary_queries.query_state(
                 context.cluster, peer, context.node, context.password, position=position
             )
         except UpstreamUnavailable:

@@ -18,7 +18,7 @@ from hasys.model.text import concat, msg
 from hasys.resources.postgresql.config_maintenance import bypass_config_errors, restore_managed_precedence
 from hasys.resources.postgresql.hasys_login_role import ACCESS_DENIED_SQLSTATES, repair_access
 from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, ReplicaState, update_record_with_retry
-from hasys.resources.postgresql.primary_queries import RELEASE_REQUEST_PREFIX
+from hasys.resources.postgresql.remote_primary_queries import RELEASE_REQUEST_PREFIX
 from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.replication_decisions import (
     MAX_LAG_SECONDS,
@@ -30,9 +30,9 @@ from hasys.resources.postgresql.replication_decisions import (
     unacknowledged_commits,
 )
 from hasys.resources.postgresql.settings import BLOCK_COMMITS
-from hasys.resources.postgresql.slots import SlotTracker
 from hasys.resources.postgresql.sql_session import QueryFailed
 from hasys.resources.postgresql.synchronous_standby_names import PrimarySnapshot, SyncStandbyNames
+from hasys.resources.postgresql.user_replication_slot_tracker import SlotTracker
 
 POLL_SECONDS = 0.2
 """The interval between checks of the primary."""

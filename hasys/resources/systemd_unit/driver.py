@@ -24,7 +24,7 @@ from pathlib import Path
 
 import anyio
 
-from hasys.api.schema.protobuf_conversion import duration_field_seconds
+from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.model.text import concat, join_texts, msg
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.graceful_stop import DEFAULT_GRACE_SECONDS, signal_and_wait_for_exit

@@ -17,7 +17,7 @@ from contextlib import AbstractContextManager, nullcontext, suppress
 
 import anyio
 
-from hasys.api.schema.protobuf_conversion import duration_field_seconds
+from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.api.schema.virtual_ip_interfaces import interface_on
 from hasys.linux.netlink import INFINIBAND, Link
 from hasys.model.text import msg

@@ -19,7 +19,7 @@ from collections.abc import Callable
 
 import anyio
 
-from hasys.api.schema.protobuf_conversion import duration_field_seconds
+from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.linux.drbd import VolumeDown
 from hasys.model.drbd_status import FAILED_DISK_STATES, Volume
 from hasys.model.errors import HasysError

@@ -14,7 +14,7 @@ from functools import partial
 import anyio
 from anyio import to_thread
 
-from hasys.api.schema.protobuf_conversion import duration_field_seconds
+from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.linux.disks.device import Disk, is_removed, number_of
 from hasys.linux.disks.mounts_holding_disk import is_mount_of
 from hasys.model import compat

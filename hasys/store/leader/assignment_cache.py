@@ -11,7 +11,7 @@ from hasys.api.schema import kinds
 from hasys.api.schema.farm_expansion import is_run_by_group_itself
 from hasys.api.schema.kinds import Ref
 from hasys.api.schema.post_lease_stop_time import TIMED_KINDS, can_outlive_lease, unmount_deadline, watchdog_deadline
-from hasys.api.schema.protobuf_conversion import seconds, timing_of
+from hasys.api.schema.protobuf_time_conversion import seconds, timing_of
 from hasys.lease.assignments import Assignments, GroupAssignment
 from hasys.model.farm_bucket_sets import from_hex
 from hasys.store.state_machine import ClusterStateMachine, ObjectChange

@@ -9,11 +9,11 @@ from dataclasses import replace
 from google.protobuf.duration_pb2 import Duration
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from hasys.api.schema import protobuf_conversion
+from hasys.api.schema import protobuf_time_conversion
 from hasys.api.schema.kinds import RESOURCE_KINDS, kind_name, unwrap_resource
 from hasys.api.schema.monitor_validation import monitor_type
 from hasys.api.schema.prose_fields import get_prose, set_prose
-from hasys.api.schema.protobuf_conversion import seconds
+from hasys.api.schema.protobuf_time_conversion import seconds
 from hasys.api.schema.virtual_ip_interfaces import applies_to_node
 from hasys.config import NodeConfig
 from hasys.lease.leader_view_of_guards import NodeFacts
@@ -25,10 +25,11 @@ from hasys.model.network_faults import LostTraffic, PathFault, describe_path_fau
 from hasys.model.placement_records import NodeState, Phase
 from hasys.model.text import concat, encode_codes, join_texts, msg
 from hasys.placement import network_fault_failover
-from hasys.placement.active_standby_roles import ACTIVE, explain_not_standby, role_of
+from hasys.placement.displayed_node_role import ACTIVE, explain_not_standby, role_of
 from hasys.placement.farms import instances_by_node
 from hasys.placement.group_redundancy_check import explain_not_redundant
 from hasys.placement.node_conditions import NO_AGENT, STORE_UNREACHABLE, NodeCondition, condition_of
+from hasys.store.commit_and_node_metrics_cache import CommitLatencies, StoreMetrics
 from hasys.store.interfaces import ConsensusEngine, EngineStatus, site_recovery_hint
 from hasys.store.leader import directory_replica_status, farm_status
 from hasys.store.leader.assignment_cache import AssignmentCache
@@ -37,7 +38,6 @@ from hasys.store.leader.farm_instance_controller import instance_blocking_rollou
 from hasys.store.leader.lease_server import LeaseServer
 from hasys.store.leader.max_start_duration import max_start_duration
 from hasys.store.leader.status_cache import GroupStatusCache, GroupStatusInputs
-from hasys.store.metrics import CommitLatencies, StoreMetrics
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.util.certificate_validity import EXPIRY_WARNING_SECONDS
 from hasys.v1 import api_pb2 as api
@@ -148,7 +148,7 @@ class StatusBuilder:
             quorum=status.quorum,
             voters=len(status.voters),
             profile=cluster.spec.profile if cluster else self._config.profile,
-            time=protobuf_conversion.now(),
+            time=protobuf_time_conversion.now(),
             policy=self._config.policy,
             commits=self.commits.view() if view is not None else None,
             silent=_rounded_duration(status.leaderless_seconds) if status.leaderless_seconds else None,
@@ -196,7 +196,7 @@ class StatusBuilder:
             )
             message, result.message_code = message + partial_packet_loss_advice(unreachable), Code.PATH_FAULT
         message = message or (self._engine.status().message if name == self._name else "")
-        if not message and (warning := _certificate_warning(node.status, protobuf_conversion.now().ToSeconds())):
+        if not message and (warning := _certificate_warning(node.status, protobuf_time_conversion.now().ToSeconds())):
             message, result.message_code = warning, Code.CERTIFICATE_EXPIRING
         set_prose(result, message=message, networks=networks)
         metrics = self.metrics.get(name)
@@ -380,7 +380,7 @@ def _is_drill_overdue(group: pb.Group) -> bool:
     if not group.spec.HasField("drill"):
         return False
     last = group.status.drill.began if group.status.drill.HasField("began") else group.metadata.created
-    return protobuf_conversion.now().seconds > last.seconds + 2 * seconds(group.spec.drill.every)
+    return protobuf_time_conversion.now().seconds > last.seconds + 2 * seconds(group.spec.drill.every)
 
 
 def _resource_status(obj: pb.Object, assignment: pb.Assignment) -> api.ResourceView:
@@ -476,4 +476,4 @@ def mark_unknown_if_node_lost(report: api.ResourceView | api.MonitorView, condit
 
 
 def _rounded_duration(value: float) -> Duration:
-    return protobuf_conversion.duration(round(max(0.0, value), 3))
+    return protobuf_time_conversion.duration(round(max(0.0, value), 3))

@@ -21,7 +21,7 @@ from hasys.placement.decide import evaluate_placement_in_steps
 from hasys.placement.decision import Change, Decision, Event
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.failover_timing_breakdown import explain_takeover_allowed
-from hasys.store import cluster_object_sync
+from hasys.store import cluster_and_node_object_updates
 from hasys.store.interfaces import ConsensusEngine, LeadershipProof
 from hasys.store.leader.cluster_view import EMPTY_METRICS, LeaderTerm, MetricsSource, ViewBuilder
 from hasys.store.leader.decision_writer import build_command, build_events_command
@@ -133,7 +133,7 @@ class Controllers:
                 now + MIN_INTERVAL_SECONDS, min(now + max(next_pass.debounce, MIN_DEBOUNCE_SECONDS), next_pass.at)
             )
             if lateness > STALL_SECONDS:
-                timing, ttl_max = cluster_object_sync.current_timing(self._config, self._machine)
+                timing, ttl_max = cluster_and_node_object_updates.current_timing(self._config, self._machine)
                 self._suspended_until = loop.time() + 2 * timing.relaxed_for_max_ttl(ttl_max).keepalive
                 log.warning("reconcile loop stalled for %.3f s; briefly suspending failure detection", lateness)
 
@@ -174,7 +174,7 @@ class Controllers:
         proof = self._engine.leadership_proof()
         if proof is None:
             return None
-        timing, ttl_max = cluster_object_sync.current_timing(self._config, self._machine)
+        timing, ttl_max = cluster_and_node_object_updates.current_timing(self._config, self._machine)
         view = self._view_builder.build(now, self._track_term(proof, now), timing.relaxed_for_max_ttl(ttl_max))
         policy = self._config.policy
         supports_farms = self._machine.level >= cluster_level.FARMS
@@ -279,13 +279,13 @@ class Controllers:
         config, machine, members = self._config, self._machine, self._engine.members()
         status = self._engine.status()
         command = (
-            cluster_object_sync.build_object_sync_command(config, machine, members, status.levels)
-            or cluster_object_sync.build_cluster_id_command(config, machine)
-            or cluster_object_sync.build_raise_level_command(config, machine, members, status.levels)
-            or cluster_object_sync.build_generation_gap_command(machine, status.generations_behind)
+            cluster_and_node_object_updates.build_object_sync_command(config, machine, members, status.levels)
+            or cluster_and_node_object_updates.build_cluster_id_command(config, machine)
+            or cluster_and_node_object_updates.build_raise_level_command(config, machine, members, status.levels)
+            or cluster_and_node_object_updates.build_generation_gap_command(machine, status.generations_behind)
         )
         if command is None and self._leases.grantor.is_timing_settled(now):
-            return cluster_object_sync.build_lower_ttl_max_command(self._machine)
+            return cluster_and_node_object_updates.build_lower_ttl_max_command(self._machine)
         return command
 
     async def _propose(self, command: store_pb2.Command) -> bool:

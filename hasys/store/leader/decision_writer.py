@@ -9,7 +9,7 @@ from math import inf
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from hasys.api.schema.kinds import Ref, copy_object, unwrap
-from hasys.api.schema.protobuf_conversion import duration, event_time
+from hasys.api.schema.protobuf_time_conversion import duration, event_time
 from hasys.model import event_catalog
 from hasys.model.placement_records import FencingRecord, Record
 from hasys.placement.decision import Change, Event, FenceRequest, RecordWrite

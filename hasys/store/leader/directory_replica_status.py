@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from hasys.api.schema import protobuf_conversion
+from hasys.api.schema import protobuf_time_conversion
 from hasys.api.schema.prose_fields import get_prose
 from hasys.model.cluster_view import ClusterView
 from hasys.model.data_rate_and_size_units import format_bytes
@@ -39,7 +39,7 @@ def replica_views(
     group: pb.Group, directory: pb.ReplicatedDirectory, view: ClusterView | None, now: Timestamp | None = None
 ) -> Iterator[api.CopyView]:
     """Yield the replica status for each node of the group."""
-    now = now or protobuf_conversion.now()
+    now = now or protobuf_time_conversion.now()
     record, reports = group.status.directories, directory.status.copies
     primary = reports.get(record.writer)
     secondaries = primary.directory.others if primary is not None and primary.state == "Writing" else {}
@@ -130,7 +130,7 @@ def _add_age(replica: api.CopyView, progress: pb.OtherCopy, now: Timestamp) -> N
     age -= age % _age_display_granularity(age)
     if not progress.current:
         replica.until.CopyFrom(progress.until)
-    replica.age.CopyFrom(protobuf_conversion.duration(age))
+    replica.age.CopyFrom(protobuf_time_conversion.duration(age))
 
 
 def _add_resync_progress(replica: api.CopyView, progress: pb.OtherCopy, dirty_count: int) -> None:
@@ -143,7 +143,7 @@ def _add_resync_progress(replica: api.CopyView, progress: pb.OtherCopy, dirty_co
     # older nodes send no estimate
     seconds = progress.seconds_left or (progress.bytes_left / progress.rate if progress.rate else 0)
     if seconds:
-        replica.time_left.CopyFrom(protobuf_conversion.duration(round(seconds)))
+        replica.time_left.CopyFrom(protobuf_time_conversion.duration(round(seconds)))
     if progress.HasField("still_since"):
         replica.still_since.CopyFrom(progress.still_since)
 

@@ -13,7 +13,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from hasys.api.schema.farm_expansion import has_same_config, instance_objects, interrupts_clients
 from hasys.api.schema.kinds import Ref, copy_object, unwrap, unwrap_resource
-from hasys.api.schema.protobuf_conversion import now
+from hasys.api.schema.protobuf_time_conversion import now
 from hasys.api.schema.resource_claims import find_replaced
 from hasys.model.cluster_view import ClusterView
 from hasys.model.farm_names import farm_of, instance_name

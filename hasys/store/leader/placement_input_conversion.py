@@ -8,7 +8,7 @@ from typing import Any
 from hasys.api.schema.farm_expansion import is_run_by_group_itself
 from hasys.api.schema.field_rules import fill_defaults
 from hasys.api.schema.kinds import RESOURCE_KINDS, Ref, resource_kind, unwrap_resource
-from hasys.api.schema.protobuf_conversion import duration_field_seconds, seconds
+from hasys.api.schema.protobuf_time_conversion import duration_field_seconds, seconds
 from hasys.api.schema.virtual_ip_interfaces import interface_on as interface_on
 from hasys.lease.leader_view_of_guards import NodeFacts
 from hasys.model import cluster_view as model
@@ -17,7 +17,7 @@ from hasys.model.log_format import escape_to_one_line
 from hasys.model.monitor_failures import MonitorAction, MonitorFailure
 from hasys.model.network_faults import InterfaceLossPolicy
 from hasys.model.text import msg, restore_codes
-from hasys.store.leader import preconditions
+from hasys.store.leader import group_move_precondition_check
 from hasys.store.record_conversion import (
     fencing_record,
     group_record,
@@ -99,7 +99,7 @@ def group_of(group: pb.Group, members: Mapping[Ref, pb.Object]) -> model.Group:
         deleting=group.metadata.HasField("deleting"),
         resources=tuple(resource_of(ref, obj) for ref, obj in sorted(members.items()) if ref.kind in RESOURCE_KINDS),
         findings=tuple(finding for _, obj in sorted(members.items()) for finding in monitor_failures_of(obj)),
-        unmet_preconditions=preconditions.unmet_preconditions(group, members),
+        unmet_preconditions=group_move_precondition_check.unmet_preconditions(group, members),
         record=group_record(group.status),
         forgotten=frozenset(name for name in group.status.copies if _is_orphaned_record(group, name, members)),
         replicas={

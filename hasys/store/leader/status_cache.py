@@ -13,7 +13,7 @@ from dataclasses import fields
 from operator import attrgetter
 from typing import NamedTuple
 
-from hasys.api.schema import protobuf_conversion
+from hasys.api.schema import protobuf_time_conversion
 from hasys.model.cluster_view import ClusterView, Group, NodeObservation, Operation
 from hasys.placement.node_conditions import condition_of
 from hasys.store.leader.directory_replica_status import next_displayed_age_change
@@ -55,7 +55,7 @@ class _CacheEntry(NamedTuple):
     def is_valid(self, cache_key: object, group: Group | None, inputs: GroupStatusInputs) -> bool:
         """Return whether the inputs are unchanged and the entry has not expired."""
         same = self.cache_key is cache_key and self.group is group and self.inputs == inputs
-        return same and (self.expires_at == math.inf or protobuf_conversion.now().seconds < self.expires_at)
+        return same and (self.expires_at == math.inf or protobuf_time_conversion.now().seconds < self.expires_at)
 
 
 class GroupStatusCache:

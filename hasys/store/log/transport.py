@@ -15,7 +15,7 @@ from collections.abc import Callable, Coroutine, Iterable
 from contextlib import suppress
 from dataclasses import dataclass
 
-from hasys.api.schema import supported_level
+from hasys.api.schema import max_supported_cluster_level
 from hasys.config import Member, NodeConfig
 from hasys.store.log import connections
 from hasys.store.log.peer_connection_acceptor import ConnectionAcceptor
@@ -174,7 +174,7 @@ class Transport:
         network = min(hello.network, len(peer.paths) - 1)
         superseded = [r for r in peer.receivers if r.network == network]
         peer.receivers.add(receiver)
-        peer.level = supported_level.highest_common_level([hello.level])
+        peer.level = max_supported_cluster_level.highest_common_level([hello.level])
         self._redial_if_peer_restarted(peer, hello.process)
         if not peer.paths[network].is_open:
             peer.paths[network].redial.set()
@@ -293,7 +293,7 @@ class Transport:
             process=self._process_id,
             history=generation_id,
             blank=is_blank,
-            level=supported_level.LEVEL,
+            level=max_supported_cluster_level.LEVEL,
             number=self._callbacks.get_generation(),
             serves=self._callbacks.is_serving(),
         )
@@ -390,7 +390,7 @@ class Transport:
     def levels(self) -> dict[str, int]:
         """Return the feature level that this member and each connected peer supports."""
         peer_levels = {peer.name: peer.level for peer in self.peers.values() if peer.level}
-        return {**peer_levels, self._config.name: supported_level.LEVEL}
+        return {**peer_levels, self._config.name: max_supported_cluster_level.LEVEL}
 
     async def _monitor_paths(self) -> None:
         """Report changes of the unreachable addresses, and redial paths on which nothing is received.

@@ -38,7 +38,7 @@ from hasys.store.log.timer import DeadlineTimer
 from hasys.store.log.transport import Transport, TransportCallbacks
 from hasys.store.raft.core import RaftCore
 from hasys.store.raft.journal import OpenedJournal, WriteJob, open_journal
-from hasys.store.sites.last_no_takeover_timestamp import TakeoverCheck
+from hasys.store.sites.site_takeover_check_time_file import TakeoverCheck
 from hasys.v1 import raft_pb2 as pb
 
 _Result = TypeVar("_Result")

@@ -18,7 +18,7 @@ from itertools import chain, count
 
 from google.protobuf.message import DecodeError
 
-from hasys.api.schema.protobuf_conversion import now
+from hasys.api.schema.protobuf_time_conversion import now
 from hasys.config import NodeConfig
 from hasys.config.member_conversion import member_from_proto
 from hasys.model import cluster_level
@@ -36,8 +36,8 @@ from hasys.store.log.membership import Membership, MembershipTracker, StartupInf
 from hasys.store.raft.journal import JOURNAL_FILE, MARKERS_FILE, SNAPSHOT_FILE, Journal, load_journal
 from hasys.store.raft.log import ENTRY_COMMAND, RaftLog
 from hasys.store.record_conversion import group_record, write_record
-from hasys.store.sites.last_no_takeover_timestamp import TakeoverCheck
 from hasys.store.sites.replica_selection import choose_recovery_node, is_in_sync
+from hasys.store.sites.site_takeover_check_time_file import TakeoverCheck
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import histories_pb2 as pb
 from hasys.v1 import objects_pb2, store_pb2

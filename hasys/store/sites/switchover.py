@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from hasys.api.schema.kinds import Ref, copy_object, wrap
-from hasys.api.schema.protobuf_conversion import now
+from hasys.api.schema.protobuf_time_conversion import now
 from hasys.model import event_catalog
 from hasys.model.cluster_view import ClusterView, Group
 from hasys.model.text import concat, join_texts, msg

@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING
 
 from hasys.config import ALONE_ALLOWED
 from hasys.model.text import msg
+from hasys.workflows.new_group_node_selection import check_server_requirements, format_nodes_with_priorities
 from hasys.workflows.per_site_virtual_ips import GroupAddresses
-from hasys.workflows.server_selection import check_server_requirements, format_nodes_with_priorities
 
 if TYPE_CHECKING:
     from hasys.api.client import Client

@@ -7,8 +7,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from hasys.model.text import msg
+from hasys.workflows.new_group_node_selection import check_server_requirements
 from hasys.workflows.per_site_virtual_ips import GroupAddresses
-from hasys.workflows.server_selection import check_server_requirements
 from hasys.workflows.volumes.remote_steps import VolumeInfo, get_volume
 
 if TYPE_CHECKING:

@@ -7,8 +7,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from hasys.model.text import msg
+from hasys.workflows.new_group_node_selection import check_server_requirements, format_nodes_with_priorities
 from hasys.workflows.per_site_virtual_ips import GroupAddresses, VirtualAddress
-from hasys.workflows.server_selection import check_server_requirements, format_nodes_with_priorities
 
 if TYPE_CHECKING:
     from hasys.api.client import Client

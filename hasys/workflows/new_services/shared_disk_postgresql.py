@@ -7,7 +7,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from hasys.model.text import msg
-from hasys.workflows.server_selection import check_server_requirements, eligible_nodes, format_nodes_with_priorities
+from hasys.workflows.new_group_node_selection import (
+    check_server_requirements,
+    eligible_nodes,
+    format_nodes_with_priorities,
+)
 
 if TYPE_CHECKING:
     from hasys.api.client import Client

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
-from hasys.api.schema.protobuf_conversion import nanoseconds, parse_duration
+from hasys.api.schema.protobuf_time_conversion import nanoseconds, parse_duration
 from hasys.lab.cluster import address_manifest, group_manifest
 from hasys.lab.shell import until
 from tests.proofs import proves

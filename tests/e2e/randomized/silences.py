@@ -12,7 +12,7 @@ import statistics
 import sys
 import time
 
-from hasys.api.schema.protobuf_conversion import parse_duration, seconds
+from hasys.api.schema.protobuf_time_conversion import parse_duration, seconds
 from hasys.lab.cluster import address_manifest, group_manifest, group_of, is_ready, runs
 from hasys.lab.feed import Status
 from hasys.lab.lab import missing

@@ -10,7 +10,7 @@ import time
 
 import pytest
 
-from hasys.api.schema.protobuf_conversion import parse_duration
+from hasys.api.schema.protobuf_time_conversion import parse_duration
 from hasys.lab.cluster import address_manifest, group_manifest, group_of
 from hasys.lab.feed import Status
 from hasys.lab.shell import until

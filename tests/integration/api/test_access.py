@@ -13,9 +13,9 @@ from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 
 from hasys.api.client import Client
-from hasys.api.client.caller_authentication import CERTIFICATE_KEY, FORWARDED_KEY, MANAGER, USER, Caller
+from hasys.api.client.caller_certificate_identity import CERTIFICATE_KEY, FORWARDED_KEY, MANAGER, USER, Caller
 from hasys.api.client.impersonation import ON_BEHALF_KEY, UserIdentity
-from hasys.api.schema import supported_level
+from hasys.api.schema import max_supported_cluster_level
 from hasys.api.schema.errors import Denied, Invalid, Relist
 from hasys.api.schema.kinds import KINDS, Ref
 from hasys.api.schema.user_roles import Role
@@ -92,7 +92,7 @@ def request_for(call: str, subject: str) -> Any:
 
 def make_authorizer(log: CommandLog) -> Authorizer:
     cluster = pb.Object()
-    cluster.cluster.metadata.name, cluster.cluster.status.level = "demo", supported_level.LEVEL
+    cluster.cluster.metadata.name, cluster.cluster.status.level = "demo", max_supported_cluster_level.LEVEL
     log.must_put(cluster)
     return Authorizer(log.machine, Any, lambda: False)  # type: ignore[arg-type]
 

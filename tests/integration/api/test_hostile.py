@@ -15,7 +15,7 @@ import grpc
 import pytest
 
 from hasys.api.client import Client
-from hasys.api.client.caller_authentication import Authenticator, parse_subject
+from hasys.api.client.caller_certificate_identity import Authenticator, parse_subject
 from hasys.api.client.tls import CHANNEL_OPTIONS, MAX_MESSAGE_BYTES, TlsIdentity
 from hasys.api.schema.errors import Denied, TooLarge
 from hasys.model.errors import Unavailable

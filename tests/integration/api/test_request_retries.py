@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hasys.api.client.caller_authentication import ADMIN, NODE, REQUEST_ID_KEY, Caller, get_request_id
+from hasys.api.client.caller_certificate_identity import ADMIN, NODE, REQUEST_ID_KEY, Caller, get_request_id
 from hasys.api.schema.errors import Invalid
 from hasys.api.schema.kinds import Ref, copy_object
 from hasys.api.server.call_context import CallContext

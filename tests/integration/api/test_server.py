@@ -9,8 +9,8 @@ import pytest
 
 from hasys.api.schema.errors import Denied, Invalid, TooLarge
 from hasys.api.schema.kinds import Ref
-from hasys.api.schema.protobuf_conversion import duration, timing_of
-from hasys.api.schema.supported_level import LEVEL
+from hasys.api.schema.max_supported_cluster_level import LEVEL
+from hasys.api.schema.protobuf_time_conversion import duration, timing_of
 from hasys.model.cluster_level import BASE_LEVEL
 from hasys.model.errors import Conflict, NotFound
 from hasys.model.text import iter_coded_messages

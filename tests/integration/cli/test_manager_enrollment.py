@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from hasys.api.client import join_manager, load_context
-from hasys.api.schema import supported_level
+from hasys.api.schema import max_supported_cluster_level
 from hasys.api.schema.kinds import KINDS, Ref
 from hasys.model.errors import Refused
 from hasys.node.pki import common_name, fingerprint, organizational_unit, read_certificate
@@ -27,7 +27,9 @@ __all__ = ["join_server_pids", "joinable"]
 @pytest.fixture
 def upgraded_cluster(cluster: FakeCluster) -> FakeCluster:
     """Return a cluster with two nodes and a witness that all run the current version."""
-    cluster_object = pb.Cluster(metadata=pb.Metadata(name="demo"), status=pb.ClusterStatus(level=supported_level.LEVEL))
+    cluster_object = pb.Cluster(
+        metadata=pb.Metadata(name="demo"), status=pb.ClusterStatus(level=max_supported_cluster_level.LEVEL)
+    )
     cluster.put(cluster_object)  # type: ignore[arg-type]
     for number, name in enumerate(("n1", "n2", "w"), 1):
         role = pb.NodeSpec.Witness if name == "w" else pb.NodeSpec.Voter

@@ -22,7 +22,7 @@ import pytest
 
 from hasys.directories import native
 from hasys.directories.fs.file_io import FileHandlers
-from hasys.directories.fs.request_context import RequestContext
+from hasys.directories.fs.shared_fuse_handler_state import RequestContext
 from hasys.directories.fs.tree import FILE as FILE_KIND
 from hasys.directories.fs.tree import Node, Tree
 from hasys.directories.fuse.connection import _REQUESTS_PER_ITERATION, FuseConnection

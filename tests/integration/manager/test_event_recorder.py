@@ -16,8 +16,8 @@ from hasys.manager.cluster_state import ClusterState, SentRevisions
 from hasys.manager.database import Database
 from hasys.manager.history.event_store import ALL_TIME, EventStore
 from hasys.manager.history.recorder import EventRecorder
-from hasys.manager.history.retention import RetentionPolicy
-from hasys.manager.history.search_query import parse_query
+from hasys.manager.history.retention_period_setting import RetentionPolicy
+from hasys.manager.history.search_query_parser import parse_query
 from hasys.model.errors import Unreached
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb

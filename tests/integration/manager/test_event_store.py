@@ -8,7 +8,7 @@ import pytest
 
 from hasys.manager.database import Database
 from hasys.manager.history.event_store import ALL_TIME, EventStore, StoredEvent, TimeSpan
-from hasys.manager.history.search_query import parse_query
+from hasys.manager.history.search_query_parser import parse_query
 from hasys.model.event_catalog import Severity
 from tests.proofs import proves
 from tests.support.manager.event_builders import T0, event

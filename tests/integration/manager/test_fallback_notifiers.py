@@ -18,8 +18,8 @@ import pytest
 from hasys.api.schema.errors import Denied
 from hasys.manager.data_directory import DataDirectory
 from hasys.manager.database import Database
+from hasys.manager.notifier.manager_and_peer_connections import query_peer, serve_peers
 from hasys.manager.notifier.manager_endpoint import Notifiers
-from hasys.manager.notifier.peers import query_peer, serve_peers
 from hasys.manager.notifier.process import FallbackNotifier
 from hasys.manager.notifier.protocol import Invitation, parse_token, seal, unseal
 from hasys.manager.notifier.registry import NotifierRegistry

@@ -14,7 +14,7 @@ from hasys.manager.cluster_registry import ClusterRegistry
 from hasys.manager.database import Database
 from hasys.manager.history.event_store import ALL_TIME, MATCH_ALL, EventStore
 from hasys.manager.history.recorder import EventRecorder
-from hasys.manager.history.retention import RetentionPolicy
+from hasys.manager.history.retention_period_setting import RetentionPolicy
 from hasys.v1 import objects_pb2 as pb
 from tests.support.api.cluster import Cluster, running_cluster
 

@@ -22,7 +22,7 @@ from hasys.manager.database import Database
 from hasys.manager.history.event_store import EventStore, StoredEvent, TimeSpan
 from hasys.manager.history.export import export_events
 from hasys.manager.history.group_history import GroupHistory
-from hasys.manager.history.retention import RetentionPolicy
+from hasys.manager.history.retention_period_setting import RetentionPolicy
 from hasys.manager.outages.tracker import OutageTracker
 from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.services.history import Past

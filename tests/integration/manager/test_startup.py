@@ -12,7 +12,7 @@ from hasys.manager.database import Database
 from hasys.manager.notifications.contacts import SecretCipher
 from hasys.manager.notifications.state import NotificationState
 from hasys.manager.server import Manager, ManagerSettings
-from hasys.node.member_directories import write_client_dir
+from hasys.node.cluster_config_directory_writer import write_client_dir
 from hasys.node.pki import CertificateAuthority
 from tests.support.manager.notifications.event_builders import MONDAY, event
 from tests.support.ports import free_port

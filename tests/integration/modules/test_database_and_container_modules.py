@@ -14,7 +14,7 @@ import yaml
 
 from hasys.api.schema.kinds import ref_of
 from hasys.api.schema.manifest import load
-from hasys.api.schema.protobuf_conversion import duration_field_seconds
+from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.model.service_not_ready_detection import NOT_READY_STATUS
 from hasys.modules import templates
 from hasys.modules.builtin import LIBRARY_DIR, builtin_modules

@@ -417,7 +417,7 @@ async def test_volume_check_distinguishes_full_read_only_and_io_error(mount_tabl
 CLOSED_PORT_SCRIPT = """
 import socket, anyio
 from hasys.monitors.http import HttpCheck
-from hasys.monitors.name_resolution import HostResolver
+from hasys.monitors.host_resolver_for_checks import HostResolver
 from hasys.monitors.tcp import TcpCheck
 from hasys.monitors.threads import SerialThreadRunner
 from hasys.v1 import monitors_pb2 as mpb

@@ -10,8 +10,8 @@ import anyio
 import pytest
 
 from hasys.monitors import http as http_check
+from hasys.monitors.host_resolver_for_checks import HostResolver
 from hasys.monitors.http import HttpCheck
-from hasys.monitors.name_resolution import HostResolver
 from hasys.monitors.tcp import TcpCheck
 from hasys.monitors.threads import PreviousCallHung, SerialThreadRunner
 from hasys.v1 import monitors_pb2 as mpb

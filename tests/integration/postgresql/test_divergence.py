@@ -12,7 +12,7 @@ from hasys.model.database_replica_record import ReplicaRecord
 from hasys.resources.postgresql import divergence
 from hasys.resources.postgresql.control_data import ControlData
 from hasys.resources.postgresql.divergence import PreservationScope, WalSpan, diverged_spans, history_spans
-from hasys.resources.postgresql.primary_queries import UpstreamState
+from hasys.resources.postgresql.remote_primary_queries import UpstreamState
 
 SEGMENT = 1 << 20
 COMMIT = "rmgr: Transaction len (rec/tot): 34/ 34, tx: {}, lsn: 0/00100080, prev 0/00100040, desc: {}"

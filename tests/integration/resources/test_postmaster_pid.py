@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from hasys.resources.application.postmaster_pid import data_directory, remove_if_stale
+from hasys.resources.application.stale_postmaster_pid_removal import data_directory, remove_if_stale
 
 PG_CTL = "/usr/lib/postgresql/15/bin/pg_ctl"
 

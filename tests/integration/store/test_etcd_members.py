@@ -11,7 +11,7 @@ import pytest
 
 from hasys.config import Member
 from hasys.store.etcd.peer_monitor import PeerMonitor, quorum_critical_members, server_errors
-from hasys.store.leader.link_down_leader_check import is_isolated_by_own_link_failure
+from hasys.store.leader.own_link_failure_detection import is_isolated_by_own_link_failure
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import raft_pb2 as pb
 from hasys.v1 import store_pb2

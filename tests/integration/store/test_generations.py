@@ -17,7 +17,7 @@ from hasys.model.in_sync_set import SITE_GENERATION_STEP
 from hasys.model.placement_records import RECOVERY_JUMP
 from hasys.model.timing import PROFILES
 from hasys.store.backup_restore import restore
-from hasys.store.cluster_object_sync import build_generation_gap_command
+from hasys.store.cluster_and_node_object_updates import build_generation_gap_command
 from hasys.store.log.file_operations import LogDirectory
 from hasys.store.log.membership import Membership
 from hasys.store.raft.engine import RaftEngine

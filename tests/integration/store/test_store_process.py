@@ -12,7 +12,7 @@ import anyio
 import pytest
 
 from hasys.api.client import Client, Context
-from hasys.api.schema import supported_level
+from hasys.api.schema import max_supported_cluster_level
 from hasys.config import Member, NodeConfig
 from hasys.lease.wire import GuardHealth
 from hasys.model.errors import Refused
@@ -106,7 +106,7 @@ async def test_outdated_store_exits_before_applying_entries_of_higher_level(
 ) -> None:
     stop = asyncio.Event()
     with monkeypatch.context() as newer:
-        newer.setattr("hasys.api.schema.supported_level.LEVEL", supported_level.LEVEL + 1)
+        newer.setattr("hasys.api.schema.max_supported_cluster_level.LEVEL", max_supported_cluster_level.LEVEL + 1)
         async with anyio.create_task_group() as group:
             group.start_soon(main.serve, config, stop)
             with anyio.fail_after(20):
@@ -115,7 +115,12 @@ async def test_outdated_store_exits_before_applying_entries_of_higher_level(
     with anyio.fail_after(20), pytest.raises(ExceptionGroup) as error:
         await main.serve(config, asyncio.Event())
     assert error.group_contains(
-        Refused, match=pattern("api.level_unsupported", level=supported_level.LEVEL, required=supported_level.LEVEL + 1)
+        Refused,
+        match=pattern(
+            "api.level_unsupported",
+            level=max_supported_cluster_level.LEVEL,
+            required=max_supported_cluster_level.LEVEL + 1,
+        ),
     )
 
 

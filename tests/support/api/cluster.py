@@ -11,7 +11,7 @@ from pathlib import Path
 
 from hasys.api.client import Client, Context
 from hasys.api.schema.kinds import Ref, copy_object
-from hasys.api.schema.supported_level import LEVEL
+from hasys.api.schema.max_supported_cluster_level import LEVEL
 from hasys.api.server import ApiServer
 from hasys.config import Member
 from hasys.config.member_conversion import member_to_node_spec

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from hasys.api.schema.failover_timeline import Timeline, build_timelines
-from hasys.api.schema.protobuf_conversion import duration
+from hasys.api.schema.protobuf_time_conversion import duration
 from hasys.v1 import objects_pb2 as pb
 
 START_SECONDS = 1_700_000_000

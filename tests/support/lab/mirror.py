@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
 from hasys.directories.fs import filesystem, inode_cache_limiter
-from hasys.directories.fs.request_context import NullReplicator
+from hasys.directories.fs.shared_fuse_handler_state import NullReplicator
 from hasys.directories.fs.tree import Tree
 from hasys.directories.fuse import mount
 from hasys.directories.fuse.event_loop import EventLoop

@@ -15,7 +15,7 @@ import venv
 from collections.abc import Sequence
 from pathlib import Path
 
-from hasys.api.schema.supported_level import LEVEL
+from hasys.api.schema.max_supported_cluster_level import LEVEL
 from hasys.lab.shell import LabError, run, until
 from tests import ROOT
 from tests.support.lab.exclusive_resources import exclusive_resources_of
@@ -27,7 +27,7 @@ NEW_ENVIRONMENT = Path(sys.prefix)
 STEP_TIMEOUT_SECONDS = 90.0
 """The timeout of each step. Only a fault should reach it."""
 _NATIVE_MODULES = ("hasys.fastpath._native", "hasys.directories.native._native")
-_LEVEL_MODULES = ("hasys.model.level", "hasys.api.schema.supported_level", "hasys.model.cluster_level")
+_LEVEL_MODULES = ("hasys.model.level", "hasys.api.schema.max_supported_cluster_level", "hasys.model.cluster_level")
 """The names that a module has in different commits. The first name that exists is used."""
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from hasys.api.schema import supported_level
+from hasys.api.schema import max_supported_cluster_level
 from hasys.api.schema.kinds import wrap
 from hasys.manager.cluster_state import ClusterState
 from hasys.v1 import api_pb2 as api
@@ -18,7 +18,8 @@ def cluster_state() -> ClusterState:
     state.apply_status(api.StatusResponse(groups=[api.GroupView(name="web"), api.GroupView(name="db")]))
     kim = pb.AccessSpec(person="kim", role=pb.Access.Operator, groups=["web"])
     apply_objects(
-        state, pb.Cluster(metadata=pb.Metadata(name="c"), status=pb.ClusterStatus(level=supported_level.LEVEL)),
+        state,
+        pb.Cluster(metadata=pb.Metadata(name="c"), status=pb.ClusterStatus(level=max_supported_cluster_level.LEVEL)),
         *(pb.Group(metadata=pb.Metadata(name=name)) for name in ("web", "db")),
         pb.Access(metadata=pb.Metadata(name="kim"), spec=kim),
     )  # fmt: skip

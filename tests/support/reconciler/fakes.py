@@ -22,8 +22,8 @@ from hasys.model.errors import Unavailable
 from hasys.model.mount_table import Mount
 from hasys.reconciler.address_filter_registration import AddressRegistrar
 from hasys.reconciler.batched_report_sender import Reporter
-from hasys.reconciler.cache import ObjectCache
 from hasys.reconciler.group_reconciler import GroupReconciler
+from hasys.reconciler.in_memory_object_cache import ObjectCache
 from hasys.reconciler.node_context import NodeContext
 from hasys.reconciler.replicas.postgresql import PostgresContext, PostgresReplicaManager
 from hasys.reconciler.store_client import AgentReport, WatchBatch

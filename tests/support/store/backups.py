@@ -9,7 +9,7 @@ import pytest
 
 from hasys.config import Member, NodeConfig
 from hasys.store.backup_restore import Backup
-from hasys.store.cluster_object_sync import build_object_sync_command
+from hasys.store.cluster_and_node_object_updates import build_object_sync_command
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2

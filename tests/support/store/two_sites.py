@@ -8,7 +8,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from hasys.api.schema.kinds import Ref, copy_object
-from hasys.api.schema.protobuf_conversion import now
+from hasys.api.schema.protobuf_time_conversion import now
 from hasys.model.cluster_view import ClusterView, Operation
 from hasys.model.database_replica_record import ReplicaRecord
 from hasys.model.in_sync_set import CopySet, ReplicaMetadata

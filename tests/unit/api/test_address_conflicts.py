@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from hasys.api.server.address_conflicts import check_address_conflicts
-from hasys.store.metrics import StoreMetrics
+from hasys.store.commit_and_node_metrics_cache import StoreMetrics
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 from tests.support.messages import english, has_message

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from hasys.api.client.caller_authentication import NODE, Caller
+from hasys.api.client.caller_certificate_identity import NODE, Caller
 from hasys.api.server.agent_reports import MAX_OUTPUT_CHARS, plan_report_mutations
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb

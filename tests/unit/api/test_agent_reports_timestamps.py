@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from hasys.api.client.caller_authentication import NODE, Caller
-from hasys.api.schema import protobuf_conversion
-from hasys.api.schema.protobuf_conversion import EventClock, duration
+from hasys.api.client.caller_certificate_identity import NODE, Caller
+from hasys.api.schema import protobuf_time_conversion
+from hasys.api.schema.protobuf_time_conversion import EventClock, duration
 from hasys.api.server.agent_reports import ReportContext, plan_report_mutations
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import api_pb2
@@ -25,9 +25,9 @@ def stored_event(event: pb.Event, receipt: ReportContext = DEFAULT_RECEIPT) -> p
 def test_event_time_is_leader_time_minus_age_and_transit_delay() -> None:
     event = pb.Event(reason="ResourceStarted", cause="a\nb", age=duration(100.0))
     event.time.FromSeconds(1)  # the reporter's clock is decades off
-    before = protobuf_conversion.event_time().ToNanoseconds()
+    before = protobuf_time_conversion.event_time().ToNanoseconds()
     recorded = stored_event(event, ReportContext("n3", delay=20.0))
-    after = protobuf_conversion.event_time().ToNanoseconds()
+    after = protobuf_time_conversion.event_time().ToNanoseconds()
     assert before <= recorded.time.ToNanoseconds() + 120 * NS_PER_SECOND <= after
     assert (recorded.clock, recorded.HasField("age"), recorded.cause) == ("n3", False, "a\\nb")
 

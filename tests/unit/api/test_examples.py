@@ -11,7 +11,7 @@ from hasys.api.schema.kinds import KINDS
 from hasys.api.schema.manifest import load
 from hasys.api.schema.validation import check_objects
 from hasys.api.server.address_conflicts import infer_interfaces
-from hasys.store.metrics import StoreMetrics
+from hasys.store.commit_and_node_metrics_cache import StoreMetrics
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 from tests import ROOT

@@ -28,7 +28,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "store/leader/cluster_status_builder.py", "store/leader/placement_input_conversion.py", "store/transaction.py",
         # Farms, monitors, sites and two other kinds refer to addresses.
         "api/schema/farm_expansion.py", "api/server/local_status_without_quorum.py",
-        "reconciler/farm_address_info.py", "api/schema/monitor_validation.py",
+        "reconciler/farm_lookup_for_address_drivers.py", "api/schema/monitor_validation.py",
         "monitors/", "cli/commands/site_checklist.py", "modules/site_addresses.py", "api/schema/kinds/dns_name.py",
         "reconciler/dns_targets.py", "api/schema/kinds/load_balancer.py",
         # 'hasys init' offers a first address.

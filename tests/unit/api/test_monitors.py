@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from hasys.api.client.caller_authentication import Caller
+from hasys.api.client.caller_certificate_identity import Caller
 from hasys.api.schema import monitor_validation
 from hasys.api.schema.deletion_checks import check_deletion
 from hasys.api.schema.field_rules import fill_defaults
@@ -14,8 +14,8 @@ from hasys.api.schema.validation import check_objects
 from hasys.api.server.agent_reports import plan_report_mutations
 from hasys.model.errors import Refused
 from hasys.model.monitor_failures import MonitorAction
+from hasys.store.commit_and_node_metrics_cache import MAX_AGE_SECONDS, StoreMetrics
 from hasys.store.leader.placement_input_conversion import group_of
-from hasys.store.metrics import MAX_AGE_SECONDS, StoreMetrics
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from google.protobuf.message import Message
 
-from hasys.api.client.caller_authentication import USER, Caller
+from hasys.api.client.caller_certificate_identity import USER, Caller
 from hasys.api.schema.errors import CODES, FAULTS, Fault, Invalid, decode_faults, to_status
 from hasys.api.schema.kinds import Ref
 from hasys.api.schema.user_roles import Permissions, Role

@@ -9,7 +9,7 @@ from random import Random
 
 import pytest
 
-from hasys.api.client.caller_authentication import ADMIN, Caller
+from hasys.api.client.caller_certificate_identity import ADMIN, Caller
 from hasys.api.client.status_delta_merger import StatusMerger
 from hasys.api.server.call_context import CallContext
 from hasys.api.server.status_deltas import StatusDiffer, StatusSnapshot

@@ -6,7 +6,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from hasys.api.client.caller_authentication import Caller
+from hasys.api.client.caller_certificate_identity import Caller
 from hasys.api.schema.errors import TooLarge
 from hasys.api.server.grpc_server import MAX_CONCURRENT_CALLS
 from hasys.api.server.stream_limits import MAX_AGENT_STREAMS, MAX_STREAMS, MAX_STREAMS_PER_CALLER, StreamLimiter

@@ -6,9 +6,9 @@ import asyncio
 
 import pytest
 
-from hasys.api.client.caller_authentication import ADMIN, Caller
+from hasys.api.client.caller_certificate_identity import ADMIN, Caller
 from hasys.api.schema.errors import Invalid
-from hasys.api.schema.protobuf_conversion import duration, seconds
+from hasys.api.schema.protobuf_time_conversion import duration, seconds
 from hasys.api.server.call_context import CallContext
 from hasys.api.server.what_if_service import WhatIfService, last_move_durations
 from hasys.model.errors import NotFound

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from hasys.model.errors import Refused, Unreached
-from hasys.node import trigger_file_watcher
-from hasys.node.trigger_file_watcher import (
+from hasys.node import file_triggered_operation_runner
+from hasys.node.file_triggered_operation_runner import (
     COMMANDS,
     build_operations,
     check_directory,
@@ -114,7 +114,7 @@ def test_unreachable_cluster_is_recorded_in_result_file_without_raising(tmp_path
     assert (tmp_path / "HA_MANUAL_FAILOVER.DAT.result").read_text() == english(
         "command_file.failed", error="no server reached"
     ) + "\n"
-    assert trigger_file_watcher.consume_command_files(tmp_path) == []
+    assert file_triggered_operation_runner.consume_command_files(tmp_path) == []
 
 
 @proves("T64")

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from google.protobuf.duration_pb2 import Duration
 
-from hasys.api.schema.protobuf_conversion import format_elapsed
+from hasys.api.schema.protobuf_time_conversion import format_elapsed
 from hasys.model.cluster_view import ResourceState
 from hasys.model.placement_records import NodeState, Phase
 from tests import ROOT

@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from hasys.api.schema.protobuf_conversion import duration
+from hasys.api.schema.protobuf_time_conversion import duration
 from hasys.model.errors import NoMajority
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from hasys.api.schema.protobuf_conversion import expand_timing, timing_of
+from hasys.api.schema.protobuf_time_conversion import expand_timing, timing_of
 from hasys.api.schema.validation import check_objects
 from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from hasys.directories.fs.replicated_write import ReplicatedWrite
-from hasys.directories.fs.request_context import RequestContext
+from hasys.directories.fs.shared_fuse_handler_state import RequestContext
 from hasys.directories.fs.tree import FILE, Node
 from hasys.directories.fuse.protocol import WRITE_OUT
 from hasys.directories.protocol.changes import Change, Written

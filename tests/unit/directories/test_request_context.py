@@ -5,7 +5,7 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import Any
 
-from hasys.directories.fs.request_context import RequestContext
+from hasys.directories.fs.shared_fuse_handler_state import RequestContext
 from hasys.directories.fs.tree import FILE, Node
 from hasys.directories.protocol.changes import Attributes, AttributesChanged
 from tests.proofs import proves

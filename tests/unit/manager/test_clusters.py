@@ -10,7 +10,7 @@ import pytest
 
 from hasys.manager import cluster_registry
 from hasys.manager.cluster_registry import ClusterRegistry
-from hasys.node.member_directories import write_client_dir
+from hasys.node.cluster_config_directory_writer import write_client_dir
 from hasys.node.pki import CertificateAuthority, common_name, read_certificate
 
 

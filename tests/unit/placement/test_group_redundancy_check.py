@@ -9,7 +9,7 @@ import pytest
 from hasys.model.cluster_view import Candidate, ClusterView, Group, Node, Role
 from hasys.model.placement_records import Assignment, GroupRecord, NodeState, Phase
 from hasys.model.timing import PROFILES
-from hasys.placement.active_standby_roles import role_of
+from hasys.placement.displayed_node_role import role_of
 from hasys.placement.group_redundancy_check import STABLE_SECONDS, explain_not_redundant
 from tests.proofs import proves
 from tests.support.messages import english

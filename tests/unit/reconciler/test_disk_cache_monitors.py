@@ -8,8 +8,8 @@ from unittest.mock import MagicMock
 import pytest
 
 from hasys.api.schema.kinds import wrap
-from hasys.reconciler.cache import ObjectCache
 from hasys.reconciler.fence_plan_builder import restart_command_entries
+from hasys.reconciler.in_memory_object_cache import ObjectCache
 from hasys.reconciler.monitor_manager import MonitorManager
 from hasys.reconciler.persistent_object_cache import DiskCache, read
 from hasys.reconciler.store_client import WatchBatch

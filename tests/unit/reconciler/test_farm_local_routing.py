@@ -8,7 +8,7 @@ from typing import Any, cast
 import anyio
 import pytest
 
-from hasys.reconciler.farm_readiness import FarmReadiness
+from hasys.reconciler.farm_readiness_reporter import FarmReadiness
 from hasys.reconciler.resource_runner import ResourceRunner
 from hasys.resources.driver import State
 from hasys.v1 import objects_pb2 as pb

@@ -9,14 +9,14 @@ import anyio
 import pytest
 
 from hasys.api.schema import kinds
-from hasys.api.schema.supported_level import LEVEL
+from hasys.api.schema.max_supported_cluster_level import LEVEL
 from hasys.config import Member
 from hasys.config.member_conversion import member_to_node_spec
 from hasys.guard.client import GuardUnavailable
 from hasys.guard.protocol import StoreEndpoint
 from hasys.model.cluster_level import BASE_LEVEL
 from hasys.model.errors import Refused
-from hasys.reconciler.cache import ObjectCache
+from hasys.reconciler.in_memory_object_cache import ObjectCache
 from hasys.reconciler.membership_sender import StoreMembershipSender
 from hasys.reconciler.persistent_object_cache import DiskCache, read
 from hasys.reconciler.store_client import WatchBatch

@@ -8,7 +8,7 @@ import anyio
 import pytest
 
 from hasys.config import NodeCommand
-from hasys.reconciler.cache import ObjectCache
+from hasys.reconciler.in_memory_object_cache import ObjectCache
 from hasys.reconciler.post_failover_reboot import RebootHandler
 from hasys.reconciler.store_client import WatchBatch
 from hasys.resources.adoption_records import RuntimeRecords

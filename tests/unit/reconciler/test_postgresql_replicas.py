@@ -6,7 +6,7 @@ import pytest
 from hasys.api.schema.kinds import wrap
 from hasys.model.database_replica_record import Pair
 from hasys.model.errors import Refused
-from hasys.reconciler.cache import ObjectCache
+from hasys.reconciler.in_memory_object_cache import ObjectCache
 from hasys.reconciler.replicas.postgresql import BROKEN_RETRY_SECONDS
 from hasys.reconciler.store_client import WatchBatch
 from hasys.resources.driver import PermanentError

@@ -13,9 +13,9 @@ from hasys.guard.client import FenceReport, OverrideReport, OverrideStarted
 from hasys.guard.fence_plan_entries import AddressEntry
 from hasys.guard.protocol import Plan
 from hasys.reconciler import persistent_object_cache as reconciler_disk_cache
-from hasys.reconciler.cache import ObjectCache
 from hasys.reconciler.desired_role import DesiredRole, compute_desired_state
-from hasys.reconciler.guard_reports import GuardReporter
+from hasys.reconciler.guard_report_forwarder import GuardReporter
+from hasys.reconciler.in_memory_object_cache import ObjectCache
 from hasys.reconciler.persistent_object_cache import DiskCache
 from hasys.reconciler.state_sender_base import RETRY_SECONDS
 from hasys.reconciler.store_client import AgentReport, WatchBatch, merge_initial_listing

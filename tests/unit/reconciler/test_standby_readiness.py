@@ -10,7 +10,7 @@ import pytest
 
 from hasys.api.schema import kinds
 from hasys.api.schema.kinds import Resource
-from hasys.reconciler.cache import ObjectCache
+from hasys.reconciler.in_memory_object_cache import ObjectCache
 from hasys.reconciler.standby_readiness import FULL_CHECK_SECONDS, RECHECK_SECONDS, StandbyReadiness
 from hasys.reconciler.store_client import WatchBatch
 from hasys.v1 import objects_pb2 as pb

@@ -10,7 +10,7 @@ from typing import Any
 import anyio
 import pytest
 
-from hasys.api.client.caller_authentication import Authenticator
+from hasys.api.client.caller_certificate_identity import Authenticator
 from hasys.api.schema.errors import Denied
 from hasys.model.errors import HasysError
 from hasys.reconciler.store_client import StoreClient

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from hasys.api.schema.protobuf_conversion import duration_field_seconds
+from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.resources import spec_defaults
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application import output_files, process

@@ -10,11 +10,11 @@ from collections.abc import Mapping
 
 import pytest
 
-from hasys.api.schema import supported_level
+from hasys.api.schema import max_supported_cluster_level
 from hasys.api.schema.kinds import KINDS, wrap
 from hasys.config import Member
 from hasys.model import cluster_level
-from hasys.store import cluster_object_sync, transaction
+from hasys.store import cluster_and_node_object_updates, transaction
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2
@@ -34,7 +34,7 @@ BASE_OPERATIONS = {
     "Unspecified",
 }  # fmt: skip
 OPERATIONS = pb.OperationSpec.Type.DESCRIPTOR.values_by_name
-ALL_UPGRADED = {member.name: supported_level.LEVEL for member in MEMBERS}
+ALL_UPGRADED = {member.name: max_supported_cluster_level.LEVEL for member in MEMBERS}
 
 
 @pytest.fixture
@@ -47,7 +47,7 @@ def log() -> CommandLog:
 
 def try_raise_level(log: CommandLog, levels: Mapping[str, int], stores: tuple[Member, ...] | None = None) -> bool:
     """Return whether the leader raises the cluster's level when the members report ``levels``."""
-    command = cluster_object_sync.build_raise_level_command(config(), log.machine, stores, levels)
+    command = cluster_and_node_object_updates.build_raise_level_command(config(), log.machine, stores, levels)
     if command is None:
         return False
     log.index += 1
@@ -81,7 +81,7 @@ def test_each_new_feature_has_its_own_level() -> None:
         *map(cluster_level.required_level_for_operation, {*OPERATIONS} - {"Start", "Cancel", "Restart"}),
         *feature_levels,
     ]
-    assert sorted(number for number in needed if number > 3) == list(range(4, supported_level.LEVEL + 1)), (
+    assert sorted(number for number in needed if number > 3) == list(range(4, max_supported_cluster_level.LEVEL + 1)), (
         "use the next free level; a feature that is not a kind also raises HIGHEST_FEATURE_LEVEL"
     )
 
@@ -89,7 +89,7 @@ def test_each_new_feature_has_its_own_level() -> None:
 def test_documentation_lists_features_of_each_level() -> None:
     page = (ROOT / "docs/reference/levels.md").read_text("utf-8")
     rows = {int(number): features for number, features in re.findall(r"^\| [^|]+ \| (\d+) \| (.*)\|$", page, re.M)}
-    assert list(rows) == list(range(cluster_level.BASE_LEVEL, supported_level.LEVEL + 1))
+    assert list(rows) == list(range(cluster_level.BASE_LEVEL, max_supported_cluster_level.LEVEL + 1))
     assert [
         kind for kind in KINDS if KINDS[kind].level > cluster_level.BASE_LEVEL and kind not in rows[KINDS[kind].level]
     ] == []
@@ -103,26 +103,26 @@ def test_level_is_raised_once_when_last_member_reports_it(log: CommandLog) -> No
         log, {name: member_level for name, member_level in ALL_UPGRADED.items() if name != "w"}
     ), "w is unreachable"
     assert try_raise_level(log, ALL_UPGRADED)
-    assert log.machine.level == supported_level.LEVEL
+    assert log.machine.level == max_supported_cluster_level.LEVEL
     assert [o.event.reason for o in log.machine.list("Event")] == ["LevelRaised"]
     assert not try_raise_level(log, ALL_UPGRADED)
     assert not try_raise_level(log, {**ALL_UPGRADED, "w": cluster_level.BASE_LEVEL}), "it never falls"
-    assert log.machine.level == supported_level.LEVEL
+    assert log.machine.level == max_supported_cluster_level.LEVEL
 
 
 def test_level_depends_on_members_in_log_not_in_node_yaml(log: CommandLog) -> None:
     added = Member("n3", "Voter", ("10.0.0.4",))
     assert not try_raise_level(log, ALL_UPGRADED, (*MEMBERS, added))
-    assert try_raise_level(log, {**ALL_UPGRADED, "n3": supported_level.LEVEL}, (*MEMBERS, added))
+    assert try_raise_level(log, {**ALL_UPGRADED, "n3": max_supported_cluster_level.LEVEL}, (*MEMBERS, added))
 
 
 def test_new_cluster_starts_at_lowest_level_of_reachable_members() -> None:
     for levels, expected in (
-        (ALL_UPGRADED, supported_level.LEVEL),
+        (ALL_UPGRADED, max_supported_cluster_level.LEVEL),
         ({**ALL_UPGRADED, "w": cluster_level.BASE_LEVEL}, cluster_level.BASE_LEVEL),
     ):
         machine = ClusterStateMachine()
-        command = cluster_object_sync.build_object_sync_command(config(), machine, None, levels)
+        command = cluster_and_node_object_updates.build_object_sync_command(config(), machine, None, levels)
         assert command is not None
         machine.apply(1, command.SerializeToString())
         assert machine.level == expected
@@ -140,4 +140,4 @@ def test_level_is_restored_from_snapshot(log: CommandLog) -> None:
     assert try_raise_level(log, ALL_UPGRADED)
     other = ClusterStateMachine()
     other.restore(log.index, log.machine.snapshot())
-    assert other.level == supported_level.LEVEL
+    assert other.level == max_supported_cluster_level.LEVEL

@@ -9,7 +9,7 @@ from dataclasses import replace
 import pytest
 
 from hasys.api.schema.kinds import wrap
-from hasys.api.schema.protobuf_conversion import duration
+from hasys.api.schema.protobuf_time_conversion import duration
 from hasys.model.cluster_view import ClusterView
 from hasys.model.timing import LEGACY_PROFILES, PROFILES
 from hasys.placement import decide

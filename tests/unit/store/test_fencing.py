@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from hasys.api.client.caller_authentication import NODE, Caller
+from hasys.api.client.caller_certificate_identity import NODE, Caller
 from hasys.api.schema.kinds import Ref
 from hasys.api.server.agent_reports import plan_report_mutations
 from hasys.model.placement_records import FencingRecord, OperationState

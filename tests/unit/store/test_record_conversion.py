@@ -10,7 +10,7 @@ from typing import Any, Union, get_args, get_origin, get_type_hints
 
 import pytest
 
-from hasys.api.schema.protobuf_conversion import event_time
+from hasys.api.schema.protobuf_time_conversion import event_time
 from hasys.model.in_sync_set import CopySet, ReplicaMetadata
 from hasys.model.placement_records import FencingRecord, GroupRecord, NodeRecord, OperationRecord, Record
 from hasys.placement.decision import Change, RecordWrite

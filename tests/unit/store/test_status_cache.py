@@ -7,7 +7,7 @@ import asyncio
 import pytest
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from hasys.api.schema import protobuf_conversion
+from hasys.api.schema import protobuf_time_conversion
 from hasys.store.leader.assignment_cache import AssignmentCache
 from hasys.store.leader.cluster_status_builder import StatusBuilder
 from hasys.v1 import api_pb2 as api
@@ -64,7 +64,7 @@ async def test_cached_status_equals_uncached_status_after_every_change() -> None
 async def test_time_dependent_fields_age_in_cached_status(monkeypatch: pytest.MonkeyPatch) -> None:
     """These fields are the lag of a remote replica and the flag for an overdue drill."""
     async with running_controllers() as env:
-        started_at = protobuf_conversion.now().seconds
+        started_at = protobuf_time_conversion.now().seconds
         await env.apply_group("web")
         stored = env.machine.group("web")
         assert stored is not None
@@ -85,7 +85,7 @@ async def test_time_dependent_fields_age_in_cached_status(monkeypatch: pytest.Mo
         cached = status_builder(env)
 
         def status_after(seconds: int) -> tuple[int, bool]:
-            monkeypatch.setattr(protobuf_conversion, "now", lambda: Timestamp(seconds=started_at + seconds))
+            monkeypatch.setattr(protobuf_time_conversion, "now", lambda: Timestamp(seconds=started_at + seconds))
             (web,) = cached().groups
             (replica,) = (replica for replica in web.resources[0].copies if replica.node == "n2")
             return replica.age.seconds, web.drill_overdue

@@ -7,14 +7,14 @@ from pathlib import Path
 import pytest
 
 from hasys.linux import procfs
-from hasys.store.sites import last_no_takeover_timestamp
-from hasys.store.sites.last_no_takeover_timestamp import TakeoverCheck
+from hasys.store.sites import site_takeover_check_time_file
+from hasys.store.sites.site_takeover_check_time_file import TakeoverCheck
 
 
 @pytest.fixture
 def now(monkeypatch: pytest.MonkeyPatch) -> list[float]:
     time = [1000.0]
-    monkeypatch.setattr(last_no_takeover_timestamp, "_now", lambda: time[0])
+    monkeypatch.setattr(site_takeover_check_time_file, "_now", lambda: time[0])
     return time
 
 

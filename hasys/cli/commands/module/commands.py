@@ -12,12 +12,12 @@ import click
 
 from hasys.api.schema.manifest import Manifests
 from hasys.cli.cluster_connection import run_with_client, timeout_option
+from hasys.cli.cluster_context_selection import context_option, current_cluster_dir
 from hasys.cli.commands.apply import ApplyRequest
 from hasys.cli.commands.module import parameters, sources
 from hasys.cli.commands.module.sources import localized
 from hasys.cli.commands.new.replicated_postgresql import local_node_name
 from hasys.cli.commands.new.site_address_option import site_address_option
-from hasys.cli.context import context_option, current_cluster_dir
 from hasys.cli.output.printing import print_message, print_table
 from hasys.cli.output_translation import echo, translate, warn
 from hasys.model.errors import Refused

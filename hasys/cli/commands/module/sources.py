@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 
 from hasys.api.schema.manifest_hints import did_you_mean_suffix
-from hasys.cli.context import current_cluster_dir
+from hasys.cli.cluster_context_selection import current_cluster_dir
 from hasys.cli.output_translation import is_korean_selected
 from hasys.model.errors import Refused
 from hasys.model.text import msg

@@ -9,10 +9,10 @@ from pathlib import Path
 import click
 
 from hasys.api.schema.string_formats import check_label as label_fault
+from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.commands.new import directory as directories
 from hasys.cli.commands.new import mariadb, replicated_postgresql, shared_disk_postgresql
 from hasys.cli.commands.new.site_address_option import site_address_option
-from hasys.cli.context import context_option
 from hasys.model.errors import Refused
 from hasys.model.text import concat, msg
 from hasys.workflows.per_site_virtual_ips import parse_virtual_address

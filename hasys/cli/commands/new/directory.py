@@ -16,9 +16,9 @@ from hasys.model.errors import Refused
 from hasys.model.text import msg
 from hasys.resources.replicated_directory import mount_points
 from hasys.util.files import PUBLIC_MODE, create_and_sync_file
+from hasys.workflows.new_group_node_selection import select_replica_nodes
 from hasys.workflows.new_services.directory import allows_split_brain, check_directory_nodes, render_manifest
 from hasys.workflows.per_site_virtual_ips import VirtualAddress, resolve_addresses
-from hasys.workflows.server_selection import select_replica_nodes
 
 
 def prepare(

@@ -9,7 +9,7 @@ from pathlib import Path
 import click
 
 from hasys.cli.cluster_connection import run_with_client
-from hasys.cli.context import current_cluster_dir
+from hasys.cli.cluster_context_selection import current_cluster_dir
 from hasys.cli.output_translation import echo, translate
 from hasys.model.errors import Refused
 from hasys.model.text import msg
@@ -21,11 +21,11 @@ from hasys.node.new_services.postgresql import (
     set_initial_password,
 )
 from hasys.resources.postgresql import local_instance_discovery as clusters
-from hasys.resources.postgresql import unlogged
+from hasys.resources.postgresql import unlogged_table_preservation
 from hasys.util.files import PUBLIC_MODE, create_and_sync_file
+from hasys.workflows.new_group_node_selection import select_replica_nodes
 from hasys.workflows.new_services.replicated_postgresql import check_standbys, render_manifest
 from hasys.workflows.per_site_virtual_ips import parse_virtual_address, resolve_addresses
-from hasys.workflows.server_selection import select_replica_nodes
 
 ALONE_CHOICES = ("GoOn", "Wait")
 
@@ -72,7 +72,7 @@ def prepare(
         )
     )
     addresses.report_site_address_hints(echo, file)
-    if unlogged.has_unlogged_relations(installation):
+    if unlogged_table_preservation.has_unlogged_relations(installation):
         echo(
             msg(
                 "cli_new.unlogged_tables",

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-from hasys.cli.context import CommandFunction
+from hasys.cli.cluster_context_selection import CommandFunction
 from hasys.workflows.per_site_virtual_ips import (
     OPTION,
 )

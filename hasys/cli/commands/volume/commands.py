@@ -9,7 +9,7 @@ import click
 
 from hasys.api.schema.string_formats import check_label as label_fault
 from hasys.cli.cluster_connection import DurationParam, run_with_client
-from hasys.cli.context import context_option
+from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.name_completion import GROUP, NODE, fetch_object_names
 from hasys.cli.output.printing import output_option, print_message
 from hasys.model.drbd_volume_config import DEFAULT_RECONNECT_SECONDS, FILE_SYSTEMS

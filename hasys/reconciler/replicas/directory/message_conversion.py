@@ -9,7 +9,7 @@ from pathlib import Path
 from anyio.abc import TaskGroup
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from hasys.api.schema.protobuf_conversion import seconds
+from hasys.api.schema.protobuf_time_conversion import seconds
 from hasys.config import TAKEOVER_POLICIES
 from hasys.directories import control_protocol
 from hasys.directories.control_protocol import PeerStatus, Role, Settings, State
@@ -18,7 +18,7 @@ from hasys.model.data_rate_and_size_units import parse_rate
 from hasys.model.in_sync_set import Add, Begin, CopySet, Drop, GiveBack, Report, Settle
 from hasys.model.text import concat, msg
 from hasys.reconciler.batched_report_sender import Reporter
-from hasys.reconciler.cache import ObjectCache
+from hasys.reconciler.in_memory_object_cache import ObjectCache
 from hasys.reconciler.store_client import StoreClient, set_reported_prose
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.output_files import OutputFiles

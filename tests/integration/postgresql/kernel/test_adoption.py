@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from hasys.resources.postgresql import unlogged
+from hasys.resources.postgresql import unlogged_table_preservation
 from hasys.resources.postgresql.interfaces import ReplicaState
 from hasys.resources.postgresql.server import find_postmasters
 from tests.integration.postgresql.kernel.environment import Environment, Node, create_environment
@@ -63,7 +63,7 @@ async def test_a_crash_right_after_the_promotion_empties_unlogged_tables(
         return None
 
     with monkeypatch.context() as patch:
-        patch.setattr(unlogged, "restore_unlogged_after_promotion", skip)
+        patch.setattr(unlogged_table_preservation, "restore_unlogged_after_promotion", skip)
         await env.promote(primary)
         await primary.power_off()
     await env.promote(primary)

@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from hasys.resources.postgresql import primary_queries, standby
+from hasys.resources.postgresql import remote_primary_queries, standby
 from hasys.resources.postgresql.interfaces import Peer, ReplicaState
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.resources.postgresql.locales import find_missing_locale
@@ -46,8 +46,8 @@ async def test_library_mismatch_is_reported_and_the_replica_keeps_streaming(
         assert json.loads(local)["extensions"]
         return await original(cluster, peer, password, '{"extensions": [], "sorts": "glibc 9.99"}')
 
-    original = primary_queries.compare_extensions_and_collations
-    monkeypatch.setattr(primary_queries, "compare_extensions_and_collations", compare_with_mismatch)
+    original = remote_primary_queries.compare_extensions_and_collations
+    monkeypatch.setattr(remote_primary_queries, "compare_extensions_and_collations", compare_with_mismatch)
     await sync_standby.power_off()
     await sync_standby.start_standby()
     await env.wait_until(

@@ -11,7 +11,7 @@ import pytest
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql.interfaces import ReplicaState
 from hasys.resources.postgresql.sql_session import Session
-from hasys.resources.postgresql.torn_wal import is_torn
+from hasys.resources.postgresql.torn_wal_detection import is_torn
 from tests.integration.postgresql.kernel.environment import BackgroundWrite, Environment, Node
 from tests.support.messages import has_message
 

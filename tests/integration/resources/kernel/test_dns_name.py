@@ -15,10 +15,10 @@ from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.output_files import OutputFiles
 from hasys.resources.application.service_interface import ServicePaths
+from hasys.resources.dns_name import dns_query_and_update_client
 from hasys.resources.dns_name import driver as dns_name
-from hasys.resources.dns_name import nameserver
+from hasys.resources.dns_name.dns_query_and_update_client import OwnerStamp
 from hasys.resources.dns_name.driver import DnsNameDriver, DnsTarget, preflight_error
-from hasys.resources.dns_name.nameserver import OwnerStamp
 from hasys.resources.driver import DriverContext, ResourceInstance, State
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
@@ -122,12 +122,12 @@ async def test_newer_cluster_generation_outranks_any_epoch(
 async def test_old_active_paused_between_query_and_update_changes_nothing(
     servers: tuple[NameServer, NameServer], tmp_path: Path
 ) -> None:
-    server, credentials = servers[0], nameserver.DnsCredentials(str(servers[0].key))
-    stale_records = await nameserver.query(LOCAL_SERVER_IP, NAME, credentials)
+    server, credentials = servers[0], dns_query_and_update_client.DnsCredentials(str(servers[0].key))
+    stale_records = await dns_query_and_update_client.query(LOCAL_SERVER_IP, NAME, credentials)
     async with FakeNode(tmp_path, "n2", 4, "198.51.100.2").run_driver(server):
         await wait_resolves_to(server, "198.51.100.2")
-    with pytest.raises(nameserver.DnsError, match=pattern("dns_name.concurrent_update")):
-        await nameserver.replace_records(
+    with pytest.raises(dns_query_and_update_client.DnsError, match=pattern("dns_name.concurrent_update")):
+        await dns_query_and_update_client.replace_records(
             LOCAL_SERVER_IP, NAME, stale_records, ["192.0.2.1"], OwnerStamp(0, 3, "n1"), 30, credentials
         )
     assert server.query(NAME) == ["198.51.100.2"]
@@ -136,13 +136,13 @@ async def test_old_active_paused_between_query_and_update_changes_nothing(
 async def test_update_with_lost_response_is_confirmed_by_querying_server(
     servers: tuple[NameServer, NameServer], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    replace = nameserver.replace_records
+    replace = dns_query_and_update_client.replace_records
 
     async def replace_and_lose_response(*args: Any) -> None:
         await replace(*args)
-        raise nameserver.DnsError("no answer")
+        raise dns_query_and_update_client.DnsError("no answer")
 
-    monkeypatch.setattr(nameserver, "replace_records", replace_and_lose_response)
+    monkeypatch.setattr(dns_query_and_update_client, "replace_records", replace_and_lose_response)
     node = FakeNode(tmp_path, "n1", 3, "192.0.2.1")
     async with node.run_driver(servers[0]) as driver:
         await until(lambda: node.events != [], lambda: driver.condition)
@@ -169,12 +169,12 @@ async def test_stopped_server_delays_nothing_and_is_updated_when_it_returns(
 async def test_clock_skew_is_reported_instead_of_key_error(
     servers: tuple[NameServer, NameServer], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    run = nameserver._run
+    run = dns_query_and_update_client._run
 
     async def run_with_clock_skew(argv: list[str], *args: Any) -> tuple[int, str]:
         return await run([argv[0], "+fuzztime", *argv[1:]], *args)  # dig signs with a time far in the past.
 
-    monkeypatch.setattr(nameserver, "_run", run_with_clock_skew)
+    monkeypatch.setattr(dns_query_and_update_client, "_run", run_with_clock_skew)
     async with FakeNode(tmp_path, "n1", 3, "192.0.2.1").run_driver(servers[0]) as driver:
         await wait_for_message(driver, re.escape(f"{LOCAL_SERVER_IP}: ") + pattern("dns_name.clock_skew"))
 

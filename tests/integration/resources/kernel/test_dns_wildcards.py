@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from hasys.resources.dns_name import nameserver
-from hasys.resources.dns_name.nameserver import DnsCredentials, DnsError, OwnerStamp
+from hasys.resources.dns_name import dns_query_and_update_client
+from hasys.resources.dns_name.dns_query_and_update_client import DnsCredentials, DnsError, OwnerStamp
 from tests.support import bind
 from tests.support.bind import ZONE, NameServer
 from tests.support.lab.network import private_network
@@ -46,9 +46,9 @@ def server(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[NameServ
 
 async def write_name(server: NameServer, name: str) -> None:
     credentials = DnsCredentials(str(server.key))
-    records = await nameserver.query(SERVER_IP, name, credentials)
+    records = await dns_query_and_update_client.query(SERVER_IP, name, credentials)
     assert records.owner() is None
-    await nameserver.replace_records(SERVER_IP, name, records, [NODE_IP], STAMP, 30, credentials)
+    await dns_query_and_update_client.replace_records(SERVER_IP, name, records, [NODE_IP], STAMP, 30, credentials)
 
 
 async def test_name_covered_by_wildcard_is_written(server: NameServer) -> None:
@@ -56,7 +56,9 @@ async def test_name_covered_by_wildcard_is_written(server: NameServer) -> None:
         name = f"app.{kind}.www.{ZONE}"
         await write_name(server, name)
         assert server.query(name) == [NODE_IP], kind
-        assert (await nameserver.query(SERVER_IP, name, DnsCredentials(str(server.key)))).owner() == STAMP
+        assert (
+            await dns_query_and_update_client.query(SERVER_IP, name, DnsCredentials(str(server.key)))
+        ).owner() == STAMP
 
 
 async def test_foreign_records_and_newer_owner_are_not_overwritten(server: NameServer) -> None:
@@ -64,8 +66,10 @@ async def test_foreign_records_and_newer_owner_are_not_overwritten(server: NameS
         with pytest.raises(DnsError, match=pattern(code)):
             await write_name(server, f"app.{kind}.www.{ZONE}")
     name, credentials = f"app.address.www.{ZONE}", DnsCredentials(str(server.key))
-    stale = await nameserver.query(SERVER_IP, name, credentials)
+    stale = await dns_query_and_update_client.query(SERVER_IP, name, credentials)
     await write_name(server, name)
     with pytest.raises(DnsError, match=pattern("dns_name.concurrent_update")):
-        await nameserver.replace_records(SERVER_IP, name, stale, ["192.0.2.2"], OwnerStamp(0, 2, "n2"), 30, credentials)
+        await dns_query_and_update_client.replace_records(
+            SERVER_IP, name, stale, ["192.0.2.2"], OwnerStamp(0, 2, "n2"), 30, credentials
+        )
     assert server.query(name) == [NODE_IP]

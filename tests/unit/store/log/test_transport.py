@@ -11,7 +11,7 @@ from typing import Any, cast
 
 import pytest
 
-from hasys.api.schema.supported_level import LEVEL
+from hasys.api.schema.max_supported_cluster_level import LEVEL
 from hasys.config import Member, NodeConfig
 from hasys.model.cluster_level import BASE_LEVEL
 from hasys.store.log.connections import PROTOCOL_VERSION, Receiver

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from hasys.node.doctor.replication_ports import resource_ports
+from hasys.node.doctor.replication_port_lookup import resource_ports
 from hasys.resources.postgresql import local_instance_discovery
 from hasys.v1 import objects_pb2 as pb
 

@@ -7,7 +7,7 @@ from dataclasses import replace
 from hasys.model.cluster_view import Candidate, ClusterView, Group
 from hasys.model.placement_records import Assignment, GroupFailureRecord, GroupRecord, Phase
 from hasys.model.timing import PROFILES
-from hasys.placement.active_standby_roles import explain_not_standby, role_of
+from hasys.placement.displayed_node_role import explain_not_standby, role_of
 from tests.support.messages import english
 from tests.support.placement.builders import make_node, with_changes
 

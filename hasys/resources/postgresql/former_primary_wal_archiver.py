@@ -21,7 +21,7 @@ from hasys.resources.postgresql.local_instance_discovery import (
     read_setting_query_result,
     start_setting_query,
 )
-from hasys.resources.postgresql.primary_queries import UpstreamState
+from hasys.resources.postgresql.remote_primary_queries import UpstreamState
 from hasys.resources.postgresql.replica_context import ReplicaContext
 
 COMMAND_TIMEOUT_SECONDS = 30.0

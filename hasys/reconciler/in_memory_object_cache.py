@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from hasys.api.schema import kinds
 from hasys.api.schema.farm_expansion import is_run_by_group_itself
 from hasys.api.schema.kinds import Ref, Resource
-from hasys.api.schema.supported_level import highest_common_level
+from hasys.api.schema.max_supported_cluster_level import highest_common_level
 from hasys.model.cluster_level import BASE_LEVEL
 from hasys.reconciler.store_client import WatchBatch
 from hasys.v1 import objects_pb2 as pb

@@ -5,8 +5,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from hasys.resources.postgresql import control_data, wal_archive_catchup
-from hasys.resources.postgresql.primary_queries import UpstreamState
+from hasys.resources.postgresql import control_data, former_primary_wal_archiver
+from hasys.resources.postgresql.remote_primary_queries import UpstreamState
 
 SEGMENT = 1 << 20
 
@@ -28,6 +28,6 @@ def test_only_complete_segments_are_archived(tmp_path, monkeypatch, written, exp
         control_data, "read_marker", lambda _: control_data.ReplicaMarker(control_data.ReplicaMarkerKind.PRIMARY, 1)
     )
     upstream = replace(UpstreamState(15, "system", 2, 2, "", 0, {1: 9 * SEGMENT + 40}), segment_size=SEGMENT)
-    assert wal_archive_catchup.pending_files(SimpleNamespace(data=tmp_path), upstream) == [
+    assert former_primary_wal_archiver.pending_files(SimpleNamespace(data=tmp_path), upstream) == [
         names[number] for number in expected
     ]

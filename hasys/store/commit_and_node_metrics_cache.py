@@ -13,7 +13,7 @@ from contextlib import suppress
 
 from google.protobuf.duration_pb2 import Duration
 
-from hasys.api.schema.protobuf_conversion import duration
+from hasys.api.schema.protobuf_time_conversion import duration
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
 

@@ -7,9 +7,9 @@ from collections.abc import Mapping
 from types import MappingProxyType
 from typing import Any
 
-from hasys.api.schema import supported_level
+from hasys.api.schema import max_supported_cluster_level
 from hasys.api.schema.kinds import Ref, copy_object, wrap
-from hasys.api.schema.protobuf_conversion import duration, now, seconds, timing_of, timing_to_proto
+from hasys.api.schema.protobuf_time_conversion import duration, now, seconds, timing_of, timing_to_proto
 from hasys.config import Member, NodeConfig
 from hasys.config.member_conversion import member_from_proto, member_to_node_spec
 from hasys.model import cluster_level
@@ -36,7 +36,7 @@ def build_object_sync_command(
     command = store_pb2.Command(id=secrets.token_hex(8), actor="controller", time=now())
     if machine.cluster() is None:
         spec = pb.ClusterSpec(profile=config.profile, timing=timing_to_proto(config.initial_cluster_timing()))
-        status = pb.ClusterStatus(level=supported_level.highest_common_level(levels.values()))
+        status = pb.ClusterStatus(level=max_supported_cluster_level.highest_common_level(levels.values()))
         cluster = pb.Cluster(metadata=pb.Metadata(name=config.cluster), spec=spec, status=status)
         command.mutations.add(put_spec=wrap(cluster), expect_absent=True)
         event = cluster_event("ClusterCreated", name=config.cluster, profile=config.profile)
@@ -112,10 +112,12 @@ def build_raise_level_command(
 ) -> store_pb2.Command | None:
     """Return the command that raises the cluster level once every member has reported a higher one, or None."""
     cluster = machine.cluster()
-    if cluster is None or machine.level >= supported_level.LEVEL:
+    if cluster is None or machine.level >= max_supported_cluster_level.LEVEL:
         return None
     names = {m.name for m in (config.stores if stores is None else stores)}
-    supported = supported_level.highest_common_level(levels.get(name, cluster_level.BASE_LEVEL) for name in names)
+    supported = max_supported_cluster_level.highest_common_level(
+        levels.get(name, cluster_level.BASE_LEVEL) for name in names
+    )
     if supported <= machine.level:
         return None
     command = _build_cluster_status_command(cluster, level=supported)

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from hasys.model.farm_names import farm_of, instance_name
 from hasys.model.placement_records import NodeState
-from hasys.reconciler.cache import ObjectCache
+from hasys.reconciler.in_memory_object_cache import ObjectCache
 from hasys.resources.virtual_ip.farm_driver import FarmSettings, is_sending_probes
 from hasys.v1 import objects_pb2 as pb
 

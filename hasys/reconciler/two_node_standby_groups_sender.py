@@ -10,10 +10,10 @@ from collections.abc import Callable, Mapping
 
 from hasys.api.schema.kinds import Resource
 from hasys.api.schema.post_lease_stop_time import can_outlive_lease, unmount_deadline, watchdog_deadline
-from hasys.api.schema.protobuf_conversion import seconds
+from hasys.api.schema.protobuf_time_conversion import seconds
 from hasys.guard.protocol import StandbyGroup
-from hasys.reconciler.cache import ObjectCache
 from hasys.reconciler.guard_connection import GuardConnection
+from hasys.reconciler.in_memory_object_cache import ObjectCache
 from hasys.reconciler.state_sender_base import ChangeSender
 from hasys.v1 import objects_pb2 as pb
 

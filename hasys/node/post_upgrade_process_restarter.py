@@ -29,10 +29,10 @@ from hasys.model.errors import ConfigRefused, HasysError, Refused, TimedOut
 from hasys.model.text import join_texts, msg
 from hasys.node import paths as node_paths
 from hasys.node import systemd, unit_files
-from hasys.node.installer import node_unit_name, remove_service, render_units
 from hasys.node.member_machine_verification import filter_local_addresses
 from hasys.node.process_entry import hasys_command
 from hasys.node.supervised_process_specs import member_roles
+from hasys.node.systemd_unit_installer import node_unit_name, remove_service, render_units
 from hasys.util.files import exclusive_lock
 from hasys.util.role_lock import RoleLock
 from hasys.v1 import api_pb2 as api
@@ -301,7 +301,7 @@ def _fetch_status(config: NodeConfig) -> api.StatusResponse:
 
 def _fetch_lease_ttl(config: NodeConfig, cluster: str) -> float:
     """Return the lease TTL from the ``Cluster`` object. node.yaml has only the value that the cluster began with."""
-    from hasys.api.schema.protobuf_conversion import timing_of
+    from hasys.api.schema.protobuf_time_conversion import timing_of
 
     return timing_of(_query_cluster(config, lambda client: client.get("Cluster", cluster)).cluster.spec).ttl
 

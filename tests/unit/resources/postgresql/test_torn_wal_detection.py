@@ -3,7 +3,7 @@
 tests/integration/postgresql/kernel/test_promotion.py covers this with real servers.
 """
 
-from hasys.resources.postgresql.torn_wal import WalLayout
+from hasys.resources.postgresql.torn_wal_detection import WalLayout
 
 PAGE, SEGMENT = 8192, 16 << 20
 LAYOUT = WalLayout(PAGE, SEGMENT)

@@ -52,8 +52,8 @@ def test_user_settings_take_precedence(hasys: Run, tmp_path: Path) -> None:
 def test_non_root_user_is_advised_to_use_sudo(hasys: Run, monkeypatch: pytest.MonkeyPatch, root_only: bool) -> None:
     if root_only:  # The packages create the directory this way.
         node_paths.CLUSTERS_DIR.mkdir()
-        monkeypatch.setattr("hasys.cli.context.os.access", lambda path, mode: False)
+        monkeypatch.setattr("hasys.cli.cluster_context_selection.os.access", lambda path, mode: False)
     else:
         write_settings("shop")
-    monkeypatch.setattr("hasys.cli.context.os.geteuid", lambda: 1000)
+    monkeypatch.setattr("hasys.cli.cluster_context_selection.os.geteuid", lambda: 1000)
     assert has_message(hasys("status").stderr, "context.needs_root", clusters_dir=node_paths.CLUSTERS_DIR)

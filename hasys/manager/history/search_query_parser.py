@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable
 
 from hasys.api.schema.errors import Invalid
-from hasys.manager.history.search_terms import SearchQuery, SearchTerm, field_term, parse_term
+from hasys.manager.history.search_index_tokenizer import SearchQuery, SearchTerm, field_term, parse_term
 from hasys.model.event_catalog import Severity
 from hasys.model.text import msg
 

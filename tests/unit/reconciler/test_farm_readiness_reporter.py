@@ -8,7 +8,7 @@ from typing import cast
 import pytest
 
 from hasys.placement.start_order import StepState
-from hasys.reconciler.farm_readiness import FarmReadiness
+from hasys.reconciler.farm_readiness_reporter import FarmReadiness
 from hasys.reconciler.resource_runner import ResourceRunner
 from tests.proofs import proves
 from tests.support.reconciler.recording_guard import RecordingGuard

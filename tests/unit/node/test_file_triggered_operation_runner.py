@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from hasys.model.errors import Refused
-from hasys.node.trigger_file_watcher import COMMANDS, ClientTask, watch_directory
+from hasys.node.file_triggered_operation_runner import COMMANDS, ClientTask, watch_directory
 from tests.support.messages import pattern
 
 

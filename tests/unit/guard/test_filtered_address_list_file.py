@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from hasys.guard.fence_plan_entries import Address
-from hasys.guard.virtual_ip_persistence import AddressSaver, load
+from hasys.guard.filtered_address_list_file import AddressSaver, load
 
 ADDRESSES = frozenset({Address("eth0", "10.0.0.9"), Address("eth1", "fd00::9")})
 

@@ -17,7 +17,7 @@ from hasys.model.errors import ConfigRefused
 from hasys.model.text import msg
 from hasys.node import paths as node_paths
 
-_META_KEY = "hasys.cli.context"
+_META_KEY = "hasys.cli.cluster_context_selection"
 CommandFunction = TypeVar("CommandFunction", bound=Callable[..., Any])
 """The function of a click command, which an option decorator returns with its type unchanged."""
 

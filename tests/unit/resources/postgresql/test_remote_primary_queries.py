@@ -6,9 +6,9 @@ import json
 
 import pytest
 
-from hasys.resources.postgresql import primary_queries
+from hasys.resources.postgresql import remote_primary_queries
 from hasys.resources.postgresql.interfaces import Peer
-from hasys.resources.postgresql.primary_queries import UpstreamState, UpstreamUnavailable
+from hasys.resources.postgresql.remote_primary_queries import UpstreamState, UpstreamUnavailable
 from hasys.resources.postgresql.replication_decisions import is_wal_removed
 from tests.support.messages import pattern
 
@@ -33,8 +33,8 @@ QUERY_RESULT = {
 
 
 def query_upstream(monkeypatch: pytest.MonkeyPatch, **overrides: object) -> UpstreamState:
-    monkeypatch.setattr(primary_queries, "_psql", lambda *args: json.dumps(QUERY_RESULT | overrides))
-    return primary_queries._query_state(None, Peer("n2", "192.0.2.2"), "n1", "", 0, release=False)
+    monkeypatch.setattr(remote_primary_queries, "_psql", lambda *args: json.dumps(QUERY_RESULT | overrides))
+    return remote_primary_queries._query_state(None, Peer("n2", "192.0.2.2"), "n1", "", 0, release=False)
 
 
 def test_server_promoted_during_query_is_not_yet_primary(monkeypatch):
