@@ -100,7 +100,7 @@ class SimulatedGuard:
 
     def held_groups(self) -> set[str]:
         """Return the groups that this guard may currently serve."""
-        return {group for group, held in self._holder.holdings().items() if held.permitted_version is not None}
+        return {group for group, held in self._holder.held_groups().items() if held.permitted_version is not None}
 
     def _on_timer(self) -> None:
         now, holder = time.monotonic(), self._holder
@@ -108,7 +108,9 @@ class SimulatedGuard:
         if holder.schedule.is_due(now):
             message, targets = holder.make_keepalive(now, HEALTH)
             if holder.instances:
-                message = replace(message, instances=holder.instances.report(), share_seq=holder.instances.share_seq)
+                message = replace(
+                    message, instances=holder.instances.states_for_keepalive(), share_seq=holder.instances.share_seq
+                )
             data = encode(message, self._key)
             for name in targets:
                 self._socket.sendto(data, self._stores[name])
@@ -133,7 +135,7 @@ class SimulatedGuard:
                     self._holder.schedule.expedite(time.monotonic())
             self.grant_count += 1
         elif isinstance(message, LeaderHint):
-            self._holder.schedule.on_hint(message, time.monotonic())
+            self._holder.schedule.on_not_leader_reply(message, time.monotonic())
 
     def _apply_effects(self, effects: Iterable[Effect]) -> None:
         """Apply the lease holder's effects.

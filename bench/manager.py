@@ -161,7 +161,7 @@ async def prepare(directory: Path) -> str:
     data_dir = DataDirectory(directory / "manager")
     data_dir.create()
     for number in range(CLUSTERS):
-        client_dir = data_dir.clusters / f"c{number}"
+        client_dir = data_dir.clusters_dir / f"c{number}"
         write_client_dir(client_dir, ca, admin, f"c{number}", [f"127.0.0.1:{FIRST_CLUSTER_PORT + number}"])
     database = Database(data_dir.database_url)
     accounts = AccountStore(database, time.time, time.monotonic)

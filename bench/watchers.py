@@ -70,7 +70,7 @@ async def run(options: argparse.Namespace) -> dict[str, object]:
             harness.controllers,
             clock,
         )
-        service = StatusService(harness.machine, source.fill, StreamLimiter())
+        service = StatusService(harness.machine, source.fill_status_incrementally, StreamLimiter())
         tasks = [asyncio.create_task(write_changes(harness))] if options.busy else []
 
         async def measure_cpu_percent() -> float:

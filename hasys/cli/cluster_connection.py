@@ -10,8 +10,8 @@ import click
 
 from hasys.api.schema.protobuf_time_conversion import parse_duration, seconds
 from hasys.cli.cluster_context_selection import context_path, require_context_path
+from hasys.model.coded_messages import concat
 from hasys.model.errors import Unreached
-from hasys.model.text import concat
 
 if TYPE_CHECKING:
     from hasys.api.client import Client  # Slow to import, so it is loaded only on use.

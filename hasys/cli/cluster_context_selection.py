@@ -13,8 +13,8 @@ from typing import Any, TypeVar
 
 import click
 
+from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused
-from hasys.model.text import msg
 from hasys.node import paths as node_paths
 
 _META_KEY = "hasys.cli.cluster_context_selection"

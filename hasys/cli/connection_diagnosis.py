@@ -12,7 +12,7 @@ from pathlib import Path
 
 from hasys.api.client import Context
 from hasys.config import API_PORT
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 
 _CLOSED = msg("cli_connection.closed", "it closed the connection")
 _TIMEOUT_SECONDS = 0.7

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 
 _APPLY_HINT = msg("command_hint.apply", "use 'hasys apply -f FILE'")
 _MOVE_HINT = msg("command_hint.move", "use 'hasys switchover GROUP [NODE]'")

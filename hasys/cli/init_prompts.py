@@ -18,8 +18,8 @@ import click
 from hasys.cli.output.printing import print_message
 from hasys.cli.output_translation import translate
 from hasys.config import ARBITER, POLICIES, Member
+from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import ConfigRefused
-from hasys.model.text import concat, msg
 from hasys.model.timing import PROFILES
 from hasys.node import paths as node_paths
 from hasys.node.init_validation import (

@@ -9,7 +9,7 @@ import click
 from hasys.api.join import token as join_token
 from hasys.api.join.token import JoinToken
 from hasys.cli.output_translation import echo
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 
 JOIN_PORT_OPTION = click.option(
     "--door-port", type=click.IntRange(1, 65535), metavar="PORT",

@@ -13,8 +13,8 @@ import click
 
 from hasys.cli import exit_codes
 from hasys.cli.output_translation import translate
+from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError
-from hasys.model.text import concat, msg
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,8 +10,8 @@ import click
 
 from hasys.cli.cluster_context_selection import CommandFunction
 from hasys.cli.output_translation import warn
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.model.text import msg
 from hasys.model.text_file_decoding import decode
 
 _SUFFIXES = (".yaml", ".yml", ".json")

@@ -11,8 +11,8 @@ import click
 
 from hasys.api.schema.kinds import find_kind, metadata
 from hasys.cli.cluster_context_selection import CommandFunction
+from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
-from hasys.model.text import msg
 
 TIMEOUT_SECONDS = 2.0
 """The longest time that shell completion waits for the cluster."""

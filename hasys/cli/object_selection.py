@@ -24,9 +24,9 @@ from hasys.api.schema.kinds import (
 )
 from hasys.cli.cluster_connection import ClusterClient
 from hasys.cli.name_completion import fetch_object_names
+from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import NotFound, Refused
 from hasys.model.farm_names import is_instance
-from hasys.model.text import join_texts, msg
 from hasys.v1 import objects_pb2 as pb
 
 _KIND_ALIASES = {

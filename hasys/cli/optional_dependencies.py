@@ -6,8 +6,8 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.model.text import msg
 
 MODULES_BY_EXTRA = {
     "telemetry": ("opentelemetry", "prometheus_client"),

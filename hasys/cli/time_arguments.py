@@ -13,7 +13,7 @@ import click
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from hasys.api.schema.protobuf_time_conversion import parse_duration, seconds
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 
 _TIME_OF_DAY = re.compile(r"([01]?\d|2[0-3]):([0-5]\d)(?::([0-5]\d))?", re.ASCII)
 FORMAT_HINT = msg("cli.time_formats", "use a value such as 06:00, 2h or '2026-12-24 06:00'")

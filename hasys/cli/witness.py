@@ -9,8 +9,8 @@ from __future__ import annotations
 import sys
 
 from hasys.config.node_yaml_parser import load
+from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import ConfigRefused, HasysError
-from hasys.model.text import concat, msg
 
 USAGE = "usage: hasys-witness --config FILE   (the witness's node.yaml, as written by 'hasys init')"
 

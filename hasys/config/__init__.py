@@ -10,9 +10,9 @@ import re
 from dataclasses import dataclass
 from pathlib import Path
 
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.telemetry_config import TelemetryConfig
-from hasys.model.text import msg
 from hasys.model.timing import LEGACY_PROFILES, Timing
 
 API_PORT, RAFT_PORT, LEASE_PORT = 7411, 7412, 7413
@@ -226,7 +226,7 @@ class NodeConfig:
         return tuple(m for m in self.members if m.is_voter)
 
     @property
-    def stores(self) -> tuple[Member, ...]:
+    def store_members(self) -> tuple[Member, ...]:
         """The members that run a store."""
         return tuple(m for m in self.members if m.has_store)
 
@@ -255,7 +255,7 @@ class NodeConfig:
         return self.data_dir / "tokens"
 
     @property
-    def quarantine_index(self) -> Path:
+    def quarantine_index_dir(self) -> Path:
         """The directory that lists this node's quarantined data (:mod:`hasys.util.quarantine`)."""
         return self.data_dir / "quarantine"
 

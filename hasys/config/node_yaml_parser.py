@@ -32,9 +32,9 @@ from hasys.config import (
     WatchdogConfig,
 )
 from hasys.model import telemetry_config
+from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import ConfigRefused
 from hasys.model.telemetry_config import TelemetryConfig
-from hasys.model.text import concat, msg
 from hasys.model.timing import LEGACY_PROFILES, PROFILES, InvalidTiming, Timing, resolve_profile, timing_settings
 from hasys.util.files import check_private, read_text
 
@@ -139,13 +139,13 @@ class _ConfigParser:
     def refuse(self, field: str, reason: str) -> Any:
         raise ConfigRefused(concat(self.path, ": ", field, ": ", reason))
 
-    def text(self, source: dict[str, Any], key: str, field_path: str, default: str | None = None) -> str:
+    def parse_string(self, source: dict[str, Any], key: str, field_path: str, default: str | None = None) -> str:
         value = source.get(key, default)
         if not isinstance(value, str) or not value:
             self.refuse(field_path, msg("node_config.expected_string", "expected a string, got {value!r}", value=value))
         return str(value)
 
-    def choice(
+    def parse_choice(
         self,
         source: dict[str, Any],
         key: str,
@@ -154,7 +154,7 @@ class _ConfigParser:
         options: Collection[str],
         hint: str = "",
     ) -> str:
-        value = self.text(source, key, field_path, default)
+        value = self.parse_string(source, key, field_path, default)
         if value not in options:
             self.refuse(
                 field_path,
@@ -167,7 +167,7 @@ class _ConfigParser:
             )
         return value
 
-    def positive_int(
+    def parse_positive_int(
         self, source: dict[str, Any], key: str, field_path: str, default: int, maximum: int, hint: str
     ) -> int:
         """Return an integer from 1 to ``maximum``."""
@@ -176,8 +176,8 @@ class _ConfigParser:
             self.refuse(field_path, concat(f"{value!r}", hint))
         return int(value)
 
-    def label(self, source: dict[str, Any], key: str, field_path: str) -> str:
-        value = self.text(source, key, field_path)
+    def parse_dns_label(self, source: dict[str, Any], key: str, field_path: str) -> str:
+        value = self.parse_string(source, key, field_path)
         if not DNS_LABEL.match(value):
             self.refuse(
                 field_path,
@@ -189,8 +189,8 @@ class _ConfigParser:
             )
         return value
 
-    def file(self, source: dict[str, Any], key: str, field_path: str, default: str) -> Path:
-        return self.path.parent / self.text(source, key, field_path, default)
+    def parse_file_path(self, source: dict[str, Any], key: str, field_path: str, default: str) -> Path:
+        return self.path.parent / self.parse_string(source, key, field_path, default)
 
     def members(self) -> tuple[Member, ...]:
         raw = self.raw.get("members")
@@ -203,7 +203,7 @@ class _ConfigParser:
                     limit=SMALL_CLUSTER_MEMBERS,
                 ),
             )
-        members = tuple(self.member(i, m) for i, m in enumerate(raw or ()))
+        members = tuple(self.parse_member(i, m) for i, m in enumerate(raw or ()))
         names = [m.name for m in members]
         if len(set(names)) != len(names):
             self.refuse("members", msg("node_config.duplicate_member", "two members have the same name"))
@@ -225,7 +225,7 @@ class _ConfigParser:
                         )
         return members
 
-    def member(self, index: int, raw: Any) -> Member:
+    def parse_member(self, index: int, raw: Any) -> Member:
         field_path = f"members[{index}]"
         if not isinstance(raw, dict):
             self.refuse(
@@ -234,7 +234,7 @@ class _ConfigParser:
         for key in raw:
             if key not in ("name", "role", "addresses", "apiPort", "raftPort", "leasePort", "site", "copies"):
                 self.refuse(f"{field_path}.{key}", msg("node_config.unknown_member_field", "unknown field"))
-        role = self.choice(raw, "role", f"{field_path}.role", "Voter", ROLES)
+        role = self.parse_choice(raw, "role", f"{field_path}.role", "Voter", ROLES)
         addresses = raw.get("addresses")
         if not isinstance(addresses, list) or not 1 <= len(addresses) <= 8:
             self.refuse(
@@ -250,7 +250,7 @@ class _ConfigParser:
                     msg("node_config.invalid_address", "{address!r} is not an IP address", address=address),
                 )
         api, raft, lease = (
-            self.positive_int(
+            self.parse_positive_int(
                 raw,
                 key,
                 f"{field_path}.{key}",
@@ -260,8 +260,8 @@ class _ConfigParser:
             )
             for key, default in (("apiPort", API_PORT), ("raftPort", RAFT_PORT), ("leasePort", LEASE_PORT))
         )
-        site = self.label(raw, "site", f"{field_path}.site") if "site" in raw else ""
-        name, copies = self.label(raw, "name", f"{field_path}.name"), raw.get("copies", False)
+        site = self.parse_dns_label(raw, "site", f"{field_path}.site") if "site" in raw else ""
+        name, copies = self.parse_dns_label(raw, "name", f"{field_path}.name"), raw.get("copies", False)
         if not isinstance(copies, bool):
             self.refuse(
                 f"{field_path}.copies",
@@ -272,7 +272,7 @@ class _ConfigParser:
     def policy(self, members: tuple[Member, ...]) -> str:
         if "policy" not in self.raw:
             return ""
-        policy = self.choice(self.raw, "policy", "policy", None, POLICIES)
+        policy = self.parse_choice(self.raw, "policy", "policy", None, POLICIES)
         if len(members) != 2 or not all(m.role == "Voter" for m in members):
             self.refuse(
                 "policy",
@@ -283,7 +283,7 @@ class _ConfigParser:
             )
         return policy
 
-    def arbiter(self) -> Path | None:
+    def parse_arbiter(self) -> Path | None:
         needed = self.raw.get("policy") == ARBITER
         if "arbiter" not in self.raw:
             if needed:
@@ -299,7 +299,7 @@ class _ConfigParser:
             self.refuse(
                 "arbiter", msg("node_config.arbiter_unused", "applies only to policy arbiter; remove this field")
             )
-        path = Path(self.text(self.raw, "arbiter", "arbiter"))
+        path = Path(self.parse_string(self.raw, "arbiter", "arbiter"))
         if not path.is_absolute():
             self.refuse(
                 "arbiter",
@@ -312,8 +312,8 @@ class _ConfigParser:
         return path
 
     def config(self) -> NodeConfig:
-        name = self.label(self.raw, "node", "node")
-        cluster = self.label(self.raw, "cluster", "cluster")
+        name = self.parse_dns_label(self.raw, "node", "node")
+        cluster = self.parse_dns_label(self.raw, "cluster", "cluster")
         members = self.members()
         if name not in {m.name for m in members}:
             self.refuse(
@@ -325,31 +325,31 @@ class _ConfigParser:
                     names=", ".join(m.name for m in members),
                 ),
             )
-        profile_name = self.choice(self.raw, "profile", "profile", "default", PROFILES)
-        timing = self.timing(profile_name)
+        profile_name = self.parse_choice(self.raw, "profile", "profile", "default", PROFILES)
+        timing = self.parse_timing(profile_name)
         tls = self.raw.get("tls", {})
         if not isinstance(tls, dict):
             self.refuse("tls", msg("node_config.tls_not_a_mapping", "expected a mapping with ca, certificate, key"))
         config = NodeConfig(
             path=self.path,
             cluster=cluster,
-            cluster_id=self.text(self.raw, "clusterId", "clusterId"),
+            cluster_id=self.parse_string(self.raw, "clusterId", "clusterId"),
             name=name,
             members=members,
             profile=profile_name,
-            ca=self.file(tls, "ca", "tls.ca", "ca.crt"),
-            certificate=self.file(tls, "certificate", "tls.certificate", "node.crt"),
-            key=self.file(tls, "key", "tls.key", "node.key"),
-            lease_secret=self.file(self.raw, "leaseSecret", "leaseSecret", "lease.secret"),
-            node_secret=self.file(self.raw, "nodeSecret", "nodeSecret", "node.secret"),
-            data_dir=self.file(self.raw, "dataDir", "dataDir", "data"),
-            run_dir=Path(self.text(self.raw, "runDir", "runDir", f"/run/hasys/{cluster}-{name}")),
+            ca=self.parse_file_path(tls, "ca", "tls.ca", "ca.crt"),
+            certificate=self.parse_file_path(tls, "certificate", "tls.certificate", "node.crt"),
+            key=self.parse_file_path(tls, "key", "tls.key", "node.key"),
+            lease_secret=self.parse_file_path(self.raw, "leaseSecret", "leaseSecret", "lease.secret"),
+            node_secret=self.parse_file_path(self.raw, "nodeSecret", "nodeSecret", "node.secret"),
+            data_dir=self.parse_file_path(self.raw, "dataDir", "dataDir", "data"),
+            run_dir=Path(self.parse_string(self.raw, "runDir", "runDir", f"/run/hasys/{cluster}-{name}")),
             policy=self.policy(members),
-            arbiter=self.arbiter(),
-            common_start=self.common_start(),
-            common_stop=self.node_command("commonStop", "5m"),
-            watchdog=self.watchdog(timing.ttl),
-            last_resort=self.choice(
+            arbiter=self.parse_arbiter(),
+            common_start=self.parse_common_start(),
+            common_stop=self.parse_node_command("commonStop", "5m"),
+            watchdog=self.parse_watchdog(timing.ttl),
+            last_resort=self.parse_choice(
                 self.raw,
                 "lastResort",
                 "lastResort",
@@ -359,19 +359,19 @@ class _ConfigParser:
             )
             == "restart",
             log=self.log(),
-            telemetry=self.telemetry(members, name),
-            health=self.health(),
-            reboot=self.node_command("reboot", "60s"),
+            telemetry=self.parse_telemetry(members, name),
+            health=self.parse_health_endpoint(),
+            reboot=self.parse_node_command("reboot", "60s"),
             timing=timing,
-            etcd=self.etcd(),
+            etcd=self.parse_etcd(),
         )
         for field, file in (("tls.key", config.key), ("nodeSecret", config.node_secret)):
-            self.check_private(field, file)
+            self.check_secret_file_mode(field, file)
         if config.lease_secret.exists():  # only voters have it
-            self.check_private("leaseSecret", config.lease_secret)
+            self.check_secret_file_mode("leaseSecret", config.lease_secret)
         return config
 
-    def timing(self, name: str) -> Timing:
+    def parse_timing(self, name: str) -> Timing:
         raw = self.raw.get("timing", {})
         known = {key: field for key, (field, _) in timing_settings(PROFILES[name]).items()}
         if not isinstance(raw, dict) or not set(raw) <= set(known):
@@ -386,7 +386,7 @@ class _ConfigParser:
         except InvalidTiming as e:
             raise ConfigRefused(concat(self.path, ": ", e)) from None
 
-    def watchdog(self, ttl: float) -> WatchdogConfig:
+    def parse_watchdog(self, ttl: float) -> WatchdogConfig:
         """Parse ``off``, ``auto``, ``required``, or a mapping with ``mode``, ``device``, ``timeout`` and ``driver``."""
         raw = self.raw.get("watchdog", "off")
         raw = dict(raw) if isinstance(raw, dict) else {"mode": raw}
@@ -403,7 +403,7 @@ class _ConfigParser:
                     names=", ".join(WATCHDOG_MODES),
                 ),
             )
-        device = self.text(raw, "device", "watchdog.device", "/dev/watchdog")
+        device = self.parse_string(raw, "device", "watchdog.device", "/dev/watchdog")
         if not device.startswith("/dev/"):
             self.refuse(
                 "watchdog.device",
@@ -413,7 +413,7 @@ class _ConfigParser:
                     device=device,
                 ),
             )
-        driver = self.text(raw, "driver", "watchdog.driver") if "driver" in raw else ""
+        driver = self.parse_string(raw, "driver", "watchdog.driver") if "driver" in raw else ""
         if driver and not _KERNEL_MODULE.fullmatch(driver):
             self.refuse(
                 "watchdog.driver",
@@ -440,8 +440,8 @@ class _ConfigParser:
             )
         return WatchdogConfig(raw["mode"], Path(device), int(timeout), driver)
 
-    def etcd(self) -> EtcdConfig | None:
-        raw = self.section("etcd", ("servers", "ca", "certificate", "key", "space"))
+    def parse_etcd(self) -> EtcdConfig | None:
+        raw = self.parse_optional_section("etcd", ("servers", "ca", "certificate", "key", "space"))
         if raw is None:
             return None
         servers = raw.get("servers")
@@ -457,7 +457,7 @@ class _ConfigParser:
                     "expected a list such as [10.0.0.1:2379, 10.0.0.2:2379, 10.0.0.3:2379]",
                 ),
             )
-        space = self.text(raw, "space", "etcd.space", f"/hasys/{self.raw['clusterId']}/")
+        space = self.parse_string(raw, "space", "etcd.space", f"/hasys/{self.raw['clusterId']}/")
         if not space.endswith("/"):
             self.refuse(
                 "etcd.space",
@@ -468,14 +468,14 @@ class _ConfigParser:
                 ),
             )
         ca, certificate, key = (
-            self.file(raw, field, f"etcd.{field}", f"etcd/{name}") for field, name in _ETCD_FILES.items()
+            self.parse_file_path(raw, field, f"etcd.{field}", f"etcd/{name}") for field, name in _ETCD_FILES.items()
         )
-        self.check_private("etcd.key", key)
+        self.check_secret_file_mode("etcd.key", key)
         return EtcdConfig(tuple(map(str, servers or ())), ca, certificate, key, space)
 
     def log(self) -> LogConfig:
-        raw = self.section("log", ("format", "size", "keep")) or {}
-        log_format = self.choice(
+        raw = self.parse_optional_section("log", ("format", "size", "keep")) or {}
+        log_format = self.parse_choice(
             raw,
             "format",
             "log.format",
@@ -483,7 +483,7 @@ class _ConfigParser:
             ("text", "json"),
             msg("node_config.use_text_or_json", "use text or json"),
         )
-        size = self.text(raw, "size", "log.size", "1MiB")
+        size = self.parse_string(raw, "size", "log.size", "1MiB")
         match = _SIZE.fullmatch(size)
         max_bytes = int(match[1]) << {"KiB": 10, "MiB": 20}[match[2]] if match else 0
         if not 64 << 10 <= max_bytes <= 100 << 20:
@@ -498,7 +498,7 @@ class _ConfigParser:
         return LogConfig(
             log_format,
             max_bytes,
-            self.positive_int(
+            self.parse_positive_int(
                 raw,
                 "keep",
                 "log.keep",
@@ -508,8 +508,8 @@ class _ConfigParser:
             ),
         )
 
-    def telemetry(self, members: tuple[Member, ...], name: str) -> TelemetryConfig | None:
-        raw = self.section("telemetry", ("prometheus", "otlp"))
+    def parse_telemetry(self, members: tuple[Member, ...], name: str) -> TelemetryConfig | None:
+        raw = self.parse_optional_section("telemetry", ("prometheus", "otlp"))
         if raw is None:
             return None
         first_address = next(m.addresses[0] for m in members if m.name == name)
@@ -517,18 +517,18 @@ class _ConfigParser:
             raw, self.refuse, lambda otlp: self.seconds(dict(otlp), "telemetry.otlp", "interval", "15s"), first_address
         )
 
-    def health(self) -> HealthEndpointConfig | None:
+    def parse_health_endpoint(self) -> HealthEndpointConfig | None:
         if "health" not in self.raw:
             return None
-        raw = self.section("health", ("address", "port")) or {}
+        raw = self.parse_optional_section("health", ("address", "port")) or {}
         return HealthEndpointConfig(**telemetry_config.parse_listener("health", raw, self.refuse, "", HEALTH_PORT))
 
-    def common_start(self) -> BootCommand | None:
-        raw = self.section("commonStart", ("command", "timeout", "wait", "onFailure"))
+    def parse_common_start(self) -> BootCommand | None:
+        raw = self.parse_optional_section("commonStart", ("command", "timeout", "wait", "onFailure"))
         if raw is None:
             return None
         options = ("Stop", "Continue")
-        on_failure = self.choice(
+        on_failure = self.parse_choice(
             raw,
             "onFailure",
             "commonStart.onFailure",
@@ -537,19 +537,19 @@ class _ConfigParser:
             msg("node_config.use_stop_or_continue", "use Stop or Continue"),
         )
         return BootCommand(
-            self.command(raw, "commonStart"),
+            self.parse_command_argv(raw, "commonStart"),
             self.seconds(raw, "commonStart", "timeout", "5m"),
             self.seconds(raw, "commonStart", "wait", "0s"),
             on_failure == "Continue",
         )
 
-    def node_command(self, field: str, default_timeout: str) -> NodeCommand | None:
-        raw = self.section(field, ("command", "timeout"))
+    def parse_node_command(self, field: str, default_timeout: str) -> NodeCommand | None:
+        raw = self.parse_optional_section(field, ("command", "timeout"))
         if raw is None:
             return None
-        return NodeCommand(self.command(raw, field), self.seconds(raw, field, "timeout", default_timeout))
+        return NodeCommand(self.parse_command_argv(raw, field), self.seconds(raw, field, "timeout", default_timeout))
 
-    def section(self, field: str, known: tuple[str, ...]) -> dict[str, Any] | None:
+    def parse_optional_section(self, field: str, known: tuple[str, ...]) -> dict[str, Any] | None:
         """Return an optional mapping after checking that it has only the ``known`` keys, or None if it is absent."""
         raw = self.raw.get(field)
         if raw is None:
@@ -562,7 +562,7 @@ class _ConfigParser:
         telemetry_config.check_known_fields(field, raw, known, self.refuse)
         return dict(raw)
 
-    def command(self, raw: dict[str, Any], field: str) -> tuple[str, ...]:
+    def parse_command_argv(self, raw: dict[str, Any], field: str) -> tuple[str, ...]:
         value = raw.get("command")
         if not isinstance(value, list) or not value or not all(isinstance(word, str) and word for word in value):
             self.refuse(
@@ -572,7 +572,7 @@ class _ConfigParser:
         return tuple(str(word) for word in value or ())
 
     def seconds(self, raw: dict[str, Any], field: str, key: str, default: str) -> float:
-        value = self.text(raw, key, f"{field}.{key}", default)
+        value = self.parse_string(raw, key, f"{field}.{key}", default)
         match = _DURATION.fullmatch(value)
         if match is None:
             self.refuse(
@@ -592,7 +592,7 @@ class _ConfigParser:
             )
         return total
 
-    def check_private(self, field: str, file: Path) -> None:
+    def check_secret_file_mode(self, field: str, file: Path) -> None:
         """Refuse a secret that other users can read, as ssh does."""
         try:
             check_private(file)

@@ -58,11 +58,11 @@ class ReplicationListener:
                 continue
             if self._waiting < MAX_PENDING_CONNECTIONS:
                 self._waiting += 1
-                tasks.start_soon(self._dispatch, sock)
+                tasks.start_soon(self._route_connection_by_group, sock)
             else:
                 sock.close()
 
-    async def _dispatch(self, sock: socket.socket) -> None:
+    async def _route_connection_by_group(self, sock: socket.socket) -> None:
         try:
             sock.setblocking(False)
             with sock, suppress(OSError), anyio.move_on_after(GREETING_TIMEOUT_SECONDS):

@@ -14,8 +14,8 @@ import anyio
 from anyio.abc import SocketStream
 
 from hasys.directories.control_protocol import MessageDecoder, ToAgent, ToWorker, control_socket_path, encode_line
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Unavailable
-from hasys.model.text import msg
 from hasys.util.dataclass_json import DecodeError
 
 

@@ -26,8 +26,8 @@ from pathlib import Path
 from hasys.drill import namespaces
 from hasys.drill.agent_messages import Cloned, Failure, Finished, send
 from hasys.linux import syscalls
+from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError
-from hasys.model.text import concat, msg
 
 MIN_FREE_FRACTION = 0.05
 """The drill is aborted if less than this fraction of the memory, or of a directory's disk, is free."""
@@ -69,7 +69,7 @@ def _run_clone(args: argparse.Namespace) -> int:
     sandbox.restrict_to_directories(args.directories, args.folder)
     clones = [DirectoryClone(path, args.last.split(",") if args.last else ()) for path in args.directories]
     for _ in sys.stdin:
-        send(Cloned(sum(clone.run_pass() for clone in clones)))
+        send(Cloned(sum(clone.clone_changed_files() for clone in clones)))
     return 0
 
 

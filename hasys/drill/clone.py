@@ -18,9 +18,9 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 from hasys.directories.storage.metadata_file import METADATA_DIR
+from hasys.model.coded_messages import msg
 from hasys.model.data_rate_and_size_units import format_bytes
 from hasys.model.errors import Refused
-from hasys.model.text import msg
 
 CLONE_SUBDIR = f"{METADATA_DIR}/drill"
 """The location of the clone inside the directory itself, where it is hidden and on the same file system."""
@@ -63,7 +63,7 @@ class DirectoryClone:
         """Maps the inode of each file with several hard links to its first name."""
         self._has_reflinks: bool | None = None
 
-    def run_pass(self) -> int:
+    def clone_changed_files(self) -> int:
         """Clone the files that have changed since the previous pass, and return their number.
 
         Raises :class:`Refused` or ``OSError``.

@@ -5,7 +5,7 @@ from __future__ import annotations
 import ctypes
 import os
 
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 
 NEWNS, NEWCGROUP, NEWUTS, NEWIPC, NEWUSER, NEWPID, NEWNET = (
     0x20000, 0x2000000, 0x4000000, 0x8000000, 0x10000000, 0x20000000, 0x40000000,

@@ -16,9 +16,9 @@ from hasys.api.schema.virtual_ip_interfaces import applies_to_node
 from hasys.drill.agent_messages import Outcome, Step, send
 from hasys.drill.systemd import SandboxSystemctl
 from hasys.linux import netlink
+from hasys.model.coded_messages import concat
 from hasys.model.errors import HasysError
 from hasys.model.failure_reason_extraction import best_error_line
-from hasys.model.text import concat
 from hasys.monitors.agent_state_for_checks import AgentState
 from hasys.monitors.base import CheckContext, CheckResult
 from hasys.monitors.check_dry_run import InterfaceSnapshot
@@ -62,7 +62,7 @@ class _ResourceRunner:
         self.driver = create_drill_driver(resource, context, paths, systemctl)
 
     @property
-    def step(self) -> start_order.Step:
+    def start_order_step(self) -> start_order.Step:
         """The resource's step in the start order. A resource that drills skip counts as up."""
         spec, progress = self.resource.spec, StepState.UP
         if self.driver is not None:
@@ -87,7 +87,7 @@ class _ResourceRunner:
             self.driver.set_state(State.FAILED, str(e))
 
     def _on_change(self) -> None:
-        if not self._duration and self.step.progress is not StepState.BUSY:
+        if not self._duration and self.start_order_step.progress is not StepState.BUSY:
             self._duration = anyio.current_time() - self._started_at
         self._changes.notify()
 
@@ -99,7 +99,7 @@ class _ResourceRunner:
             outcome = Outcome.OK if condition.state is State.RUNNING else Outcome.FAILED
             message = _describe_failure(condition) if outcome is Outcome.FAILED else condition.message
             if not self.started:
-                steps = [runner.step for runner in runners]
+                steps = [runner.start_order_step for runner in runners]
                 outcome, message = Outcome.NOT_REACHED, start_order.explain_wait(self.resource.metadata.name, steps)
         return _make_report_step(self.resource, outcome, self._duration, message)
 
@@ -182,7 +182,7 @@ async def run_drill(node: str, groups: Sequence[str], objects: Iterable[pb.Objec
 async def _start_group(runners: Sequence[_ResourceRunner], changes: _ChangeSignal, tasks: TaskGroup) -> bool:
     """Start the resources of one group in order, and return whether the group came up."""
     while True:
-        steps = [runner.step for runner in runners]
+        steps = [runner.start_order_step for runner in runners]
         ready = set(start_order.startable(steps))
         for runner in runners:
             if runner.resource.metadata.name in ready:

@@ -21,8 +21,8 @@ from hasys.drill import namespaces
 from hasys.drill.clone import CLONE_SUBDIR
 from hasys.drill.namespaces import NODEV, NOEXEC, NOSUID, READONLY
 from hasys.model import mount_table
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.model.text import msg
 
 FRESH_DIRECTORIES = {"/run": 3, "/tmp": 0, "/var/spool": 3}  # noqa: S108  # New in each drill.
 """The directories that start without files, each with the depth to which the machine's subdirectories are recreated."""

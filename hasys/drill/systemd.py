@@ -12,8 +12,8 @@ from typing import NoReturn
 
 import anyio
 
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.model.text import msg
 from hasys.resources.driver import TemporaryError
 from hasys.resources.systemd_unit.systemctl import QUERY_TIMEOUT_SECONDS, Systemctl
 

@@ -21,8 +21,8 @@ from hasys.guard import address_filter_ruleset, restored_ruleset_detection
 from hasys.guard.address_filter_ruleset import Permission, permitted_set_name
 from hasys.guard.nft import HANDLES, STATELESS, TERSE, Nft, NftError
 from hasys.guard.nft_elements import ElementOperation, NftElements
+from hasys.model.coded_messages import msg
 from hasys.model.farm_names import is_instance
-from hasys.model.text import msg
 
 FUSE_SECONDS = 0.02
 """The maximum time from reading the clock to the end of the transaction that was computed from the reading.
@@ -117,7 +117,7 @@ class AddressFilter:
         missing.
         """
         try:
-            self.found_restored = restored_ruleset_detection.is_restored(self._list_structure())
+            self.found_restored = restored_ruleset_detection.is_restored(self._list_table_structure())
             if self.found_restored:
                 return {}
             held_marks = address_filter_ruleset.parse_element_expiries(self._list_set("held"))
@@ -136,7 +136,7 @@ class AddressFilter:
             if remaining_ms:
                 if not is_instance(group) and any(live[Permission.ANNOUNCE].get(a) for a in addresses):
                     self._relays.add(group)
-                permitted = live[self._permission(group)]
+                permitted = live[self._permission_for_group(group)]
                 self.held[group] = frozenset(a for a in addresses if permitted.get(a))
                 self._expiries[group] = now + remaining_ms / 1000
         return dict(self._expiries)
@@ -193,7 +193,7 @@ class AddressFilter:
             for a in dropped
             for s in (*(permitted_set_name(p, a) for p in Permission), address_filter_ruleset.filtered_set_name(a))
         ]
-        self._apply(
+        self._run_element_operations(
             [
                 operation
                 for address, name in obsolete
@@ -212,7 +212,7 @@ class AddressFilter:
     def is_intact(self) -> bool:
         """Return whether the table, rules and filtered addresses are as installed, and no other address is live."""
         try:
-            if self._list_structure() != self._installed_listing or restored_ruleset_detection.is_restored(
+            if self._list_table_structure() != self._installed_listing or restored_ruleset_detection.is_restored(
                 self._installed_listing
             ):
                 return False
@@ -227,12 +227,12 @@ class AddressFilter:
     def _permits_unheld_address(self) -> bool:
         """Return whether the kernel permits an address that no held group has."""
         own = {
-            (permitted_set_name(self._permission(g), a), address_filter_ruleset.address_key(a))
+            (permitted_set_name(self._permission_for_group(g), a), address_filter_ruleset.address_key(a))
             for g, live in self.held.items()
             for a in live
         }
         sets = (f"{permission}{version}" for permission in Permission for version in (4, 6))
-        return any((name, key) not in own for name in sets for key in self._elements.members(name))
+        return any((name, key) not in own for name in sets for key in self._elements.read_set_keys(name))
 
     def repair(
         self, address_interfaces: Collection[str], other_interfaces: Collection[str], detected_at: float
@@ -265,7 +265,7 @@ class AddressFilter:
         if relays != (group in self._relays):
             self.drop([group])
             (self._relays.add if relays else self._relays.discard)(group)
-        set_name_of = functools.partial(permitted_set_name, self._permission(group))
+        set_name_of = functools.partial(permitted_set_name, self._permission_for_group(group))
         desired = frozenset(addresses)
         if not desired <= self.filtered:
             raise FilterError(
@@ -332,19 +332,19 @@ class AddressFilter:
         """Stop holding these groups and block their addresses now. Raise :class:`FilterError` on failure."""
         operations: list[ElementOperation] = []
         for group in groups:
-            permission = self._permission(group)
+            permission = self._permission_for_group(group)
             operations += _idempotent_delete_operations("held", _group_key(group))
             for address in self.held.pop(group, ()):
                 operations += _idempotent_delete_operations(
                     permitted_set_name(permission, address), address_filter_ruleset.address_key(address)
                 )
             self._expiries.pop(group, None)
-        self._apply(operations)
+        self._run_element_operations(operations)
 
     def block(self, group: str, addresses: Iterable[str]) -> None:
         """Block these addresses of a group now, whatever their state. Raise :class:`FilterError` on failure."""
-        blocked, permission = frozenset(addresses), self._permission(group)
-        self._apply(
+        blocked, permission = frozenset(addresses), self._permission_for_group(group)
+        self._run_element_operations(
             [
                 o
                 for a in blocked
@@ -353,13 +353,15 @@ class AddressFilter:
                 )
             ]
         )
-        self.held = {g: live - blocked if self._permission(g) is permission else live for g, live in self.held.items()}
+        self.held = {
+            g: live - blocked if self._permission_for_group(g) is permission else live for g, live in self.held.items()
+        }
 
     # ---- Internals
     def _run_transaction_with_deadline(self, until: Mapping[str, float], build: TransactionBuilder) -> None:
         """Run a transaction whose timeouts expire by ``until``, and retry if the kernel rejects it as too late."""
         for _ in range(MAX_ATTEMPTS):
-            self._apply(
+            self._run_element_operations(
                 [
                     *_idempotent_delete_operations("held", _FUSE_KEY),
                     ElementOperation(True, "held", _FUSE_KEY, int(FUSE_SECONDS * 1000)),
@@ -389,14 +391,14 @@ class AddressFilter:
                 self.held[group] = frozenset()
             self._expiries[group] = 0.0
 
-    def _permission(self, group: str) -> Permission:
+    def _permission_for_group(self, group: str) -> Permission:
         if is_instance(group):
             return Permission.SERVE
         return Permission.ANNOUNCE if group in self._relays else Permission.ALL
 
     def _renewal_operations(self, group: str, ms: int) -> list[ElementOperation]:
         """Return operations that delete and re-add the group's elements. They fail if any element has expired."""
-        permission = self._permission(group)
+        permission = self._permission_for_group(group)
         elements = [
             ("held", _group_key(group)),
             *((permitted_set_name(permission, a), address_filter_ruleset.address_key(a)) for a in self.held[group]),
@@ -416,7 +418,7 @@ class AddressFilter:
             )
         return LeaseExpired(msg("address_filter.lease_expired", "the lease had expired in the kernel"))
 
-    def _list_structure(self) -> str:
+    def _list_table_structure(self) -> str:
         return self._nft.run(f"list table netdev {self.table}", flags=STATELESS | HANDLES | TERSE)
 
     def _list_set(self, set_name: str) -> str:
@@ -425,14 +427,14 @@ class AddressFilter:
     def _finalize_table_setup(self) -> None:
         """Record the table's origin, delete the chains of former interfaces, and remember the result."""
         try:
-            listing = self._list_structure()
+            listing = self._list_table_structure()
             if record := restored_ruleset_detection.origin_marker_commands(self.table, listing):
                 self._run(record)
             desired = {address_filter_ruleset.chain_suffix(i) for i in self.address_interfaces | self.other_interfaces}
             for suffix in sorted(address_filter_ruleset.chain_suffixes(listing) - desired):
                 for command in address_filter_ruleset.remove_chain_commands(self.table, suffix):
                     self._run(command, missing_ok=True)
-            self._installed_listing = self._list_structure()
+            self._installed_listing = self._list_table_structure()
         except NftError as e:  # the ruleset was flushed again in the meantime
             raise FilterError(msg("address_filter.nft_failed", "nft: {output}", output=e)) from None
 
@@ -444,7 +446,7 @@ class AddressFilter:
             if not (missing_ok and e.missing):
                 raise FilterError(msg("address_filter.nft_failed", "nft: {output}", output=e)) from None
 
-    def _apply(self, operations: list[ElementOperation]) -> None:
+    def _run_element_operations(self, operations: list[ElementOperation]) -> None:
         if not operations:
             return
         try:

@@ -13,8 +13,8 @@ from hasys.guard.farm.bucket_controller import BucketController
 from hasys.guard.injected_dependencies import GuardDependencies
 from hasys.guard.state import GuardState
 from hasys.lease.holder_actions import Permit, Revoke
+from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import Refused
-from hasys.model.text import join_texts, msg
 
 
 class FilterController:
@@ -25,7 +25,7 @@ class FilterController:
         state.problems["gate"] = deps.filter_error
         self.buckets = BucketController(deps, state)
 
-    def sync(self) -> None:
+    def sync_table_with_plans(self) -> None:
         """Update the table and its chains to match the current plans and interfaces. May raise ``Refused``."""
         address_filter = self._filter
         if address_filter is None:
@@ -51,9 +51,9 @@ class FilterController:
     def check(self) -> list[Revoke]:
         """Check the tables for external changes and repair them. Buckets are closed before addresses are unblocked."""
         detected_at = self._deps.clock()
-        lost = self.buckets.check()
+        lost = self.buckets.repair_rules_and_refresh_buckets()
         return lost + (
-            self._repair(detected_at)
+            self._reinstall_filter_or_revoke(detected_at)
             if self._filter and self._filter.is_installed and not self._filter.is_intact()
             else []
         )
@@ -63,14 +63,14 @@ class FilterController:
 
         ``relays`` says that it answers for a farm whose instances serve the clients.
         """
-        address_filter, lost = self._filter, self.buckets.prepare(permit.group)
+        address_filter, lost = self._filter, self.buckets.close_stale_buckets(permit.group)
         if address_filter is None or lost:
             return lost
         try:
             try:
                 address_filter.hold(permit.group, addresses, permit.until, relays=relays)
             except FilterModified:
-                lost = self._repair(self._deps.clock())
+                lost = self._reinstall_filter_or_revoke(self._deps.clock())
                 if all(revoke.group != permit.group for revoke in lost):
                     address_filter.hold(permit.group, addresses, permit.until, relays=relays)
         except FilterError as e:
@@ -83,9 +83,9 @@ class FilterController:
             return []
         failed, lost = self._filter.extend(until), list[Revoke]()
         if any(isinstance(e, FilterModified) for e in failed.values()):
-            lost = self._repair(self._deps.clock())
+            lost = self._reinstall_filter_or_revoke(self._deps.clock())
             failed = self._filter.extend(until)
-        return [*lost, *self._revocations(failed, join_texts("; ", {str(e) for e in failed.values()}))]
+        return [*lost, *self._build_revocations(failed, join_texts("; ", {str(e) for e in failed.values()}))]
 
     def drop(self, groups: Iterable[str]) -> list[Revoke]:
         """Block the addresses of these groups now."""
@@ -95,7 +95,9 @@ class FilterController:
                 self._filter.drop(dropped)
             self.buckets.on_groups_blocked(dropped)
         except FilterError:
-            return self._repair(self._deps.clock())  # a recreated table blocks every group that is not held
+            return self._reinstall_filter_or_revoke(
+                self._deps.clock()
+            )  # a recreated table blocks every group that is not held
         return []
 
     def block(self, group: str, addresses: Collection[str]) -> None:
@@ -103,7 +105,7 @@ class FilterController:
         if self._filter is not None:
             self._filter.block(group, addresses)
 
-    def _repair(self, detected_at: float) -> list[Revoke]:
+    def _reinstall_filter_or_revoke(self, detected_at: float) -> list[Revoke]:
         """Reinstall the filter, and revoke the groups that cannot be unblocked again before their lease expires."""
         address_filter, problems = self._filter, self._state.problems
         assert address_filter is not None
@@ -116,10 +118,10 @@ class FilterController:
         reason = problems["gate"] or msg(
             "address_filter.removed_and_expired", "the address filter was removed and the lease expired"
         )
-        return self._revocations([group for group in before if group not in address_filter.held], reason)
+        return self._build_revocations([group for group in before if group not in address_filter.held], reason)
 
-    def _revocations(self, groups: Iterable[str], reason: str) -> list[Revoke]:
-        held = self._deps.holder.holdings()
+    def _build_revocations(self, groups: Iterable[str], reason: str) -> list[Revoke]:
+        held = self._deps.holder.held_groups()
         return [Revoke(group, held[group].epoch, reason) for group in groups if group in held]
 
     def _interfaces_needing_rules(self) -> tuple[frozenset[str], frozenset[str]]:

@@ -29,8 +29,8 @@ from hasys.guard.worker_thread import WorkerThread
 from hasys.lease.arbiter_locks import ROUNDS_PER_LIFETIME, ArbiterLocks
 from hasys.lease.disk_lock import ClaimBlock, DiskRound, LockClaim
 from hasys.lease.holder_actions import Effect
+from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Refused
-from hasys.model.text import concat, msg
 
 AREA_BYTES = 32 * 1024
 """The size of one area, which is a multiple of every block size."""
@@ -284,7 +284,7 @@ class Arbiter:
 
     def start(self) -> None:
         self._start_round()
-        self._loop.call_at(self._round_started + self._interval, self._report_overdue_round)
+        self._loop.call_at(self._round_started + self._round_interval, self._report_overdue_round)
 
     def to_json(self) -> dict[str, Any]:
         """Return the status: this node's claims, and whether it is up to date enough to take anything over."""
@@ -310,7 +310,7 @@ class Arbiter:
         return published
 
     @property
-    def _interval(self) -> float:
+    def _round_interval(self) -> float:
         return self.locks.claim_table.lifetime / ROUNDS_PER_LIFETIME
 
     def _report_overdue_round(self) -> None:
@@ -321,7 +321,7 @@ class Arbiter:
         now = self._loop.now()
         if now - self._round_started > self.locks.claim_table.lifetime:
             self.error = msg("arbiter_disk.not_responding", "arbiter: disk is not responding")
-        self._loop.call_at(now + self._interval, self._report_overdue_round)
+        self._loop.call_at(now + self._round_interval, self._report_overdue_round)
 
     def _on_round_done(self, result: DiskRound | Refused) -> None:
         if isinstance(result, Refused):
@@ -329,8 +329,8 @@ class Arbiter:
         else:
             self.error = ""
             self._on_effects(self.locks.on_round(result, self._loop.now()))
-        self._loop.call_at(max(self._loop.now(), self._round_started + self._interval), self._start_round)
+        self._loop.call_at(max(self._loop.now(), self._round_started + self._round_interval), self._start_round)
 
     def _start_round(self) -> None:
         self._round_started = self._loop.now()
-        self._worker.submit(self.locks.next_block(self._round_started), self._on_round_done)
+        self._worker.submit(self.locks.next_claims_to_write(self._round_started), self._on_round_done)

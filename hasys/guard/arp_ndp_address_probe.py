@@ -49,10 +49,12 @@ class KernelAddressProber:
             link, ipv6 = links.get(target.interface), ":" in target.address
             if link is not None and link.up and len(link.mac) == 6 and (link.index in link_local or not ipv6):
                 with suppress(OSError):  # the next probe tries again
-                    self._listener(link, ipv6).query(target.address, link_local[link.index] if ipv6 else "", link.mac)
+                    self._get_or_open_listener(link, ipv6).query(
+                        target.address, link_local[link.index] if ipv6 else "", link.mac
+                    )
         return claims
 
-    def _listener(self, link: Link, ipv6: bool) -> NeighborListener:
+    def _get_or_open_listener(self, link: Link, ipv6: bool) -> NeighborListener:
         key = link.name, ipv6
         if key in self._sockets and self._sockets[key][0] != link.index:
             self._sockets.pop(key)[1].socket.close()

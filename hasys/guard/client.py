@@ -29,9 +29,9 @@ from hasys.guard.undelivered_reports import FenceReport as FenceReport
 from hasys.guard.undelivered_reports import OverrideReport as OverrideReport
 from hasys.lease.holder_actions import LeaseValidityChanged as LeaseValidityChanged
 from hasys.lease.holder_actions import StaleEpoch as StaleEpoch
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused, TimedOut, Unavailable
 from hasys.model.network_faults import InterfaceFault
-from hasys.model.text import msg
 
 MAX_EVENTS = 1024
 """The maximum number of unread events. One more means that the agent has stopped reading, and ends the connection."""

@@ -21,7 +21,7 @@ from typing import NamedTuple, Protocol
 from hasys.guard.fence_plan_entries import Address, AddressEntry, RelayEntry
 from hasys.guard.state import GuardState
 from hasys.lease.holder import LeaseHolder
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 
 PROBE_INTERVAL_SECONDS = 0.25
 """The interval between two probes."""
@@ -66,7 +66,7 @@ class CloneDetector:
         self._may_be_clone = True
         """Once false, this stays false, because a guard that serves groups must always accept its leader's grants."""
 
-    def admit_grant(self, now: float) -> bool:
+    def record_grant_and_check_allowed(self, now: float) -> bool:
         """Note that a lease grant has arrived, and return False to ignore it while this machine may be a clone."""
         self._leader_answered = True
         if self._may_be_clone:
@@ -85,7 +85,7 @@ class CloneDetector:
         self._holder.unprobed = frozenset(waiting.keys() - self._planned)
         self._planned = waiting.keys() & self._state.persistent.plans.keys()
         unique = answers_are_due and not any(claim.address in self._peers for claim in self._recent_address_claims())
-        if unique or not waiting or self._holder.holdings():
+        if unique or not waiting or self._holder.held_groups():
             self._may_be_clone = False
         # With a lease the leader knows what the peer runs, so only a second instance of this node is a reason to wait.
         leased = self._holder.lease_status(now)[0]

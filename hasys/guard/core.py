@@ -38,9 +38,9 @@ from hasys.lease.connectivity_probe import decode as decode_probe
 from hasys.lease.group_hold_rules import MAJORITY
 from hasys.lease.wire import DISK_FAILURE_PREFIX, DatagramRefused, Grant, GuardHealth, LeaderHint, decode, encode
 from hasys.model import cluster_level, compat
+from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import Refused
 from hasys.model.network_faults import InterfaceFault
-from hasys.model.text import join_texts, msg
 
 RECONCILE_INTERVAL_SECONDS = 10.0
 """The interval between full checks of the kernel state. Events are only hints; the full check is authoritative."""
@@ -61,7 +61,7 @@ class Guard:
         self.counts: Counter[str] = Counter()
         """The number of refused datagrams and ignored grants, by reason."""
         self.crash_log = CrashLog(deps.crash_log_file, loop, deps.watchdog, fence_jobs, self.counts)
-        self.state = GuardState(persistent, deps.state_file, self.crash_log.update)
+        self.state = GuardState(persistent, deps.state_file, self.crash_log.write_state_if_changed)
         self.filters = FilterController(deps, self.state)
         self.overrides = OverrideManager(self.state, holder, deps.push)
         locks = None if deps.arbiter is None else ArbiterLocks(holder, up_to_date=persistent.up_to_date)
@@ -87,15 +87,15 @@ class Guard:
         self._last_datagram, self._node_problem = b"", ""
 
     @property
-    def persistent(self) -> PersistentState:
+    def persistent_state(self) -> PersistentState:
         return self.state.persistent
 
     # ---- Main loop
     def start(self) -> None:
         """Install the address filter, fence the groups that have no time left, and send the first keep-alive."""
-        self.state.save_best_effort(self.crash_log.recover(self.persistent))
-        self.filters.sync()
-        self.overrides.recover()
+        self.state.save_best_effort(self.crash_log.recover_undelivered_reports(self.persistent_state))
+        self.filters.sync_table_with_plans()
+        self.overrides.end_expired_on_startup()
         if self.tokens is not None:
             self.tokens.start()
         if self.deps.prober is not None:
@@ -103,19 +103,19 @@ class Guard:
                 self.state, self.deps.holder, self.deps.prober, self.deps.peer_addresses
             )
             self._check_for_clones(self._clone_detector)
-        for stored in tuple(self.persistent.plans.values()):
+        for stored in tuple(self.persistent_state.plans.values()):
             if not stored.permitted:
                 plan = stored.plan
                 self.apply(self.deps.holder.register_plan(plan.group, plan.epoch, plan.version, self.now())[1])
         self.deps.watchdog.start(
             WatchdogCallbacks(
-                is_holding=lambda: bool(self.persistent.held),
+                is_holding=lambda: bool(self.persistent_state.held),
                 is_fencing=lambda: bool(self.fences.jobs),
-                on_lost=lambda reason: self.apply(self.deps.holder.give_up_all(reason)),
+                on_lost=lambda reason: self.apply(self.deps.holder.revoke_all_groups(reason)),
             )
         )
         self.tick()
-        self._reconcile()
+        self._reconcile_filters_periodically()
         self._ping_agent()
         self.takeover.on_peer_contact(self.now())
         if self.deps.holder.policy != MAJORITY:
@@ -134,15 +134,18 @@ class Guard:
         now = self.now()
         if holder.schedule.is_due(now):
             message, targets = holder.make_keepalive(now, self.health())
-            if self.persistent.level >= cluster_level.GROUPS_IN_USE:
+            if self.persistent_state.level >= cluster_level.GROUPS_IN_USE:
                 lingering = tuple(
-                    (group, epoch, self.fences.is_fencing(group)) for group, epoch in self.persistent.lingering
+                    (group, epoch, self.fences.is_fencing(group))
+                    for group, epoch in self.persistent_state.held_groups_with_non_addresses
                 )
                 message = replace(
                     message, lingering=lingering, cannot_self_fence=self.fences.emergency_reset.is_disabled
                 )
-            if holder.instances and self.persistent.level >= cluster_level.FARMS:
-                message = replace(message, instances=holder.instances.report(), share_seq=holder.instances.share_seq)
+            if holder.instances and self.persistent_state.level >= cluster_level.FARMS:
+                message = replace(
+                    message, instances=holder.instances.states_for_keepalive(), share_seq=holder.instances.share_seq
+                )
             self.deps.sockets.send(
                 targets, encode(message, self.deps.key), now, all_networks=holder.schedule.was_broadcast
             )
@@ -181,26 +184,28 @@ class Guard:
         if (
             isinstance(message, Grant)
             and self._clone_detector is not None
-            and not self._clone_detector.admit_grant(self.now())
+            and not self._clone_detector.record_grant_and_check_allowed(self.now())
         ):
             self.counts["own address not proved unique"] += 1
         elif isinstance(message, Grant):
             self.apply(deps.holder.on_grant(message, self.now()))
             deps.save_lease_end(deps.holder.revoked_rights_expire_at(""))
         elif isinstance(message, LeaderHint):
-            deps.holder.schedule.on_hint(message, self.now())
+            deps.holder.schedule.on_not_leader_reply(message, self.now())
         self.tick()
         return isinstance(message, Grant)
 
     def health(self) -> GuardHealth:
         """Return the health report that every keep-alive carries."""
         stuck = (blocker for job in self.fences.jobs if job.attempts > 3 for blocker in job.blockers)
-        message = join_texts("; ", filter(None, (*self.state.problems.values(), self.deps.watchdog.refusal, *stuck)))
+        message = join_texts(
+            "; ", filter(None, (*self.state.problems.values(), self.deps.watchdog.hold_refusal_reason, *stuck))
+        )
         agent_responsive = self.agent_connected and self.now() - self.agent_seen_at < self.deps.agent_grace / 2
         return GuardHealth(
             armed=not message,
             watchdog=self.deps.watchdog.name,
-            lag=self.deps.loop.lag.worst,
+            lag=self.deps.loop.lag.max_recent_lag,
             agent_connected=self.networks is not None and agent_responsive,
             version=self.deps.version,
             message=join_texts(
@@ -208,7 +213,7 @@ class Guard:
             ),
             networks=self.networks or (),
             disk_failed=self._node_problem.startswith(DISK_FAILURE_PREFIX)
-            and self.persistent.level >= cluster_level.DISK_FAILED,
+            and self.persistent_state.level >= cluster_level.DISK_FAILED,
         )
 
     def set_network_faults(self, faults: tuple[InterfaceFault, ...]) -> None:
@@ -229,11 +234,11 @@ class Guard:
         for effect in effects:
             match effect:
                 case lease.Permit(group, epoch):
-                    if self._permit(effect) and group != requested_group:
+                    if self._permit_and_unblock_group(effect) and group != requested_group:
                         self.deps.push({"event": "permitted", "group": group, "epoch": epoch})
                 case lease.Extend(until):
                     self._fence_revoked_groups(self.filters.extend(until))
-                    if until.keys() >= self.persistent.held:
+                    if until.keys() >= self.persistent_state.held:
                         self.deps.watchdog.on_grant()
                 case lease.Revoke():
                     revoked.append(effect)
@@ -254,19 +259,19 @@ class Guard:
                     self.counts[reason] += 1
         self._fence_revoked_groups(revoked)
 
-    def _permit(self, permit: lease.Permit) -> bool:
+    def _permit_and_unblock_group(self, permit: lease.Permit) -> bool:
         """Persist the permit and then unblock the group's addresses. Return False if the group cannot be permitted."""
-        stored = self.persistent.plans.get(permit.group)
+        stored = self.persistent_state.plans.get(permit.group)
         if stored is None or stored.plan.epoch != permit.epoch or permit.group in self.releasing:
             return False
-        persistent = self.persistent if stored.permitted else self.persistent.with_permitted(permit.group)
+        persistent = self.persistent_state if stored.permitted else self.persistent_state.with_permitted(permit.group)
         override = persistent.overrides.get(permit.group)
         if override is not None and override.epoch < permit.epoch:
             cause = msg(
                 "guard_override.adopted", "{en_phrase} as epoch {epoch}", en_phrase=compat.ADOPTED, epoch=permit.epoch
             )
-            persistent = self.overrides.mark_ended(persistent, permit.group, cause, adopted=True)
-        if persistent is self.persistent or self.state.save(persistent):
+            persistent = self.overrides.state_with_override_ended(persistent, permit.group, cause, adopted=True)
+        if persistent is self.persistent_state or self.state.save(persistent):
             addresses = [e.address for e in stored.plan.entries if isinstance(e, AnyAddress)]
             relays = any(isinstance(e, RelayEntry) for e in stored.plan.entries)
             lost = self.filters.hold(permit, addresses, relays=relays)
@@ -301,14 +306,14 @@ class Guard:
 
     def on_link_change(self) -> None:
         try:
-            self.filters.sync()
+            self.filters.sync_table_with_plans()
         except Refused:
             self.counts["gate not installed"] += 1
 
-    def _reconcile(self) -> None:
+    def _reconcile_filters_periodically(self) -> None:
         self.on_link_change()
         self.on_nft_change()
-        self.deps.loop.call_at(self.now() + RECONCILE_INTERVAL_SECONDS, self._reconcile)
+        self.deps.loop.call_at(self.now() + RECONCILE_INTERVAL_SECONDS, self._reconcile_filters_periodically)
 
     def _ping_agent(self) -> None:
         """Ping the agent, and give up all groups if it has been unresponsive for longer than the grace period.
@@ -319,9 +324,9 @@ class Guard:
         self._node_problem = self.deps.node_problem()
         self.apply(self.filters.buckets.open_all_buckets_if_alone(self.now(), self.takeover.owns_whole_farm))
         unresponsive_for = self.now() - self.agent_seen_at
-        if unresponsive_for > self.deps.agent_grace and self.persistent.held:
+        if unresponsive_for > self.deps.agent_grace and self.persistent_state.held:
             self.apply(
-                self.deps.holder.give_up_all(
+                self.deps.holder.revoke_all_groups(
                     msg(
                         "guard.agent_unresponsive",
                         "the agent has not responded for {seconds:.1f} s",
@@ -350,7 +355,7 @@ class Guard:
         """Take over the groups that the policy allows, provided that the agent, filter and network are healthy."""
         can_serve = self.agent_connected and self.deps.address_filter is not None
         can_serve = can_serve and not two_node_takeover.has_unhealthy_interface(
-            self.persistent.candidate_addresses, self.networks or ()
+            self.persistent_state.candidate_addresses, self.networks or ()
         )
         for group, epoch, reason in self.takeover.check(self.now(), can_serve=can_serve):
             with suppress(Refused):  # the next check tries again
@@ -381,9 +386,9 @@ class Guard:
                     error=self.deps.filter_error,
                 )
             )
-        if self.deps.watchdog.refusal:
-            raise Refused(self.deps.watchdog.refusal)
-        stored = self.persistent.plans.get(group)
+        if self.deps.watchdog.hold_refusal_reason:
+            raise Refused(self.deps.watchdog.hold_refusal_reason)
+        stored = self.persistent_state.plans.get(group)
         if stored is None or stored.plan != plan or stored.leftovers:
             self._replace_plan(plan, stored)
         self.releasing.discard(group)
@@ -391,12 +396,12 @@ class Guard:
         gained = stored is not None and _plan_addresses(plan) - _plan_addresses(stored.plan)
         if gained and state == "permitted" and not any(isinstance(effect, lease.Permit) for effect in effects):
             # This version was permitted before, and the lease holder permits each version only once.
-            effects.append(lease.Permit(group, plan.epoch, plan.version, self.deps.holder.holdings()[group].until))
+            effects.append(lease.Permit(group, plan.epoch, plan.version, self.deps.holder.held_groups()[group].until))
         self.apply(effects, requested_group=group)
         return self.permit_state(group, plan.epoch) if state == "permitted" else state
 
     def _replace_plan(self, plan: Plan, stored: StoredPlan | None) -> None:
-        before = self.persistent
+        before = self.persistent_state
         dropped = [e for e in stored.entries if e not in plan.entries] if stored else []
         present = present_entries(self.deps.machine, dropped)
         persistent = before.with_plan(plan, [e for e in dropped if e not in present])
@@ -404,18 +409,18 @@ class Guard:
             persistent = persistent.with_permitted(plan.group)
         self.state.save_or_raise(persistent)
         try:
-            self.filters.sync()
+            self.filters.sync_table_with_plans()
             to_block = {e.address for e in dropped if isinstance(e, AnyAddress)} - _plan_addresses(plan)
             self.filters.block(plan.group, to_block)
         except (Refused, FilterError) as e:
             self.state.save(before)
             raise Refused(str(e)) from None
 
-    def set_filtered_addresses(self, addresses: frozenset[Address]) -> None:
+    def set_extra_filtered_addresses(self, addresses: frozenset[Address]) -> None:
         """Set all the addresses that must be filtered in addition to those in plans. May raise ``Refused``."""
-        if addresses != self.persistent.candidate_addresses:
-            self.state.save_or_raise(replace(self.persistent, candidate_addresses=addresses))
-        self.filters.sync()
+        if addresses != self.persistent_state.candidate_addresses:
+            self.state.save_or_raise(replace(self.persistent_state, candidate_addresses=addresses))
+        self.filters.sync_table_with_plans()
         self.deps.save_filtered(addresses)
 
     def set_stores(self, stores: Collection[StoreEndpoint], cluster_level: int) -> None:
@@ -425,8 +430,8 @@ class Guard:
         then. That is safe because only a store that knows this node's key can answer. The level is persisted, because a
         restarted guard must be able to report what it holds.
         """
-        if cluster_level != self.persistent.level:
-            self.state.save_best_effort(replace(self.persistent, level=cluster_level))
+        if cluster_level != self.persistent_state.level:
+            self.state.save_best_effort(replace(self.persistent_state, level=cluster_level))
         self.deps.sockets.set_stores(stores)
         self.deps.holder.schedule.stores = tuple(store.name for store in stores)
 
@@ -444,7 +449,7 @@ class Guard:
                     group=group,
                 )
             )
-        if farm_epoch := self.filters.buckets.start_override(group, self.now()):
+        if farm_epoch := self.filters.buckets.start_quorum_override(group, self.now()):
             return farm_epoch
         epoch = self.overrides.start(group, epoch, cause, self.now(), by_policy=by_policy)
         self.tick()
@@ -452,15 +457,15 @@ class Guard:
 
     def end_override(self, group: str, cause: str) -> None:
         """Stop holding the group by a quorum override. May raise ``Refused``."""
-        effects = self.overrides.end(group, cause, agent_connected=self.agent_connected)
+        effects = self.overrides.stop_or_fence_group(group, cause, agent_connected=self.agent_connected)
         self.takeover.suppressed.add(group)
         self.apply(effects)
 
     def acknowledge_reports(self, kind: type[undelivered_reports.Report], serial: int) -> None:
         """Discard the reports of this kind up to ``serial``, which the store has received. May raise ``Refused``."""
-        remaining = undelivered_reports.drop_acknowledged(self.persistent.reports, kind, serial)
-        if remaining != self.persistent.reports:
-            self.state.save_or_raise(self.persistent.with_reports(remaining))
+        remaining = undelivered_reports.drop_acknowledged(self.persistent_state.reports, kind, serial)
+        if remaining != self.persistent_state.reports:
+            self.state.save_or_raise(self.persistent_state.with_reports(remaining))
 
     def permit_state(self, group: str, epoch: int) -> str:
         """Return ``permitted`` or ``pending`` for an action that is about to start. May raise ``StaleEpoch``."""
@@ -471,7 +476,7 @@ class Guard:
     def set_ready(self, group: str, epoch: int, *, ready: bool) -> None:
         """Record whether the application of a farm instance is ready. May raise ``StaleEpoch`` or ``Refused``."""
         ready = ready and not self.fences.is_fencing(group) and group not in self.releasing
-        self.apply(self.filters.buckets.set_ready(group, epoch, ready=ready))
+        self.apply(self.filters.buckets.set_application_ready(group, epoch, ready=ready))
         self.tick()
 
     def release(self, group: str, epoch: int) -> list[str]:
@@ -488,7 +493,7 @@ class Guard:
                     cause=join_texts(", ", self.fences.blockers(group)),
                 )
             ]
-        stored = self.persistent.plans.get(group)
+        stored = self.persistent_state.plans.get(group)
         if stored is not None and stored.plan.epoch <= epoch:
             self.releasing.add(group)
             self._block_groups([group])
@@ -496,8 +501,8 @@ class Guard:
             if blockers:
                 return blockers
         self.state.save_or_raise(
-            self.overrides.mark_released(
-                self.persistent, group, epoch, msg("guard_override.stopped", "the group was stopped gracefully")
+            self.overrides.state_with_group_released(
+                self.persistent_state, group, epoch, msg("guard_override.stopped", "the group was stopped gracefully")
             )
         )
         self.releasing.discard(group)

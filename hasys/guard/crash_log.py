@@ -22,7 +22,7 @@ from hasys.guard.json_fields import is_bounded_integer, message_codes_field, res
 from hasys.guard.state_file import PersistentState
 from hasys.guard.undelivered_reports import FenceReport, OverrideReport
 from hasys.guard.watchdog import WatchdogManager, read_sysfs_value
-from hasys.model.text import concat, join_texts, msg
+from hasys.model.coded_messages import concat, join_texts, msg
 
 RETRY_SECONDS = 1.0
 """The delay before a failed write of the crash log is retried."""
@@ -62,7 +62,7 @@ class CrashLog:
         self._persistent = PersistentState()
         self._written: Mapping[str, Any] = {}
 
-    def recover(self, persistent: PersistentState) -> PersistentState:
+    def recover_undelivered_reports(self, persistent: PersistentState) -> PersistentState:
         """Return the state with the undelivered reports of the previous guard added.
 
         If that guard ran in an earlier boot and held a group, it was interrupted, so a report of the reset is added
@@ -81,7 +81,7 @@ class CrashLog:
                 reports = undelivered_reports.append(reports, report)
         return persistent.with_reports(reports)
 
-    def update(self, persistent: PersistentState) -> None:
+    def write_state_if_changed(self, persistent: PersistentState) -> None:
         """Write the current state to the crash log if it has changed."""
         self._persistent = persistent
         if self._file is None:
@@ -98,7 +98,7 @@ class CrashLog:
             self._written = content
             self._file.writer.submit({"time": self._wall_clock(), **content}, self._on_written)
 
-    def fence_reports(self, job: FenceJob) -> list[FenceReport]:
+    def build_fence_reports(self, job: FenceJob) -> list[FenceReport]:
         """Return the reports for a completed fence, which say what it stopped and how long each step took."""
         if not any(g.permitted and g.entries for g in job.groups):
             return []
@@ -181,7 +181,7 @@ class CrashLog:
         if error is not None:
             self._counts["note not written"] += 1
             self._written = {}
-            self._loop.call_at(self._loop.now() + RETRY_SECONDS, lambda: self.update(self._persistent))
+            self._loop.call_at(self._loop.now() + RETRY_SECONDS, lambda: self.write_state_if_changed(self._persistent))
 
 
 def _job_to_json(job: FenceJob) -> dict[str, Any]:

@@ -46,7 +46,7 @@ class LagTracker:
         self._current = max(self._current, delay)
 
     @property
-    def worst(self) -> float:
+    def max_recent_lag(self) -> float:
         return max(self._previous, self._current)
 
 

@@ -37,7 +37,7 @@ from hasys.linux import cgroup
 from hasys.linux.disks import process_holders
 from hasys.linux.netlink import InterfaceAddress, RouteNetlink
 from hasys.linux.procfs import started_at
-from hasys.model.text import concat, msg
+from hasys.model.coded_messages import concat, msg
 
 MAX_STACKED_MOUNTS = 4
 """The maximum number of FUSE file systems that earlier workers may have left stacked on one mount point."""

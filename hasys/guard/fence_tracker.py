@@ -73,38 +73,40 @@ class FenceTracker:
         agent = persistent.agent if any(target.permitted and target.entries for target in targets) else None
         job = FenceJob(tuple(targets), agent, reason, self._deps.clock(), self._block, self._deps.machine)
         self.jobs.append(job)
-        self._crash_log.update(persistent)
-        self._step(job)
+        self._crash_log.write_state_if_changed(persistent)
+        self._advance_fence_job(job)
         for target in targets:
             self._deps.push(
                 {"event": "revoked", "group": target.plan.group, "epoch": target.plan.epoch, "reason": reason}
             )
 
-    def _step(self, job: FenceJob) -> None:
+    def _advance_fence_job(self, job: FenceJob) -> None:
         if self.emergency_reset.reset_if_overdue(job):
-            self._retry(job, RESET_RETRY_SECONDS)
+            self._schedule_fence_retry(job, RESET_RETRY_SECONDS)
         elif not job.step(self._deps.clock):
-            self._crash_log.update(self._state.persistent)
-            self._retry(job, job.retry_delay)
-        elif not self._save(job):
-            self._retry(job, job.retry_delay)
+            self._crash_log.write_state_if_changed(self._state.persistent)
+            self._schedule_fence_retry(job, job.retry_delay)
+        elif not self._persist_release_and_report(job):
+            self._schedule_fence_retry(job, job.retry_delay)
         else:
             steps = {name: round(t * 1000, 3) for name, t in job.steps.items()}
             self.recent.append({"groups": [s.plan.group for s in job.groups], "reason": job.reason, "ms": steps})
             self._on_done(job)
 
-    def _retry(self, job: FenceJob, delay: float) -> None:
-        self._deps.loop.call_at(self._deps.clock() + delay, lambda: self._step(job))
+    def _schedule_fence_retry(self, job: FenceJob, delay: float) -> None:
+        self._deps.loop.call_at(self._deps.clock() + delay, lambda: self._advance_fence_job(job))
 
-    def _save(self, job: FenceJob) -> bool:
+    def _persist_release_and_report(self, job: FenceJob) -> bool:
         """Persist the release of the groups and the report about it in a single write.
 
         Return whether that succeeded.
         """
         persistent = self._state.persistent
         for stored in job.groups:
-            persistent = self._overrides.mark_released(persistent, stored.plan.group, stored.plan.epoch, job.reason)
-        reports = self._crash_log.fence_reports(job)
+            persistent = self._overrides.state_with_group_released(
+                persistent, stored.plan.group, stored.plan.epoch, job.reason
+            )
+        reports = self._crash_log.build_fence_reports(job)
         for report in reports:
             persistent = persistent.with_reports(undelivered_reports.append(persistent.reports, report))
         self.jobs.remove(job)

@@ -24,7 +24,7 @@ from hasys.guard.nft import Nft, NftError, NftUnavailable
 from hasys.guard.nft_elements import NftElements
 from hasys.guard.state_file import PersistentState, StateFile, StateFileCorrupt
 from hasys.linux.netlink import RouteNetlink
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 
 READY, BACK = "ready", "back"
 """The line that this process prints when it is ready, and the line that it receives when a guard is back."""

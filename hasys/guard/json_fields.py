@@ -10,7 +10,7 @@ import re
 from collections.abc import Mapping
 from typing import Any, TypeGuard
 
-from hasys.model.text import encode_codes, restore_codes
+from hasys.model.coded_messages import encode_codes, restore_codes
 
 MAX_LINE_BYTES = 64 * 1024
 """The maximum length of a request, including the newline."""

@@ -52,9 +52,9 @@ from hasys.linux import cgroup
 from hasys.linux.netlink import RouteNetlink
 from hasys.linux.procfs import boot_id, has_capability
 from hasys.linux.sd_notify import ALIVE, READY, Notifier, inherited_fds
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.log_format import LogSource, escape_to_one_line, format_json_line
-from hasys.model.text import msg
 from hasys.util.certificate_validity import is_clock_behind, wrong_clock_message
 from hasys.util.files import ensure_private_directory
 
@@ -196,10 +196,14 @@ class GuardProcess:
         """Serve until SIGTERM or SIGINT arrives."""
         self._stop_on_signals()
         routes = RouteEvents()
-        self.loop.add_reader(routes.fileno(), lambda: self.guard.on_link_change() if routes.drain() else None)
+        self.loop.add_reader(
+            routes.fileno(), lambda: self.guard.on_link_change() if routes.drain_and_check_changed() else None
+        )
         if self.address_filter is not None:
             changes = NftEvents(self.address_filter.table, self.netlink_ports)
-            self.loop.add_reader(changes.fileno(), lambda: self.guard.on_nft_change() if changes.drain() else None)
+            self.loop.add_reader(
+                changes.fileno(), lambda: self.guard.on_nft_change() if changes.drain_and_check_changed() else None
+            )
         self.sockets.open(self.clock())
         hardening_failures = realtime.apply_realtime_protections()
         handler = RequestHandler(
@@ -219,7 +223,7 @@ class GuardProcess:
         if watchdog.error:
             self._log(
                 f"watchdog not armed: {watchdog.error}"
-                + ("; this node will not run any group" if watchdog.refusal else "")
+                + ("; this node will not run any group" if watchdog.hold_refusal_reason else "")
             )
         if watchdog.timeout and not notifier.has_fd_store:
             self._log(
@@ -232,7 +236,7 @@ class GuardProcess:
         self.sockets.close()
         if message := watchdog.stop():
             self._log(message)
-        held = sorted(self.guard.deps.holder.holdings())
+        held = sorted(self.guard.deps.holder.held_groups())
         self._log(
             "guard is stopping"
             + (

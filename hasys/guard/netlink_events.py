@@ -21,7 +21,10 @@ NFTA_TABLE = 1
 
 
 class RouteEvents:
-    """Signals changes of links or addresses. The socket becomes readable on a change, and :meth:`drain` empties it."""
+    """Signals changes of links or addresses.
+
+    The socket becomes readable on a change, and :meth:`drain_and_check_changed` empties it.
+    """
 
     family, groups = NETLINK_ROUTE, RTMGRP_LINK | RTMGRP_IPV4_IFADDR | RTMGRP_IPV6_IFADDR
 
@@ -36,7 +39,7 @@ class RouteEvents:
     def close(self) -> None:
         self._socket.close()
 
-    def drain(self) -> bool:
+    def drain_and_check_changed(self) -> bool:
         """Return whether anything relevant happened since the last call. Lost events count as relevant."""
         # a list, to read every event
         relevant = [not data or self._is_relevant(data) for data in read_events(self._socket)]

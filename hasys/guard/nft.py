@@ -12,7 +12,7 @@ import os
 import socket
 import stat
 
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 
 LIBRARY = "libnftables.so.1"
 STATELESS, HANDLES, TERSE = 1 << 2, 1 << 3, 1 << 11

@@ -73,7 +73,7 @@ class NftElements:
         if code:
             raise NftError(os.strerror(code), missing=code == errno.ENOENT)
 
-    def members(self, set_name: str) -> list[bytes]:
+    def read_set_keys(self, set_name: str) -> list[bytes]:
         """Return the keys that are in the set now. May raise :class:`hasys.guard.nft.NftError` or ``OSError``."""
         body = _GENERIC.pack(self._family, 0, 0) + attribute(_LIST_TABLE, self._table.encode() + b"\0")
         body += attribute(_LIST_SET, set_name.encode() + b"\0")

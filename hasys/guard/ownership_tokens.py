@@ -21,8 +21,8 @@ from hasys.guard.state import GuardState
 from hasys.guard.worker_thread import FileWriter
 from hasys.lease.holder import LeaseHolder
 from hasys.lease.holder_actions import TokenAcquired, TokenDropped
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.model.text import msg
 
 RETRY_SECONDS = 1.0
 """The delay before a failed write is retried."""
@@ -79,7 +79,7 @@ class TokenStore:
         persistent = self._state.persistent
         if dict(persistent.tokens) != self._desired:
             self._state.save_or_raise(replace(persistent, tokens=dict(self._desired)))
-        self._write(lambda: None)
+        self._persist_tokens(lambda: None)
 
     def add(self, effect: TokenAcquired) -> bool:
         """Add the token to the persistent state and start to write it to disk.
@@ -90,14 +90,14 @@ class TokenStore:
         self._desired[effect.group] = effect.epoch
         if not self._state.save(replace(persistent, tokens={**persistent.tokens, effect.group: effect.epoch})):
             return False
-        self._write(lambda: None)
+        self._persist_tokens(lambda: None)
         return True
 
     def remove(self, effect: TokenDropped) -> None:
         """Remove the token from the disk, then from the persistent state, and then report it as gone."""
         if self._desired.get(effect.group) == effect.epoch:
             del self._desired[effect.group]
-        self._write(lambda: self._finish_removal(effect))
+        self._persist_tokens(lambda: self._finish_removal(effect))
 
     def _finish_removal(self, effect: TokenDropped) -> None:
         persistent = self._state.persistent
@@ -109,7 +109,7 @@ class TokenStore:
         self._holder.on_token_removed(effect.group, effect.epoch, self._loop.now())
         self._on_removed()
 
-    def _write(self, on_written: Callable[[], None]) -> None:
+    def _persist_tokens(self, on_written: Callable[[], None]) -> None:
         def on_result(error: OSError | None) -> None:
             self._state.problems["tokens"] = (
                 ""
@@ -119,6 +119,6 @@ class TokenStore:
             if error is None:
                 on_written()
             else:
-                self._loop.call_at(self._loop.now() + RETRY_SECONDS, lambda: self._write(on_written))
+                self._loop.call_at(self._loop.now() + RETRY_SECONDS, lambda: self._persist_tokens(on_written))
 
         self._writer.submit(dict(self._desired), on_result)

@@ -5,7 +5,8 @@ before it is parsed. Anything that is not exactly one of these requests is refus
 effect.
 
 ``_REQUEST_TYPES`` gives each request class its ``op`` on the wire. The field names of a class are the JSON keys.
-A request with a ``cause``, an error reply and a report may also have the member ``codes`` (:mod:`hasys.model.text`).
+A request with a ``cause``, an error reply and a report may also have the member ``codes``
+(:mod:`hasys.model.coded_messages`).
 """
 
 from __future__ import annotations

@@ -15,8 +15,8 @@ from hasys.guard.state import GuardState
 from hasys.guard.state_file import PersistentState, StoredOverride
 from hasys.lease.holder import LeaseHolder
 from hasys.lease.holder_actions import Effect
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.model.text import msg
 
 
 class OverrideManager:
@@ -31,11 +31,11 @@ class OverrideManager:
     ) -> None:
         self._state, self._holder, self._push, self._wall_clock = state, holder, push, wall_clock
 
-    def recover(self) -> None:
+    def end_expired_on_startup(self) -> None:
         """End the previous guard's quorum overrides whose lease expired in the kernel while no guard ran."""
         for group, override in self._state.persistent.overrides.items():
-            if group not in self._holder.overrides() and group not in self._holder.holdings():
-                persistent = self.mark_ended(
+            if group not in self._holder.overrides() and group not in self._holder.held_groups():
+                persistent = self.state_with_override_ended(
                     self._state.persistent, group, msg("guard_override.guard_down", "the guard was down for too long")
                 )
                 self._state.save_or_raise(persistent.with_released(group, override.epoch))
@@ -59,7 +59,7 @@ class OverrideManager:
         self._notify_agent(group, override)
         return epoch
 
-    def end(self, group: str, cause: str, *, agent_connected: bool) -> list[Effect]:
+    def stop_or_fence_group(self, group: str, cause: str, *, agent_connected: bool) -> list[Effect]:
         """Ask the agent to stop the group gracefully, or fence it if there is no agent. May raise ``Refused``."""
         persistent = self._state.persistent
         override = persistent.overrides.get(group)
@@ -69,7 +69,7 @@ class OverrideManager:
             )
         self._state.save_or_raise(persistent.with_override(group, replace(override, leaving=True)))
         if not agent_connected:
-            return self._holder.give_up(group, cause)
+            return self._holder.revoke_group(group, cause)
         self._notify_agent(group, self._state.persistent.overrides[group])
         return []
 
@@ -81,7 +81,7 @@ class OverrideManager:
             persistent if override is None else persistent.with_override(group, replace(override, self_renewing=False))
         )
 
-    def mark_ended(
+    def state_with_override_ended(
         self, persistent: PersistentState, group: str, cause: str, *, adopted: bool = False
     ) -> PersistentState:
         """Return the state without the group's override, and notify the agent."""
@@ -91,11 +91,13 @@ class OverrideManager:
         self._push({"event": "oath-ended", "group": group, "epoch": override.epoch})
         return persistent.with_override(group, None, cause, self._wall_clock(), adopted=adopted)
 
-    def mark_released(self, persistent: PersistentState, group: str, epoch: int, cause: str) -> PersistentState:
+    def state_with_group_released(
+        self, persistent: PersistentState, group: str, epoch: int, cause: str
+    ) -> PersistentState:
         """Return the state with the group released at this epoch and below, ending any override up to that epoch."""
         override = persistent.overrides.get(group)
         if override is not None and override.epoch <= epoch:
-            persistent = self.mark_ended(persistent, group, cause)
+            persistent = self.state_with_override_ended(persistent, group, cause)
         return persistent.with_released(group, epoch)
 
     def to_json(self) -> list[Mapping[str, Any]]:

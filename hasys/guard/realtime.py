@@ -10,7 +10,7 @@ import os
 from pathlib import Path
 
 from hasys.linux import memory_lock
-from hasys.model.text import concat, msg
+from hasys.model.coded_messages import concat, msg
 
 PRIORITY = 40
 """The SCHED_FIFO priority (1 to 99): above ordinary processes and below the kernel's own threads (50)."""

@@ -17,9 +17,9 @@ from hasys.lease.holder_actions import StaleEpoch
 from hasys.linux import cgroup
 from hasys.linux.procfs import started_at
 from hasys.model import cgroup_path_validation
+from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import Refused
 from hasys.model.farm_bucket_sets import to_hex
-from hasys.model.text import join_texts, msg
 
 
 class AgentChannel:
@@ -83,7 +83,7 @@ class RequestHandler:
             case protocol.Hello():
                 return self._handle_hello(connection, request)
             case protocol.FilterAddresses(addresses):
-                guard.set_filtered_addresses(frozenset(addresses))
+                guard.set_extra_filtered_addresses(frozenset(addresses))
             case protocol.Stores(stores, level):
                 guard.set_stores(stores, level)
             case protocol.Plan():
@@ -145,23 +145,23 @@ class RequestHandler:
         if hello.networks is not None:
             guard.set_network_faults(hello.networks)
         guard.state.save_or_raise(
-            replace(guard.persistent, agent=AgentProcess(hello.pid, started_at(hello.pid) or 0, hello.cgroup))
+            replace(guard.persistent_state, agent=AgentProcess(hello.pid, started_at(hello.pid) or 0, hello.cgroup))
         )
         valid, remaining, epoch = guard.deps.holder.lease_status(guard.now())
-        plans = guard.persistent.plans
+        plans = guard.persistent_state.plans
         return {
             "instance": self._instance,
             "boot": guard.deps.holder.boot,
             "lease": {"valid": valid, "epoch": epoch, "remaining_ms": int(remaining * 1000)},
             "plans": [protocol.plan_to_json(s.plan) for s in plans.values()],
             "permitted": [[g, s.plan.epoch] for g, s in plans.items() if self._is_permitted(g, s.plan.epoch)],
-            "released": [[g, e] for g, e in guard.persistent.released_epochs.items()],
-            "tokens": dict(guard.persistent.tokens),
+            "released": [[g, e] for g, e in guard.persistent_state.released_epochs.items()],
+            "tokens": dict(guard.persistent_state.tokens),
             **self._overrides_and_reports(),
         }
 
     def _overrides_and_reports(self) -> Mapping[str, Any]:
-        reports = self._guard.persistent.reports
+        reports = self._guard.persistent_state.reports
         return {
             "oaths": self._guard.overrides.to_json(),
             "reports": undelivered_reports.to_json(reports, OverrideReport),
@@ -214,13 +214,13 @@ class RequestHandler:
             "leader": parts.holder.schedule.leader,
             "stores": list(parts.holder.schedule.stores),
             "groups": self._group_status(now),
-            "released": dict(guard.persistent.released_epochs),
+            "released": dict(guard.persistent_state.released_epochs),
             "gate": self._filter_status(),
-            "tokens": dict(guard.persistent.tokens),
+            "tokens": dict(guard.persistent_state.tokens),
             **({"arbiter": guard.arbiter.to_json()} if guard.arbiter is not None else {}),
             "watchdog": parts.watchdog.name,
             "watchdog_missing": parts.watchdog.error,
-            "lag_ms": round(parts.loop.lag.worst * 1000, 3),
+            "lag_ms": round(parts.loop.lag.max_recent_lag * 1000, 3),
             "hardening": self._hardening,
             "networks": [{"interface": t.interface, "fault": t.fault.name, "text": t.text} for t in health.networks],
             "agent": {"connected": guard.agent_connected, "silent_ms": int((now - guard.agent_seen_at) * 1000)},
@@ -235,10 +235,10 @@ class RequestHandler:
         }
 
     def _group_status(self, now: float) -> list[dict[str, Any]]:
-        holdings = self._guard.deps.holder.holdings()
+        holdings = self._guard.deps.holder.held_groups()
         groups = []
-        for group in sorted({*self._guard.persistent.plans, *holdings}):
-            stored, held = self._guard.persistent.plans.get(group), holdings.get(group)
+        for group in sorted({*self._guard.persistent_state.plans, *holdings}):
+            stored, held = self._guard.persistent_state.plans.get(group), holdings.get(group)
             groups.append({
                 "group": group,
                 "planned": [stored.plan.epoch, stored.plan.version] if stored else None,

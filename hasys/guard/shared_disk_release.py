@@ -16,7 +16,7 @@ from hasys.linux.disks.device import Disk
 from hasys.linux.disks.forced_unmount import FENCE, ReleaseResult
 from hasys.linux.disks.forked_worker import ForkedWorker, ProgressCallback
 from hasys.model import mount_table
-from hasys.model.text import concat, msg
+from hasys.model.coded_messages import concat, msg
 
 PROBE_WAIT_SECONDS = 0.02
 """How long the guard blocks for the result of a probe. A healthy disk answers many times over in this time."""

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from hasys.guard.state_file import PersistentState, StateFile
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.model.text import msg
 
 
 class GuardState:

@@ -29,7 +29,7 @@ from hasys.guard.undelivered_reports import FenceReport, OverrideReport, Report
 from hasys.lease.holder_actions import StaleEpoch
 from hasys.lease.holder_state import QuorumOverride, with_released_epoch
 from hasys.model.cluster_level import BASE_LEVEL
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.util.files import ensure_private_directory, replace_file
 
 MAX_FILE_BYTES = 16 * 1024 * 1024
@@ -205,7 +205,7 @@ class PersistentState:
         return frozenset(group for group, stored in self.plans.items() if stored.permitted)
 
     @cached_property
-    def lingering(self) -> tuple[tuple[str, int], ...]:
+    def held_groups_with_non_addresses(self) -> tuple[tuple[str, int], ...]:
         """The name and epoch of each held group that has more than addresses, such as processes or mounts.
 
         The kernel enforces the expiry of the lease only for addresses.

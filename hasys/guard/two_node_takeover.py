@@ -16,8 +16,8 @@ from hasys.guard.protocol import StandbyGroup
 from hasys.guard.state import GuardState
 from hasys.lease.arbiter_locks import ArbiterLocks
 from hasys.lease.holder import LeaseHolder
+from hasys.model.coded_messages import msg
 from hasys.model.network_faults import FaultLevel, InterfaceFault
-from hasys.model.text import msg
 from hasys.model.timing import format_seconds
 
 CHECK_INTERVAL_SECONDS = 0.5
@@ -101,7 +101,7 @@ class TwoNodeTakeover:
             holder.policy == ALONE_ALLOWED
             and peer_unreachable
             and (persistent.up_to_date or ran_last)
-            and not holder.is_busy(group)
+            and not holder.is_group_held_or_releasing(group)
         )
 
 

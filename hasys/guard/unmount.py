@@ -17,8 +17,8 @@ from hasys.linux.disks.device import Disk, disk_at
 from hasys.linux.disks.disk_operations import LinuxDiskOperations
 from hasys.linux.disks.forced_unmount import KILL, UNMOUNT_ONLY, ReleaseResult, release
 from hasys.linux.disks.process_holders import HolderCriteria, HolderProcess
+from hasys.model.coded_messages import join_texts, msg
 from hasys.model.mount_table import PROCESSES_LINE
-from hasys.model.text import join_texts, msg
 
 KILL_WAIT_SECONDS = 1.0
 """The time within which killed processes should have closed the device."""

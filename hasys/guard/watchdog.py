@@ -28,7 +28,7 @@ from pathlib import Path
 from hasys.config import WatchdogConfig
 from hasys.guard.event_loop import EventLoop
 from hasys.linux.procfs import read_value
-from hasys.model.text import concat, msg
+from hasys.model.coded_messages import concat, msg
 
 IDLE_PET_SECONDS = 0.5
 """The interval between pets while nothing is held."""
@@ -197,7 +197,7 @@ class WatchdogManager:
         return 0.0 if self._device is None else self._device.timeout
 
     @property
-    def refusal(self) -> str:
+    def hold_refusal_reason(self) -> str:
         """Why no group may be held on this node, or "" if groups may be held."""
         if self._settings.mode != "required" or not self.error:
             return ""
@@ -207,7 +207,7 @@ class WatchdogManager:
         """Arm the watchdog or adopt it from the previous guard, and start the timer."""
         self._callbacks = callbacks
         if self._settings.mode != "off":
-            self._tick()
+            self._arm_and_pet_if_idle()
         elif self._inherited_fd is not None:
             with suppress(OSError):
                 self._open(self._settings, self._inherited_fd).disarm()
@@ -233,13 +233,13 @@ class WatchdogManager:
             return f"the watchdog cannot be disarmed; it resets this machine within {device.timeout:g} s"
         return ""
 
-    def _tick(self) -> None:
+    def _arm_and_pet_if_idle(self) -> None:
         if self._device is None:
             self._arm()
         if not self._callbacks.is_holding() and not self._callbacks.is_fencing():
             self._pet()
         delay = IDLE_PET_SECONDS if self._device is not None else ARM_RETRY_SECONDS
-        self._loop.call_at(self._loop.now() + delay, self._tick)
+        self._loop.call_at(self._loop.now() + delay, self._arm_and_pet_if_idle)
 
     def _arm(self) -> None:
         name, inherited_fd, self._inherited_fd = self._settings.device, self._inherited_fd, None
@@ -287,5 +287,5 @@ class WatchdogManager:
 
     def _mark_unavailable(self, reason: str) -> None:
         self.error = reason
-        if self.refusal:
-            self._callbacks.on_lost(self.refusal)
+        if self.hold_refusal_reason:
+            self._callbacks.on_lost(self.hold_refusal_reason)

@@ -13,7 +13,7 @@ from hasys.api.schema import string_formats
 from hasys.importing import shell_variables
 from hasys.importing.result import ImportResult, parse_nodes, to_dns_label
 from hasys.importing.shell_variables import Assignment
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 
 _SECONDS_PATTERN = re.compile(r"\d{1,5}(\.\d{1,3})?")
 _DISABLED_VALUES = ("", "0", "n", "no", "off", "none", "false", "disable", "disabled")
@@ -73,12 +73,12 @@ def translate(text: str, options: ImportOptions) -> ImportResult:
     result = ImportResult()
     assignments, unparsed = shell_variables.parse_assignments(text)
     for line in unparsed:
-        result.skip(line, msg("import_v5.not_an_assignment", "not a variable assignment"))
+        result.record_untranslated(line, msg("import_v5.not_an_assignment", "not a variable assignment"))
     settings: dict[str, Assignment] = {}
     for setting in assignments:
         earlier = settings.pop(setting.name, None)
         if earlier is not None:  # the last assignment wins, as in a shell
-            result.skip(
+            result.record_untranslated(
                 msg(
                     "importer.variable_at_line",
                     "line {line}: {name}={value}",
@@ -89,16 +89,16 @@ def translate(text: str, options: ImportOptions) -> ImportResult:
                 msg("import_v5.overridden", "overridden on line {line}", line=setting.line),
             )
         if setting.error:
-            result.skip(
+            result.record_untranslated(
                 msg("importer.text_at_line", "line {line}: {text}", line=setting.line, text=setting.name), setting.error
             )
         else:
             settings[setting.name] = setting
     gate = _translate_precondition(result, settings)
     policy = {"failover": {"gates": [GATE_MONITOR_NAME]}} if gate else {}
-    result.add("Group", options.group, {"nodes": parse_nodes(options.nodes), **policy})
+    result.add_object("Group", options.group, {"nodes": parse_nodes(options.nodes), **policy})
     if gate:
-        result.add("Monitor", GATE_MONITOR_NAME, gate, options.group)
+        result.add_object("Monitor", GATE_MONITOR_NAME, gate, options.group)
     _translate_disk(result, settings, options)
     _translate_heartbeat(result, settings, options)
     _report_init_command(result, settings, options)
@@ -107,7 +107,7 @@ def translate(text: str, options: ImportOptions) -> ImportResult:
             (hint for prefix, hint in _HINTS_BY_PREFIX.items() if name.startswith(prefix)),
             msg("import_v5.no_equivalent", "no equivalent setting; 'hasys get -o yaml' shows the available settings"),
         )
-        result.skip(
+        result.record_untranslated(
             msg(
                 "importer.variable_at_line",
                 "line {line}: {name}={value}",
@@ -133,9 +133,9 @@ def _translate_disk(result: ImportResult, settings: dict[str, Assignment], optio
         spec: dict[str, object] = {"device": options.device, "mountPoint": options.mount_point}
         if timeout is not None:
             spec["unmountTimeout"] = timeout
-        result.add("SharedDisk", "shared-disk", spec, options.group)
+        result.add_object("SharedDisk", "shared-disk", spec, options.group)
     elif timeout is not None:
-        result.skip(
+        result.record_untranslated(
             "SHARED_DISK_MANAGEMENT_WAIT_TIME",
             msg(
                 "import_v5.disk_required",
@@ -154,7 +154,7 @@ def _translate_precondition(result: ImportResult, settings: dict[str, Assignment
     condition = settings.pop("FAILOVER_CONDITION_MANAGEMENT", None)
     period = _pop_duration(result, settings, "FCONDITION_WTIME")
     if period is not None and float(period.removesuffix("s")) < MIN_INTERVAL_SECONDS:
-        result.skip(
+        result.record_untranslated(
             f"FCONDITION_WTIME={period}",
             msg(
                 "import_v5.interval_too_short",
@@ -166,11 +166,13 @@ def _translate_precondition(result: ImportResult, settings: dict[str, Assignment
         period = None
     if condition is None or condition.value.lower() in _DISABLED_VALUES:
         if period is not None:
-            result.skip("FCONDITION_WTIME", msg("import_v5.condition_disabled", "no failover condition is enabled"))
+            result.record_untranslated(
+                "FCONDITION_WTIME", msg("import_v5.condition_disabled", "no failover condition is enabled")
+            )
         return {}
     if not condition.value.startswith("/"):
         example = f"script: {{command: [PATH]}}, on: Standby, interval: {period or DEFAULT_GATE_INTERVAL}, failures: 1"
-        result.skip(
+        result.record_untranslated(
             msg(
                 "importer.variable_at_line",
                 "line {line}: {name}={value}",
@@ -187,7 +189,7 @@ def _translate_precondition(result: ImportResult, settings: dict[str, Assignment
         )
         return {}
     interval = period or DEFAULT_GATE_INTERVAL
-    result.note(
+    result.record_behavior_difference(
         msg(
             "import_v5.condition_runs_periodically",
             "{command} runs every {interval} on each node that does not run the group, not at failover time; "
@@ -222,7 +224,7 @@ def _report_init_command(result: ImportResult, settings: dict[str, Assignment], 
         if server is not None and server.value != first
         else ""
     )
-    result.skip(
+    result.record_untranslated(
         msg(
             "importer.text_at_line",
             "line {line}: {text}",
@@ -248,7 +250,7 @@ def _pop_address(result: ImportResult, settings: dict[str, Assignment], name: st
     if setting is None:
         return "ADDRESS"
     if string_formats.check_ip_address(setting.value):
-        result.skip(
+        result.record_untranslated(
             msg(
                 "importer.variable_at_line",
                 "line {line}: {name}={value}",
@@ -288,9 +290,9 @@ def _translate_heartbeat(result: ImportResult, settings: dict[str, Assignment], 
         profile=profile,
     )
     if options.cluster:
-        result.add("Cluster", options.cluster, {"profile": profile})
+        result.add_object("Cluster", options.cluster, {"profile": profile})
     else:
-        result.skip(
+        result.record_untranslated(
             summary, msg("import_v5.cluster_required", "specify the cluster with --cluster to change its profile")
         )
 
@@ -311,7 +313,7 @@ def _pop_duration(result: ImportResult, settings: dict[str, Assignment], name: s
     if setting is None:
         return None
     if not _SECONDS_PATTERN.fullmatch(setting.value) or float(setting.value) > 3600:
-        result.skip(
+        result.record_untranslated(
             msg(
                 "importer.variable_at_line",
                 "line {line}: {name}={value}",

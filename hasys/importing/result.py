@@ -10,7 +10,7 @@ from typing import Any
 import yaml
 
 from hasys.api.schema.string_formats import check_label as label_fault
-from hasys.model.text import concat, msg, transform_keeping_codes
+from hasys.model.coded_messages import concat, msg, transform_keeping_codes
 
 MAX_INPUT_CHARS = 256 * 1024
 """The maximum length of a configuration file. The longest real ones are a tenth of this."""
@@ -27,7 +27,7 @@ class ImportResult:
     _last_suffixes: dict[tuple[str, str], int] = field(default_factory=dict)
     """For the group and name of each object, the numeric suffix of the last object that requested that name."""
 
-    def add(self, kind: str, name: str, spec: Mapping[str, Any], group: str = "") -> str:
+    def add_object(self, kind: str, name: str, spec: Mapping[str, Any], group: str = "") -> str:
         """Add an object and return its name, which is made unique within the group."""
         unique, suffix = name, self._last_suffixes.get((group, name), 1)
         while (group, unique) in self._last_suffixes:
@@ -39,11 +39,11 @@ class ImportResult:
         self.objects.append({"apiVersion": "hasys/v1", "kind": kind, "metadata": metadata, "spec": dict(spec)})
         return unique
 
-    def skip(self, location: str, reason: str) -> None:
+    def record_untranslated(self, location: str, reason: str) -> None:
         """Record a setting that is not translated."""
         self.skipped.append(concat(location, ": ", reason))
 
-    def note(self, text: str, line: int = 0) -> None:
+    def record_behavior_difference(self, text: str, line: int = 0) -> None:
         """Record a difference in the behavior of a translated setting. ``line`` is 0 if no single line is the cause."""
         self._notes.setdefault(text, set()).update([line] if line else [])
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass
 
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 
 _ASSIGNMENT = re.compile(r"\s*(?:export\s+)?([A-Za-z_][A-Za-z0-9_]*)=(.*)")
 _EXPORT = re.compile(r"\s*export(\s+[A-Za-z_][A-Za-z0-9_]*)+\s*;?\s*(#.*)?")

@@ -16,8 +16,8 @@ from hasys.lease.disk_lock import ClaimBlock, DiskRound
 from hasys.lease.group_hold_rules import HoldBasis, RenewalSource
 from hasys.lease.holder import LeaseHolder
 from hasys.lease.holder_actions import Effect
+from hasys.model.coded_messages import msg
 from hasys.model.farm_names import farm_of, instance_name, is_instance
-from hasys.model.text import msg
 
 ROUNDS_PER_LIFETIME = 8
 """The number of disk rounds within the lifetime of a lock."""
@@ -43,11 +43,11 @@ class ArbiterLocks:
         self.standbys: Mapping[str, float] = {}
         """The groups that this node would take over, each with the seconds that it may outlive its lock on the peer."""
 
-    def next_block(self, now: float) -> ClaimBlock | None:
+    def next_claims_to_write(self, now: float) -> ClaimBlock | None:
         """Return the lock claims to write to the arbiter disk before the next read, or None to only read."""
         if self.claim_table.loaded:
             self._update_claims(now)
-        return self.claim_table.next_block()
+        return self.claim_table.next_claims_to_write()
 
     def on_round(self, disk_round: DiskRound, now: float) -> list[Effect]:
         """Process one write and read of the arbiter disk: give up groups whose lock was lost, and extend the rest."""
@@ -60,7 +60,7 @@ class ArbiterLocks:
         for group in lost:
             if group in owned and is_instance(group):  # this node's instance, or the peer's that it took over
                 group = instance_name(farm_of(group), self.holder.node)
-            effects += self.holder.give_up(
+            effects += self.holder.revoke_group(
                 group, msg("arbiter_disk.lock_lost", "the lock on the arbiter disk was lost")
             )
         if lost:
@@ -69,7 +69,7 @@ class ArbiterLocks:
             self._on_peer_activity(now)
         extensions = {
             group: self.claim_table.valid_until(group)
-            for group, held in self.holder.holdings().items()
+            for group, held in self.holder.held_groups().items()
             if self.holder.is_extended_by(held.right, RenewalSource.LOCK)
             and self.claim_table.valid_until(group) > held.until > now + self.holder.fence_budget
         }
@@ -85,7 +85,7 @@ class ArbiterLocks:
         """Decide which group locks this node claims or withdraws in its next write to the arbiter disk."""
         holder, table = self.holder, self.claim_table
         to_take = {group for group in {*self.standbys, *self._peer_instances()} if self._can_take_over(group, now)}
-        taken_over = {group for group, held in holder.holdings().items() if held.right is HoldBasis.TAKEOVER}
+        taken_over = {group for group, held in holder.held_groups().items() if held.right is HoldBasis.TAKEOVER}
         desired = {*holder.tokens(), *taken_over, *to_take}
         for group in [*table.claims]:
             if group not in desired:
@@ -105,12 +105,12 @@ class ArbiterLocks:
             return holder.is_isolated(now)
         peer_idle = now - table.peer_changed_at >= table.lifetime
         up_to_date = self.up_to_date and not table.is_peer_standalone(group)
-        return up_to_date and peer_idle and holder.is_isolated(now) and not holder.is_busy(group)
+        return up_to_date and peer_idle and holder.is_isolated(now) and not holder.is_group_held_or_releasing(group)
 
     def _peer_instances(self) -> set[str]:
         """Return the peer's instances of the farms that this node also serves."""
         peer = self.claim_table.peer
-        own = filter(is_instance, self.holder.holdings())
+        own = filter(is_instance, self.holder.held_groups())
         return {instance_name(farm_of(group), peer.node) for group in own} if peer is not None else set()
 
     def owns_whole_farm(self, farm: str, now: float) -> bool:
@@ -128,4 +128,4 @@ class ArbiterLocks:
         """
         holder = self.holder
         locked = [g for g in self.standbys if self.claim_table.valid_until(g) - holder.fence_budget > now]
-        return [group for group in locked if holder.is_isolated(now) and not holder.is_busy(group)]
+        return [group for group in locked if holder.is_isolated(now) and not holder.is_group_held_or_releasing(group)]

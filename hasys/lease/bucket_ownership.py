@@ -152,7 +152,7 @@ class BucketTracker:
     # ------------------------------------------------------------------ Grants
     def grantable(self, node: str, share: int, now: float) -> int:
         """Return the client hash buckets in ``share`` that this node may get now, as no other may still serve them."""
-        self._expire(now)
+        self._release_expired_buckets(now)
         record = self._nodes.get(node)
         buckets = share & ~self._open.buckets_in_other_sets(record.counted[0] if record is not None else 0)
         others_unreported = self._unreported > (record is not None and not record.has_reported)
@@ -173,17 +173,17 @@ class BucketTracker:
         record.unconfirmed.append((seq, record.last_granted))
         record.expires_at = max(record.expires_at, expires_at)
         record.alive = not self._is_expired(record, now)
-        self._next_expiry = min(self._next_expiry, self._expiry(record))
+        self._next_expiry = min(self._next_expiry, self._grant_expiry_time(record))
         self._update_totals(node)
         return record.last_granted
 
-    def exclusive(self, node: str, buckets: int, now: float) -> int:
+    def exclusive_buckets(self, node: str, buckets: int, now: float) -> int:
         """Return those of ``buckets`` in which no other live node has connections."""
-        self._expire(now)
+        self._release_expired_buckets(now)
         _, draining, unknown = self._nodes[node].counted if node in self._nodes else (0, 0, False)
         return 0 if self._unreported_alive > unknown else buckets & ~self._draining.buckets_in_other_sets(draining)
 
-    def has_changed(self, node: str, share: int, now: float) -> bool:
+    def has_bucket_change_for(self, node: str, share: int, now: float) -> bool:
         """Return whether a new grant would give the farm node other client hash buckets than the last one did."""
         record = self._nodes.get(node)
         return record is None or record.last_granted != self.grantable(node, share, now)
@@ -204,7 +204,7 @@ class BucketTracker:
 
         A redistribution is complete when the result equals the node's share.
         """
-        self._expire(now)
+        self._release_expired_buckets(now)
         return self._nodes[node].counted[0] if node in self._nodes else 0
 
     @property
@@ -213,7 +213,7 @@ class BucketTracker:
         return all(record.has_reported and not record.possibly_open for record in self._nodes.values())
 
     # ------------------------------------------------------------------ Totals over all nodes
-    def _expire(self, now: float) -> None:
+    def _release_expired_buckets(self, now: float) -> None:
         """Stop counting buckets as in use on the farm nodes whose grants have expired.
 
         Grants are extended continuously, so the cached earliest expiry comes before any real one, and the scan runs
@@ -224,7 +224,9 @@ class BucketTracker:
         for name, node in self._nodes.items():
             node.alive = not self._is_expired(node, now)
             self._update_totals(name)
-        self._next_expiry = min((self._expiry(node) for node in self._nodes.values() if node.alive), default=_NEVER)
+        self._next_expiry = min(
+            (self._grant_expiry_time(node) for node in self._nodes.values() if node.alive), default=_NEVER
+        )
 
     def _update_totals(self, name: str) -> None:
         node = self._nodes[name]
@@ -245,12 +247,12 @@ class BucketTracker:
     def _has_buckets_outside_share(self, name: str, node: _NodeBuckets) -> bool:
         return bool(node.counted[0] & ~self._shares.get(name, 0))
 
-    def _expiry(self, node: _NodeBuckets) -> float:
+    def _grant_expiry_time(self, node: _NodeBuckets) -> float:
         """Return the time at which the node's address is blocked if the node receives no further grant."""
         return max(node.expires_at, self.earlier_expiry) if self.frees_on_expiry else _NEVER
 
     def _is_expired(self, node: _NodeBuckets, now: float) -> bool:
-        return now >= self._expiry(node)
+        return now >= self._grant_expiry_time(node)
 
     def _effective_buckets(self, node: _NodeBuckets) -> int:
         return node.possibly_open if node.alive else 0

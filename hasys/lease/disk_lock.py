@@ -143,7 +143,7 @@ class ClaimTable:
         self._standalone.discard(group)
         self._standalone_published.discard(group)
 
-    def next_block(self) -> ClaimBlock | None:
+    def next_claims_to_write(self) -> ClaimBlock | None:
         """Return this node's lock claims for the next write to the arbiter disk, or None before the first read."""
         if not self.loaded:
             return None
@@ -159,7 +159,7 @@ class ClaimTable:
             self._max_ballot, *(b.max_ballot for b in (disk_round.own, disk_round.peer) if b is not None), 0
         )
         if disk_round.written is None:
-            return self._load(disk_round)
+            return self._load_previous_claims(disk_round)
         if disk_round.own != disk_round.written:  # the disk was wiped: let the locks expire, then claim again
             self.loaded, standalone = False, self._standalone.copy()
             for group in list(self._claims):
@@ -171,7 +171,7 @@ class ClaimTable:
             self.drop(group)
         return lost
 
-    def _load(self, disk_round: DiskRound) -> list[str]:
+    def _load_previous_claims(self, disk_round: DiskRound) -> list[str]:
         """Load the claims of the previous guard. Owned claims stay owned, and the others must be made again."""
         self.loaded = True
         if disk_round.own is not None:

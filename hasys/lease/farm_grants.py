@@ -84,7 +84,7 @@ class FarmGrantor:
                 done = done or not opened or not tracker.misplaced
         return done
 
-    def take_freed(self) -> set[str]:
+    def pop_nodes_with_freed_buckets(self) -> set[str]:
         """Return the nodes that may get more buckets because of reports received since the last call."""
         freed, self._freed = self._freed, set()
         return freed
@@ -96,14 +96,16 @@ class FarmGrantor:
         for instance, share, tracker in self._reported_instances(keepalive):
             owned = tracker.grant(keepalive.node, self._share_seq, share, now, expires_at)
             if owned:
-                shares.append((instance, owned, tracker.exclusive(keepalive.node, owned, now)))
+                shares.append((instance, owned, tracker.exclusive_buckets(keepalive.node, owned, now)))
         return self._share_seq, tuple(shares)
 
-    def is_due(self, last: KeepAlive, now: float) -> bool:
+    def has_bucket_change_for(self, last: KeepAlive, now: float) -> bool:
         """Return whether a new grant would give this guard other client hash buckets than its last one did."""
-        return any(tracker.has_changed(last.node, share, now) for _, share, tracker in self._reported_instances(last))
+        return any(
+            tracker.has_bucket_change_for(last.node, share, now) for _, share, tracker in self._reported_instances(last)
+        )
 
-    def next_due(self, last: KeepAlive, now: float) -> float:
+    def next_grantable_at(self, last: KeepAlive, now: float) -> float:
         """Return the earliest time at which a new grant may become due without any further report."""
         return min(
             (tracker.next_grantable_at(last.node, share, now) for _, share, tracker in self._reported_instances(last)),

@@ -136,7 +136,7 @@ class GuardRecord:
         self.sent.clear()
         self.report_sent_after = -_NEVER
 
-    def accept(self, keepalive: KeepAlive, now: float) -> None:
+    def record_keepalive(self, keepalive: KeepAlive, now: float) -> None:
         """Record the parts of a keep-alive that apply regardless of which store is the leader.
 
         Raise :class:`DatagramRefused` if the keep-alive is not newer than all earlier ones.
@@ -521,7 +521,7 @@ class Grantor(PossibleHolders):
         ):
             raise DatagramRefused("other-policy", keepalive.node)  # both sides need the same policy
         is_leader = self._update_leadership(proof)
-        guard.accept(keepalive, now)
+        guard.record_keepalive(keepalive, now)
         self._update_claimants(keepalive.node, guard)
         if not is_leader:
             return None
@@ -558,14 +558,14 @@ class Grantor(PossibleHolders):
             continued = {group for group, _ in self._adopted_overrides(guard.last, own, now)}
             lost = any(group not in own for group, *_ in guard.grant.groups)
             lost = lost or any(group not in own | continued for group, _ in guard.grant.continued)
-            gained = not set(named) <= set(guard.grant.groups) or self._farms.is_due(guard.last, now)
+            gained = not set(named) <= set(guard.grant.groups) or self._farms.has_bucket_change_for(guard.last, now)
             if lost or (gained and self._has_recent_confirmation(guard, now)):
                 grant = self._build_grant_or_probe(guard, guard.last, now)
                 if grant is not None:
                     pushes.append(grant)
         return pushes
 
-    def next_due(self, now: float, assignments: Assignments, node: str = "") -> float | None:
+    def next_grantable_at(self, now: float, assignments: Assignments, node: str = "") -> float | None:
         """Return when, on the leader's clock, a withheld group or bucket may become grantable by time alone.
 
         Consider only ``node``, or all nodes if it is empty. Return None if only an event can make anything grantable.
@@ -582,7 +582,7 @@ class Grantor(PossibleHolders):
                 if not verdict.grantable:
                     earliest = min(earliest, verdict.retry_at)
             if self._farms:
-                earliest = min(earliest, self._farms.next_due(guard.last, now))
+                earliest = min(earliest, self._farms.next_grantable_at(guard.last, now))
         return None if earliest == _NEVER else earliest
 
     # ------------------------------------------------------------------ Queries
@@ -599,7 +599,7 @@ class Grantor(PossibleHolders):
         """Return the timeout in seconds of each node's armed watchdog, as its guard last reported it."""
         return {name: g.last.health.watchdog_timeout if g.last else 0.0 for name, g in self._guards.items()}
 
-    def pop_facts_changed(self) -> bool:
+    def pop_guard_state_changed(self) -> bool:
         """Return whether the leader's view of the nodes' guards has changed materially since the last call.
 
         A new or returning guard counts as a change, and so does a change in a guard's groups or health.
@@ -607,9 +607,9 @@ class Grantor(PossibleHolders):
         changed, self._facts_changed = self._facts_changed, False
         return changed
 
-    def take_freed(self) -> set[str]:
+    def pop_nodes_with_freed_buckets(self) -> set[str]:
         """Return the nodes that may get more buckets of a farm because other nodes closed them since the last call."""
-        return self._farms.take_freed()
+        return self._farms.pop_nodes_with_freed_buckets()
 
     # ------------------------------------------------------------------ Leadership and guard liveness
     def _update_leadership(self, proof: LeadershipProof | None) -> bool:

@@ -42,8 +42,8 @@ from hasys.lease.holder_state import (
 )
 from hasys.lease.keepalive_schedule import KeepAliveSchedule
 from hasys.lease.wire import UNKNOWN_HEALTH, Grant, GuardHealth, KeepAlive
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.model.text import msg
 from hasys.model.timing import Timing, add_clock_drift_margin, format_seconds
 
 ISOLATION_TTLS = 10
@@ -145,8 +145,8 @@ class LeaseHolder:
                     if _LATE_WAKEUP_SECONDS < late < _NEVER
                     else ""
                 )
-                effects.append(self._give_up(group, (msg("lease.expired", "lease expired") + delay_note)))
-        return effects + self._lease.poll(now)
+                effects.append(self._revoke_held_group(group, (msg("lease.expired", "lease expired") + delay_note)))
+        return effects + self._lease.poll_validity_change(now)
 
     def on_grant_ignored(self, now: float) -> None:
         """Restart the wait of :meth:`is_isolated`, because a leader answered although its grant was not accepted."""
@@ -171,7 +171,7 @@ class LeaseHolder:
             self.cluster, self.node, self.boot, seq, nonce, self._confirmed,
             None if self._confirmed is None else max(0.0, now - self.answered_at),
             tuple((g, h.epoch) for g, h in self._held.items() if h.until > now and h.override is None),
-            self.epochs.reportable(), health,
+            self.epochs.released_epochs_to_report(), health,
             tuple((g, h.epoch, h.override.self_renewing) for g, h in self._held.items() if h.override is not None),
         )  # fmt: skip
         if self.policy != MAJORITY:
@@ -197,12 +197,12 @@ class LeaseHolder:
             {g: now + self._renewal_ttl for g, h in held.items() if h.override is not None and h.override.self_renewing}
         )
         for group in self.overrides():
-            effects += self._permit_if_planned(group, now)
+            effects += self._permit_if_plan_registered(group, now)
         effects += extended
         extended = self.extend({group: now + self.ttl for group, h in held.items() if h.right is HoldBasis.TOKEN})
         if self.is_isolated(now):
             for group in self._tokens.owned:
-                effects += self._resume(group, now)
+                effects += self._resume_group_with_token(group, now)
         return effects + extended
 
     def extend(self, until: Mapping[str, float]) -> list[Effect]:
@@ -241,7 +241,7 @@ class LeaseHolder:
         effects += self._revoke_ungranted_groups(grant)
         if until - self.fence_budget > now:
             self._lease.until, self._lease.epoch = max(self._lease.until, until), grant.epoch
-            effects += self._lease.poll(now)
+            effects += self._lease.poll_validity_change(now)
             effects += self._accept_groups(grant, until, now)
         effects += opening
         return effects if grant.probe else effects + self._drop_ungranted_tokens(grant)
@@ -289,7 +289,7 @@ class LeaseHolder:
         """
         own = {(group, epoch) for group, epoch, _ in grant.groups} | {*grant.withheld, *grant.continued}
         return [
-            self._give_up(
+            self._revoke_held_group(
                 group,
                 msg(
                     "lease.revoked",
@@ -320,7 +320,7 @@ class LeaseHolder:
             if held.permitted_version is not None:
                 extended[group] = until
             self._held[group] = replace(held, version=version, until=max(until, held.until))
-            effects += self._permit_if_planned(group, now)
+            effects += self._permit_if_plan_registered(group, now)
         for group, epoch in grant.continued:
             held = self._held.get(group)
             if held is not None and held.epoch == epoch and self.is_extended_by(held.right, RenewalSource.GRANTS):
@@ -340,7 +340,7 @@ class LeaseHolder:
                 continue
             plan = self.epochs.plans.get(group)
             if plan is not None:
-                self.epochs.give_up(group, plan.epoch)
+                self.epochs.mark_epoch_revoked(group, plan.epoch)
                 effects.append(
                     Revoke(
                         group,
@@ -358,7 +358,7 @@ class LeaseHolder:
                 effects.append(self._tokens.drop(group))
         return effects
 
-    def _permit_if_planned(self, group: str, now: float) -> list[Effect]:
+    def _permit_if_plan_registered(self, group: str, now: float) -> list[Effect]:
         """Let the agent start the group if its plan, which lists what a fence must remove, has arrived.
 
         A quorum override permits any version that the agent planned, because there is no leader to name one.
@@ -381,11 +381,11 @@ class LeaseHolder:
         acquired = self._tokens.acquire(group, held.epoch) if uses_tokens else []
         return [*acquired, Permit(group, held.epoch, plan.version, held.until)]
 
-    def _give_up(self, group: str, reason: str) -> Revoke:
+    def _revoke_held_group(self, group: str, reason: str) -> Revoke:
         held = self._held.pop(group)
         self._right_ends[group] = held.until
-        self.instances.give_up(group)
-        self.epochs.give_up(group, held.epoch)
+        self.instances.revoke_instance(group)
+        self.epochs.mark_epoch_revoked(group, held.epoch)
         return Revoke(group, held.epoch, reason)
 
     # ------------------------------------------------------------------ Requests from the agent
@@ -400,7 +400,7 @@ class LeaseHolder:
         effects = self.expire(now)
         self.epochs.plans[group] = PlannedGroup(epoch, version)
         if group in self._held:
-            effects += self._permit_if_planned(group, now)
+            effects += self._permit_if_plan_registered(group, now)
         return self._current_permit_state(group, epoch, now), effects
 
     def permit_state(self, group: str, epoch: int, now: float) -> str:
@@ -417,13 +417,13 @@ class LeaseHolder:
             return "pending"
         return "permitted" if plan.epoch == epoch and held.permitted_version == plan.version else "pending"
 
-    def give_up(self, group: str, reason: str) -> list[Effect]:
+    def revoke_group(self, group: str, reason: str) -> list[Effect]:
         """Revoke one group, for example because its address filter failed or its deadline was missed."""
-        return [self._give_up(group, reason)] if group in self._held else []
+        return [self._revoke_held_group(group, reason)] if group in self._held else []
 
-    def give_up_all(self, reason: str) -> list[Effect]:
+    def revoke_all_groups(self, reason: str) -> list[Effect]:
         """Revoke every held group, for example because the agent is gone or the address filter is broken."""
-        return [self._give_up(group, reason) for group in list(self._held)]
+        return [self._revoke_held_group(group, reason) for group in list(self._held)]
 
     def on_released(self, group: str, epoch: int, now: float) -> list[Effect]:
         """Record that the group has stopped on this node and will never run here at this epoch or a lower one.
@@ -437,7 +437,7 @@ class LeaseHolder:
         if group in self._held and self._held[group].epoch <= epoch:
             del self._held[group]
         self.schedule.broadcast_now(now)
-        return self._permit_if_planned(group, now) if group in self._held else []
+        return self._permit_if_plan_registered(group, now) if group in self._held else []
 
     # ------------------------------------------------------------------ Operation without a majority
     def start_override(self, group: str, epoch: int, now: float) -> QuorumOverride:
@@ -507,7 +507,7 @@ class LeaseHolder:
         """Undo a quorum override that could not be persisted. Nothing has been reported or started under it yet."""
         del self._held[group]
 
-    def _resume(self, group: str, now: float) -> list[Effect]:
+    def _resume_group_with_token(self, group: str, now: float) -> list[Effect]:
         """Restart a group whose ownership token this node has."""
         plan = self.epochs.plans.get(group)
         until = (
@@ -516,7 +516,7 @@ class LeaseHolder:
             else now + self.ttl
         )
         if (
-            self.is_busy(group)
+            self.is_group_held_or_releasing(group)
             or plan is None
             or plan.epoch < self._tokens.owned[group]
             or until - self.fence_budget <= now
@@ -525,7 +525,7 @@ class LeaseHolder:
         if group in self.contested or group in self.unprobed:
             return []
         self._held[group] = HeldGroup(plan.epoch, plan.version, until)
-        return self._permit_if_planned(group, now)
+        return self._permit_if_plan_registered(group, now)
 
     def on_token_removed(self, group: str, epoch: int, now: float) -> None:
         """Record that the token of this epoch has been durably deleted, and notify every store immediately."""
@@ -542,7 +542,7 @@ class LeaseHolder:
         """Return whether ``source`` extends ``right`` under this node's policy."""
         return right in self.rules and source in self.rules[right].extended_by
 
-    def is_busy(self, group: str) -> bool:
+    def is_group_held_or_releasing(self, group: str) -> bool:
         """Return whether the group is held or being fenced here, or its ownership token is being removed."""
         return any(group in groups for groups in (self._held, self.epochs.fencing, self._tokens.dropping))
 
@@ -559,7 +559,7 @@ class LeaseHolder:
         """Return the groups that are held at an epoch that this node chose itself."""
         return {group: held.override for group, held in self._held.items() if held.override is not None}
 
-    def holdings(self) -> Mapping[str, HeldGroup]:
+    def held_groups(self) -> Mapping[str, HeldGroup]:
         """Return the groups that this node may act for, either now or as soon as their plan arrives."""
         return dict(self._held)
 

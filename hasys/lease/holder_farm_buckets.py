@@ -9,10 +9,10 @@ from __future__ import annotations
 
 from hasys.lease.holder_actions import SetBuckets
 from hasys.lease.wire import Grant, InstanceReport
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.farm_bucket_sets import ALL_BUCKETS
 from hasys.model.farm_names import MAX_INSTANCES_PER_NODE
-from hasys.model.text import msg
 
 _NO_BUCKETS = (0, 0)
 _ALL_BUCKETS = (ALL_BUCKETS, ALL_BUCKETS)
@@ -88,7 +88,7 @@ class FarmInstances:
         self._granted[instance] = _ALL_BUCKETS
         return [SetBuckets(instance, *_ALL_BUCKETS)]
 
-    def adopt(self, instance: str, owned: int) -> None:
+    def adopt_open_buckets(self, instance: str, owned: int) -> None:
         """Adopt the buckets that the previous guard left open.
 
         They may stay open because the lease is still valid and the agent was healthy.
@@ -98,7 +98,7 @@ class FarmInstances:
     def is_ready(self, instance: str) -> bool:
         return self._ready.get(instance, False)
 
-    def give_up(self, instance: str) -> None:
+    def revoke_instance(self, instance: str) -> None:
         """Give the instance up, so that none of its buckets can open again."""
         self._ready.pop(instance, None)
         self._granted.pop(instance, None)
@@ -120,7 +120,7 @@ class FarmInstances:
         """Return the buckets of each instance that are open in the kernel."""
         return {instance: self._open.get(instance, 0) for instance in {**self._ready, **self._open}}
 
-    def report(self) -> tuple[InstanceReport, ...]:
+    def states_for_keepalive(self) -> tuple[InstanceReport, ...]:
         """Return the state of each instance for a keep-alive."""
         return tuple(
             (

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 from hasys.lease.group_hold_rules import HoldBasis
 from hasys.lease.holder_actions import Effect, LeaseValidityChanged, StaleEpoch, TokenAcquired, TokenDropped
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 
 _DISTANT_PAST = float("-inf")
 _MAX_RELEASED_EPOCHS = 512
@@ -145,7 +145,7 @@ class EpochTracker:
                 )
             )
 
-    def give_up(self, group: str, epoch: int) -> None:
+    def mark_epoch_revoked(self, group: str, epoch: int) -> None:
         """Record that the group must be fenced at this epoch and below."""
         self.fencing[group] = max(epoch, self.fencing.get(group, -1))
 
@@ -159,7 +159,7 @@ class EpochTracker:
         if plan is not None and plan.epoch <= epoch:
             del self.plans[group]
 
-    def reportable(self) -> tuple[tuple[str, int], ...]:
+    def released_epochs_to_report(self) -> tuple[tuple[str, int], ...]:
         """Return the newest released epochs that fit into a keep-alive."""
         space, entries = _RELEASED_EPOCHS_BYTES, []
         for group, epoch in reversed(self.released_epochs.items()):
@@ -218,7 +218,7 @@ class NodeLease:
         """The time at which the expiry of the lease must be reported, or infinity if it has been reported already."""
         return self.until if self._reported_valid else -_DISTANT_PAST
 
-    def poll(self, now: float) -> list[Effect]:
+    def poll_validity_change(self, now: float) -> list[Effect]:
         """Return a ``LeaseValidityChanged`` effect if the lease became valid or expired since the last call."""
         valid = self.until > now
         if valid == self._reported_valid:

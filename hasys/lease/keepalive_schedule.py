@@ -77,7 +77,7 @@ class KeepAliveSchedule:
             if grant.probe:
                 self.expedite(now)
 
-    def on_hint(self, hint: LeaderHint, now: float) -> None:
+    def on_not_leader_reply(self, hint: LeaderHint, now: float) -> None:
         """Broadcast a keep-alive immediately, because the addressed store replied that it is not the leader."""
         if self.sent and hint.nonce == next(reversed(self.sent)) and not self.was_broadcast:
             self.broadcast_next = True

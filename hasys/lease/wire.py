@@ -18,10 +18,10 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, NoReturn
 
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.farm_bucket_sets import from_hex, to_hex
 from hasys.model.network_faults import FaultLevel, InterfaceFault
-from hasys.model.text import msg
 
 MAX_DATAGRAM_BYTES = 60_000
 """Longer datagrams are refused before any parsing."""

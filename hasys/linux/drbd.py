@@ -11,9 +11,9 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from hasys.model import drbd_status
+from hasys.model.coded_messages import msg
 from hasys.model.drbd_status import StatusParseError, Volume
 from hasys.model.errors import HasysError
-from hasys.model.text import msg
 
 RunCommand = Callable[[tuple[str, ...]], Awaitable[tuple[int | None, str]]]
 """Runs a program to completion and returns its exit status and output. It may raise ``HasysError``."""
@@ -34,7 +34,7 @@ class DrbdPaths:
     major: int = 147
     """The major number of DRBD devices (Linux Documentation/admin-guide/devices.txt)."""
 
-    def program(self, name: str) -> str:
+    def program_path(self, name: str) -> str:
         return f"{self.program_dir}{name}"
 
     def minor(self, device: str) -> int | None:
@@ -92,7 +92,7 @@ async def read_volume(resource: str, device: str, run: RunCommand, paths: DrbdPa
 
 
 async def _drbdsetup(run: RunCommand, paths: DrbdPaths, command: str, resource: str, *options: str) -> str:
-    code, output = await run((paths.program("drbdsetup"), command, resource, *options))
+    code, output = await run((paths.program_path("drbdsetup"), command, resource, *options))
     if code == 0:
         return output
     last_line = next((line.strip() for line in reversed(output.splitlines()) if line.strip()), "")[:200]

@@ -127,7 +127,7 @@ class Netlink:
     def dump(self, kind: int, body: bytes) -> list[bytes]:
         """Return a consistent dump, retrying if the kernel reports that the list changed while it was read."""
         for _ in range(MAX_DUMP_ATTEMPTS):
-            bodies, consistent = self._dump(kind, body)
+            bodies, consistent = self._dump_once(kind, body)
             if consistent:
                 return bodies
         raise OSError(errno.EAGAIN, "the netlink dump was interrupted by concurrent changes on every attempt")
@@ -139,7 +139,7 @@ class Netlink:
             errors += self._send_change_requests(requests[start : start + MAX_BATCH_REQUESTS])
         return errors
 
-    def _dump(self, kind: int, body: bytes) -> tuple[list[bytes], bool]:
+    def _dump_once(self, kind: int, body: bytes) -> tuple[list[bytes], bool]:
         self._send([Request(kind, NLM_F_DUMP, body)])
         bodies, consistent = [], True
         for reply_type, flags, _, content in self._replies(self._sequence):

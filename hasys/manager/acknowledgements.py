@@ -85,8 +85,8 @@ class AcknowledgementStore:
         self._by_event[event_id] = acknowledgement
         state = self._clusters.find(cluster).state
         for group in groups:
-            state.acknowledge(group, event_id, acknowledgement)
-        await self._sync()
+            state.acknowledge_group_problem(group, event_id, acknowledgement)
+        await self._restore_and_save_changes()
         self._clusters.notify_change()
         return acknowledgement
 
@@ -97,8 +97,8 @@ class AcknowledgementStore:
         state = self._clusters.find(cluster).state
         for group, acknowledgement in list(state.acknowledgements.items()):
             if acknowledgement.event_id == event_id:
-                state.acknowledge(group, 0, None)
-        await self._sync()
+                state.acknowledge_group_problem(group, 0, None)
+        await self._restore_and_save_changes()
         statement = sa.delete(EVENT_ACKNOWLEDGEMENTS).where(EVENT_ACKNOWLEDGEMENTS.c.event == event_id)
         await self._database.transact(lambda connection: connection.execute(statement))
         del self._by_event[event_id]
@@ -111,10 +111,10 @@ class AcknowledgementStore:
         """
         while True:
             with suppress(Unavailable):  # the event recorder reports a failing database
-                await self._sync()
+                await self._restore_and_save_changes()
             await asyncio.sleep(SYNC_INTERVAL_SECONDS)
 
-    async def _sync(self) -> None:
+    async def _restore_and_save_changes(self) -> None:
         """Restore the stored acknowledgements into new clusters, and write those that have changed."""
         for cluster in self._clusters:
             stored = self._stored.get(cluster.id, {})

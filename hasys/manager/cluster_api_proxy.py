@@ -8,8 +8,8 @@ from google.protobuf.message_factory import GetMessageClass
 from hasys.api.client import INVENTORY_TIMEOUT, TIMEOUT
 from hasys.manager.cluster_registry import ClusterRegistry
 from hasys.manager.rpc_dispatch import Requester
+from hasys.model.coded_messages import msg
 from hasys.model.errors import NotFound
-from hasys.model.text import msg
 from hasys.v1 import api_pb2
 
 READ_ONLY_METHODS = frozenset(("Get", "List", "Ask", "Inventory", "TryMonitor", "ListMembers"))

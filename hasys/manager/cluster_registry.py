@@ -19,8 +19,8 @@ from hasys.manager.auth.accounts import User
 from hasys.manager.cluster_state import ClusterState
 from hasys.manager.outages.no_quorum_polling import merge_responses, probe_servers
 from hasys.manager.outages.tracker import STALE_STATUS_SECONDS, OutageTracker, Reachability
+from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, NotFound, Refused, Unavailable, Unknown
-from hasys.model.text import msg
 from hasys.util.files import read_or_empty
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as objects
@@ -129,7 +129,7 @@ class WatchedCluster:
     def _on_status(self, status: api.StatusResponse) -> None:
         """Process a complete status from the stream or from a probe."""
         self.last_contact, self.error = time.monotonic(), ""
-        if self.outages.is_outdated(status, self.last_contact):
+        if self.outages.is_status_outdated(status, self.last_contact):
             return
         # The clock of a member without a majority may differ from the leader's clock, which dates the events.
         if status.cluster.HasField("time") and (status.cluster.quorum or self._leader_offset is None):
@@ -166,7 +166,7 @@ class WatchedCluster:
                 self.state.clear_objects()
             first = False
             self.state.supports_users = ACCESS_KIND in kinds
-            events = self.state.apply_changes(response.changes)
+            events = self.state.apply_object_changes(response.changes)
             self._on_change()
             for listener in self._on_events if events else ():
                 await listener(self, events)
@@ -178,7 +178,7 @@ class WatchedCluster:
         cluster to any user.
         """
         responses = [await self.client.list(kind, stale=True) for kind in kinds if kind != "Event"]
-        self.state.apply_changes(
+        self.state.apply_object_changes(
             api.Change(type=api.WatchResponse.ADDED, object=obj) for response in responses for obj in response.objects
         )
         self._on_change()
@@ -244,13 +244,13 @@ class ClusterRegistry:
             )
         return self._clusters[cluster_id]
 
-    async def load(self) -> None:
+    async def follow_stored_clusters(self) -> None:
         """Start following the clusters that have already been joined."""
         await self._follow_new_clusters(at_start=True)
 
     async def run(self) -> None:
         """Follow every cluster that has a directory, including those joined later from the command line."""
-        await self.load()
+        await self.follow_stored_clusters()
         while True:
             await asyncio.sleep(SCAN_INTERVAL_SECONDS)
             await self._follow_new_clusters(at_start=False)
@@ -261,7 +261,7 @@ class ClusterRegistry:
                 if directory.name in self._clusters or self._invalid.get(directory) == mtime:
                     continue
                 try:
-                    self.follow(directory) if at_start else await self._follow_joined_cluster(directory)
+                    self.follow_cluster(directory) if at_start else await self._follow_joined_cluster(directory)
                 except HasysError as error:
                     self._invalid[directory] = mtime
                     log.error("%s", error)
@@ -271,7 +271,7 @@ class ClusterRegistry:
         files = (path for path in sorted(self._directory.glob("*/client.yaml")) if not path.parent.name.startswith("."))
         return {path.parent: path.stat().st_mtime for path in files}
 
-    def follow(self, directory: Path) -> WatchedCluster:
+    def follow_cluster(self, directory: Path) -> WatchedCluster:
         """Start following the cluster in ``directory``. Raises ``ConfigRefused``."""
         cluster = WatchedCluster(directory, self._clock, self.notify_change, self.on_events)
         self.on_follow(cluster)
@@ -325,10 +325,10 @@ class ClusterRegistry:
         )
         existing = next(matches, None)
         if existing is None:
-            return self.follow(directory)
+            return self.follow_cluster(directory)
         await self._stop_task(existing.id)
         await asyncio.to_thread(_replace_directory, self._directory / existing.id, directory)
-        return self.follow(self._directory / existing.id)
+        return self.follow_cluster(self._directory / existing.id)
 
     def _unused_directory_path(self, name: str) -> Path:
         """Return an unused directory for a cluster with this name."""

@@ -19,8 +19,8 @@ from hasys.api.schema.user_roles import Permissions, Role, access_applies_to_use
 from hasys.manager.group_name_redaction import Redactor
 from hasys.manager.history.search_index_tokenizer import PUBLIC_REASONS, visibility_scope
 from hasys.manager.v1 import manager_pb2 as pb
+from hasys.model.coded_messages import msg
 from hasys.model.placement_records import NodeState
-from hasys.model.text import msg
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as objects
 
@@ -126,7 +126,7 @@ class ClusterState:
         for view in self.group_views():
             self._update_group(view)
 
-    def acknowledge(self, group: str, event_id: int, acknowledgement: pb.Acknowledgement | None) -> None:
+    def acknowledge_group_problem(self, group: str, event_id: int, acknowledgement: pb.Acknowledgement | None) -> None:
         """Acknowledge the group's current problem. An ``acknowledgement`` of None withdraws the existing one."""
         update = self.group(group)
         self.acknowledgements.pop(group, None)
@@ -149,14 +149,14 @@ class ClusterState:
         view.ClearField("time")  # each live message carries its own time
         view.ClearField("commits")
         if view != self._view[1]:
-            self._view = (self._next_revision(), view)
+            self._view = (self._increment_revision(), view)
         for node in status.nodes:
             node.lease.ClearField("remaining")  # changes constantly; the node's page queries it
             node.guard.ClearField("lag")
             if self._has_stale_reports(node):
                 node.ClearField("figures")  # the stream repeats the node's last metrics
             if self._nodes.get(node.name, (0, None))[1] != node:
-                self._nodes[node.name] = (self._next_revision(), node)
+                self._nodes[node.name] = (self._increment_revision(), node)
         self._remove_missing_parts(self._nodes, {node.name for node in status.nodes})
         for group in status.groups:
             self._update_group(group)
@@ -164,7 +164,7 @@ class ClusterState:
         for removed in self.acknowledgements.keys() - self._groups.keys():
             del self.acknowledgements[removed]
 
-    def apply_changes(self, changes: Iterable[api.Change]) -> list[objects.Event]:
+    def apply_object_changes(self, changes: Iterable[api.Change]) -> list[objects.Event]:
         """Apply changes from the object watch, and return the events among them."""
         events, groups = [], set()
         for change in changes:
@@ -176,7 +176,7 @@ class ClusterState:
                 # a restarted watch repeats all events
                 if (position := event_position(change.object.event)) > self._last_event:
                     self._last_event = position
-                    self._events.append((self._next_revision(), change.object.event))
+                    self._events.append((self._increment_revision(), change.object.event))
                 continue
             if change.type == api.WatchResponse.DELETED:
                 self._objects.pop(ref, None)
@@ -184,7 +184,7 @@ class ClusterState:
                 self._objects[ref] = change.object
             if ref.kind in ("Access", "Group", "Cluster"):
                 self._rights_cache.clear()
-                self._next_revision()
+                self._increment_revision()
             groups.add(ref.name if ref.kind == "Group" else ref.group)
         for name in groups & self._groups.keys():
             self._update_group(self._groups[name][1].view)
@@ -201,7 +201,7 @@ class ClusterState:
     def _update_group(self, view: api.GroupView) -> None:
         update = self._build_group_update(view)
         if self._groups.get(view.name, (0, None))[1] != update:
-            self._groups[view.name] = (self._next_revision(), update)
+            self._groups[view.name] = (self._increment_revision(), update)
 
     def _build_group_update(self, view: api.GroupView) -> pb.GroupNews:
         """Combine a group's view with its stored objects, and update or end its acknowledgement."""
@@ -255,9 +255,9 @@ class ClusterState:
     def _remove_missing_parts(self, parts: dict[str, tuple[int, _Part]], present: set[str]) -> None:
         for name in parts.keys() - present:
             del parts[name]
-            self._next_revision()
+            self._increment_revision()
 
-    def _next_revision(self) -> int:
+    def _increment_revision(self) -> int:
         self.revision += 1
         return self.revision
 
@@ -288,7 +288,7 @@ class ClusterState:
             item for item in directory_groups if any(access_applies_to_user(access, "", (item,)) for access in accesses)
         ]
 
-    def unused_name(self, kind: str, base: str) -> str:
+    def unused_object_name(self, kind: str, base: str) -> str:
         """Return a name for a new cluster-wide object of this kind: ``base``, with a number appended if it is taken."""
         candidates = (f"{base}-{n}" if n > 1 else base for n in count(1))
         return next(name for name in candidates if Ref(kind, "", name) not in self._objects)

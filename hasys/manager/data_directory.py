@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from hasys.manager.certificate import ensure_certificate
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.model.text import msg
 
 
 def default_data_directory() -> Path:
@@ -30,7 +30,7 @@ class DataDirectory:
         return f"sqlite:///{self.path / 'manager.db'}"
 
     @property
-    def clusters(self) -> Path:
+    def clusters_dir(self) -> Path:
         """The directory with one subdirectory per cluster, which holds its client.yaml and the manager's key."""
         return self.path / "clusters"
 
@@ -47,7 +47,7 @@ class DataDirectory:
     def create(self) -> None:
         """Create the directory if necessary. Raises ``Refused`` if it cannot be created or is not writable."""
         try:
-            self.clusters.mkdir(mode=0o700, parents=True, exist_ok=True)
+            self.clusters_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
         except OSError as error:
             raise Refused(
                 msg(

@@ -16,8 +16,8 @@ from hasys.api.schema.protobuf_time_conversion import duration
 from hasys.manager.auth.accounts import AccountStore
 from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.v1 import manager_pb2 as pb
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.model.text import msg
 
 GUEST_USER = "demo"
 """The account that the printed demo link logs in to."""
@@ -33,7 +33,7 @@ class Demo:
         self._writer: asyncio.StreamWriter | None = None
         self.stage = pb.Stage()
 
-    async def follow(self) -> None:
+    async def watch_lab_state(self) -> None:
         """Receive the lab's state until the lab closes the socket."""
         reader, self._writer = await asyncio.open_connection(sock=self._socket)
         while line := await reader.readline():

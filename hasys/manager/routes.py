@@ -32,8 +32,8 @@ from hasys.manager.rpc_dispatch import AccessLevel, Requester, RpcMethod
 from hasys.manager.services.login import csrf_token
 from hasys.manager.translation import LANGUAGE_HEADER, LANGUAGE_PARAMETER, translate_response, without_message_codes
 from hasys.manager.v1 import manager_pb2 as pb
+from hasys.model.coded_messages import encode_codes, msg
 from hasys.model.errors import Conflict, HasysError, NotFound, Refused, Unavailable
-from hasys.model.text import encode_codes, msg
 
 log = logging.getLogger("hasys.manager")
 

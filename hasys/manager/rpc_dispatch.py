@@ -15,7 +15,7 @@ from hasys.api.schema.errors import Denied
 from hasys.manager.auth.accounts import User
 from hasys.manager.auth.sessions import NotAuthenticated, Session
 from hasys.manager.v1 import manager_pb2
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 
 
 class AccessLevel(Enum):

@@ -51,8 +51,8 @@ from hasys.manager.services.node_metrics import Figures
 from hasys.manager.services.notifications import Notifications
 from hasys.manager.services.users import People
 from hasys.manager.v1 import manager_pb2 as pb
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused, Unavailable
-from hasys.model.text import msg
 from hasys.util.files import replace_file
 
 DEFAULT_PORT = 7443
@@ -91,10 +91,10 @@ class Manager:
         sign_on = SingleSignOn(settings.data_dir.sign_on_file)
         self.accounts = AccountStore(database, time.time, time.monotonic, sign_on.authenticate)
         self.sessions = SessionStore(database, time.time, time.monotonic)
-        self.clusters = ClusterRegistry(settings.data_dir.clusters, time.time)
+        self.clusters = ClusterRegistry(settings.data_dir.clusters_dir, time.time)
         events, retention = EventStore(database), RetentionPolicy(database)
         self._outages = OutageLog(database, self.clusters)
-        self.clusters.on_follow = self._outages.restore
+        self.clusters.on_follow = self._outages.restore_tracker
         self._recorder = EventRecorder(events, retention, self.clusters, time.time, self._outages)
         self._metrics = NodeMetricsStore(database, self.clusters, time.time)
         self._notifications = NotificationState(database, vault)
@@ -146,7 +146,7 @@ class Manager:
             service_methods(self._demo, AccessLevel.USER) if self._demo is not None else (),
         )
 
-    def annotate_live(self, message: pb.Live) -> None:
+    def annotate_live_message(self, message: pb.Live) -> None:
         """Add the recorder's error and the state of the demo to a live message."""
         set_prose(message, trouble=self._recorder.error)
         if self._demo is not None:
@@ -157,16 +157,18 @@ class Manager:
         """Load the stored state, and run the background tasks and ``extra_tasks`` for the duration of the context."""
         await self.sessions.load()
         await self._notifications.load()
-        await self._outages.load()
+        await self._outages.load_checkpoints()
         await self._acknowledgements.load()
-        await self.clusters.load()  # before the dispatcher starts, which drops the alerts of unknown clusters
+        await (
+            self.clusters.follow_stored_clusters()
+        )  # before the dispatcher starts, which drops the alerts of unknown clusters
         loops = {
             "clusters": self.clusters.run, "events": self._recorder.run, "notifications": self._dispatcher.run,
             "acknowledgements": self._acknowledgements.run, "figures": self._metrics.run, "outages": self._outages.run,
         }  # fmt: skip
         if self._demo is not None:
             await create_guest_user(self.accounts)
-            loops["demo"] = self._demo.follow
+            loops["demo"] = self._demo.watch_lab_state
         tasks = [asyncio.create_task(run(), name=name) for name, run in loops.items()]
         tasks += [asyncio.create_task(run()) for run in extra_tasks]
         try:
@@ -199,7 +201,7 @@ async def serve(settings: ManagerSettings, announce: Callable[[str], None]) -> N
         manager.methods,
         time.time,
         static_dir,
-        manager.annotate_live,
+        manager.annotate_live_message,
     )
     config = uvicorn.Config(
         routes.create_app(), log_config=None, access_log=False, server_header=False, lifespan="off",

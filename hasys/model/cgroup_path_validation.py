@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from fnmatch import fnmatchcase
 
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 
 _COMPONENT = re.compile(r"[\w.@:+*?\\-]{1,255}", re.ASCII)
 _STRIP_WILDCARDS = str.maketrans("", "", "*?")

@@ -15,7 +15,7 @@ of that level would receive data that it does not understand.
 
 from __future__ import annotations
 
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 
 BASE_LEVEL = 1
 """The level of a version that does not report one."""

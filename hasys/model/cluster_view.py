@@ -10,13 +10,13 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
+from hasys.model.coded_messages import join_texts, msg
 from hasys.model.in_sync_set import ReplicaMetadata
 from hasys.model.monitor_failures import MonitorAction, MonitorFailure
 from hasys.model.network_faults import InterfaceFault, InterfaceLossPolicy
 from hasys.model.operation_requests import Operation as Operation
 from hasys.model.operation_requests import OperationType as OperationType
 from hasys.model.placement_records import Assignment, FencingRecord, GroupRecord, NodeRecord, Phase
-from hasys.model.text import join_texts, msg
 from hasys.model.timing import Timing
 
 
@@ -328,7 +328,7 @@ class Group:
         """Whether the group has replicated data of any kind."""
         return self.has_directories or any(name not in self.forgotten for name in self.record.copies)
 
-    def outdated_reason(self, node: str) -> str:
+    def outdated_data_reason(self, node: str) -> str:
         """Return why the data on ``node`` may lack acknowledged writes, or "" if it is complete."""
         return self.record.outdated_reason(node, self.forgotten)
 
@@ -409,7 +409,7 @@ class Group:
             if not (node == assignment.node and assignment.epoch > epoch)
         }
         node = min(claims, key=lambda n: (n != assignment.node, n), default="")
-        return "" if self.candidate(node) is None or self.deleting else node
+        return "" if self.find_candidate(node) is None or self.deleting else node
 
     @property
     def disk_busy_reason(self) -> str:
@@ -417,12 +417,14 @@ class Group:
 
         Empty if there is no such reason.
         """
-        return join_texts("; ", (r.move_blocker for r in self.resources if r.move_blocker and self.is_current(r)))
+        return join_texts(
+            "; ", (r.move_blocker for r in self.resources if r.move_blocker and self.is_resource_report_current(r))
+        )
 
-    def candidate(self, node: str) -> Candidate | None:
+    def find_candidate(self, node: str) -> Candidate | None:
         return next((c for c in self.candidates if c.node == node), None)
 
-    def monitor_failures(self, node: str, action: MonitorAction = MonitorAction.FAILOVER) -> str:
+    def describe_monitor_failures(self, node: str, action: MonitorAction = MonitorAction.FAILOVER) -> str:
         """Describe the failed monitors with this action that count against the node, or return ""."""
         return join_texts(
             "; ",
@@ -443,7 +445,7 @@ class Group:
         epoch = assignment.epoch if node == assignment.node else 0
         return [f for f in self.findings if f.node == node and f.action is action and f.epoch in (0, epoch)]
 
-    def is_current(self, resource: Resource) -> bool:
+    def is_resource_report_current(self, resource: Resource) -> bool:
         """Return whether the resource's last report is for the current epoch and, if it failed, the current attempt."""
         assignment = self.assignment
         earlier_attempt = resource.state is ResourceState.FAILED and resource.version < self.seen.attempt_version

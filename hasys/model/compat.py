@@ -11,8 +11,8 @@ from __future__ import annotations
 
 import re
 
+from hasys.model.coded_messages import msg
 from hasys.model.message_codes import DIFFERENT, SAME, Code
-from hasys.model.text import msg
 
 MOVE_BLOCKED = "a move would fail: "
 NO_MULTICAST = "deaf: "

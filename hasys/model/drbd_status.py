@@ -15,8 +15,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any
 
+from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import HasysError
-from hasys.model.text import join_texts, msg
 
 PRIMARY, UP_TO_DATE = "Primary", "UpToDate"
 STAND_ALONE = "StandAlone"
@@ -113,7 +113,7 @@ class Volume:
         return tuple(peer for peer in self.peers if not peer.client)
 
     @property
-    def out_of_sync(self) -> int:
+    def out_of_sync_kib(self) -> int:
         """The amount of data known to differ from the most outdated peer, in KiB."""
         return max((peer.out_of_sync for peer in self.replicas), default=0)
 
@@ -121,8 +121,8 @@ class Volume:
     def percent_in_sync(self) -> float:
         """The percentage of data that is in sync with the most outdated peer. It is 0 or 100 if the size is unknown."""
         if not self.size:
-            return 0.0 if self.out_of_sync else 100.0
-        return 100.0 * max(0, self.size - self.out_of_sync) / self.size
+            return 0.0 if self.out_of_sync_kib else 100.0
+        return 100.0 * max(0, self.size - self.out_of_sync_kib) / self.size
 
     def start_blocker(self) -> str:
         """Return why nothing may start on this volume now, or "" if there is no obstacle.

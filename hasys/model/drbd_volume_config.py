@@ -12,8 +12,8 @@ from collections.abc import Collection, Iterable
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.model.text import msg
 
 FIRST_PORT, LAST_PORT = 7788, 7988
 """The range of TCP ports for replication. DRBD's manual starts at the same port."""

@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from enum import StrEnum
 
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 
 
 class Severity(StrEnum):
@@ -45,7 +45,7 @@ class EventReason:
     """What the duration of the event measures, or "" if the event has no duration."""
 
     @property
-    def timed(self) -> bool:
+    def has_duration(self) -> bool:
         """Whether the event has a duration."""
         return bool(self.measures)
 

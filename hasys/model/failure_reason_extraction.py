@@ -9,7 +9,7 @@ import errno
 import os
 import re
 
-from hasys.model.text import program_output
+from hasys.model.coded_messages import program_output
 
 TAIL_LINES = 6
 """The number of trailing lines to consider."""

@@ -18,8 +18,8 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import TypeAlias
 
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.model.text import msg
 
 OFFLINE_GENERATION_STEP = 64
 """The generation increment of a change made without the store.
@@ -104,7 +104,7 @@ class CopySet:
         any_unreachable = any(other not in incarnations for other in self.members if other != node)
         return replace(self, permitted=node, lossy=any_unreachable, generation=self.generation + 1)
 
-    def give_back(self, metadata: ReplicaMetadata | None) -> GiveBack:
+    def build_give_back_request(self, metadata: ReplicaMetadata | None) -> GiveBack:
         """Return the request with which a primary that has stopped writing gives up ownership of the in-sync set.
 
         ``metadata`` belongs to the primary's replica. If it is older than this record, the primary has not acknowledged

@@ -10,7 +10,7 @@ from contextvars import ContextVar
 from dataclasses import dataclass
 from datetime import UTC, datetime
 
-from hasys.model.text import transform_keeping_codes
+from hasys.model.coded_messages import transform_keeping_codes
 
 
 def escape_to_one_line(text: str) -> str:

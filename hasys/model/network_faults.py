@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import IntEnum, StrEnum
 
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 
 
 class FaultLevel(IntEnum):

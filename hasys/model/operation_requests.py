@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from enum import StrEnum
 
+from hasys.model.coded_messages import concat, msg
 from hasys.model.placement_records import OperationRecord
-from hasys.model.text import concat, msg
 
 
 class OperationType(StrEnum):

@@ -13,9 +13,9 @@ from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from zlib import crc32
 
+from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.database_replica_record import ReplicaRecord
 from hasys.model.in_sync_set import CopySet
-from hasys.model.text import concat, join_texts, msg
 
 RECOVERY_JUMP = 1_000_000_000
 """A restore or a site takeover advances log indexes, terms and epochs by this much, past any that were lost."""

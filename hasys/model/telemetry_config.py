@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Any
 from urllib.parse import urlsplit
 
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 
 PROMETHEUS_PORT = 7414
 """The default port of the Prometheus endpoint."""

@@ -10,8 +10,8 @@ from __future__ import annotations
 import codecs
 from collections.abc import Callable
 
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.model.text import msg
 
 _BOM = "\ufeff"
 """A decoded byte order mark. It appears at the start of a file, and wherever files were concatenated."""

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, fields, replace
 
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 
 RHO = 0.01
 """The largest assumed rate error of a monotonic clock (1%)."""

@@ -15,8 +15,8 @@ import yaml
 from hasys.api.schema.manifest_hints import did_you_mean_suffix
 from hasys.api.schema.string_formats import check_label
 from hasys.config.node_yaml_parser import read_yaml
+from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import Refused
-from hasys.model.text import concat, join_texts, msg
 from hasys.modules.parameter_types import PARSERS, Value
 
 MODULE_FILE, OBJECTS_FILE, TEST_FILE, SCRIPTS_PREFIX = "module.yaml", "objects.yaml", "test.yaml", "scripts/"

@@ -7,8 +7,8 @@ from typing import TypeAlias
 
 from hasys.api.schema import string_formats
 from hasys.api.schema.protobuf_time_conversion import parse_duration
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.model.text import msg
 
 Value: TypeAlias = str | int | bool
 TRUE_WORDS, FALSE_WORDS = ("yes", "true", "on", "y", "예"), ("no", "false", "off", "n", "아니요")

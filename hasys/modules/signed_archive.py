@@ -18,8 +18,8 @@ from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey, Ed25519PublicKey
 
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.model.text import msg
 from hasys.model.text_file_decoding import decode
 from hasys.modules.definition import MODULE_FILE, OBJECTS_FILE, SCRIPTS_PREFIX, TEST_FILE
 from hasys.util.files import create_and_sync_file

@@ -21,8 +21,8 @@ from typing import Any, NoReturn
 import yaml
 
 from hasys.api.schema.manifest_hints import did_you_mean_suffix
+from hasys.model.coded_messages import CodedText, msg
 from hasys.model.errors import Refused
-from hasys.model.text import CodedText, msg
 from hasys.modules.definition import BUILTIN_VARIABLES, OBJECTS_FILE, SCRIPTS_PREFIX, Module, is_condition_met
 
 _PLACEHOLDER = re.compile(r"<((?:escaped:)?[a-z][a-z0-9-]*|file:[\w.-]+)>")
@@ -104,11 +104,13 @@ class _ObjectTemplate:
             node = yaml.compose(self._text, Loader=yaml.SafeLoader)
         except yaml.MarkedYAMLError as e:
             mark = e.problem_mark or e.context_mark
-            return self.fail(mark.line if mark else 0, e.problem or msg("module_template.invalid_yaml", "invalid YAML"))
+            return self.raise_error_at_line(
+                mark.line if mark else 0, e.problem or msg("module_template.invalid_yaml", "invalid YAML")
+            )
         except (yaml.YAMLError, RecursionError) as e:
-            return self.fail(0, str(e))
+            return self.raise_error_at_line(0, str(e))
         if node is not None and not isinstance(node, yaml.MappingNode):
-            self.fail(node.start_mark.line, msg("module_template.expected_object", "expected an object"))
+            self.raise_error_at_line(node.start_mark.line, msg("module_template.expected_object", "expected an object"))
         return node
 
     def render(self) -> str:
@@ -123,7 +125,7 @@ class _ObjectTemplate:
         for key, value in node.value:
             if key.value == name:
                 if not isinstance(value, yaml.MappingNode) or node.flow_style:
-                    self.fail(
+                    self.raise_error_at_line(
                         value.start_mark.line,
                         msg(
                             "module_template.condition_format",
@@ -139,7 +141,7 @@ class _ObjectTemplate:
                 condition = {str(k.value): str(v.value) for k, v in value.value}
                 unknown = condition.keys() - {parameter.name for parameter in self._module.parameters}
                 if unknown:
-                    self.fail(
+                    self.raise_error_at_line(
                         value.start_mark.line,
                         msg(
                             "module_template.unknown_condition_parameter",
@@ -174,7 +176,7 @@ class _ObjectTemplate:
         if name.startswith("file:"):
             script = self._module.files.get(SCRIPTS_PREFIX + name.removeprefix("file:"))
             if script is None:
-                self.fail(
+                self.raise_error_at_line(
                     node.start_mark.line,
                     msg(
                         "module_template.script_missing",
@@ -192,7 +194,7 @@ class _ObjectTemplate:
         names = [*BUILTIN_VARIABLES, *(parameter.name for parameter in self._module.parameters)]
         if name in names:
             return ""  # the parameter's condition does not hold
-        return self.fail(
+        return self.raise_error_at_line(
             node.start_mark.line,
             msg(
                 "module_template.unknown_parameter",
@@ -202,7 +204,7 @@ class _ObjectTemplate:
             ),
         )
 
-    def fail(self, line: int, reason: str) -> NoReturn:
+    def raise_error_at_line(self, line: int, reason: str) -> NoReturn:
         if not isinstance(reason, CodedText):  # The errors of the YAML parser span several lines.
             reason = " ".join(reason.split())
         raise Refused(f"{self._module.name}/{OBJECTS_FILE}:{self._first_line + line + 1}: " + reason)

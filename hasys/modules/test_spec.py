@@ -12,8 +12,8 @@ from typing import Any
 import yaml
 
 from hasys.api.schema.manifest_hints import did_you_mean_suffix
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.model.text import msg
 from hasys.modules.definition import TEST_FILE, Module, scalar_to_text
 
 

@@ -9,7 +9,7 @@ import anyio
 
 from hasys.api.schema.kinds import Resource
 from hasys.linux.netlink import Link
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.resources.postgresql.interfaces import ReplicaStatus
 from hasys.resources.spec_defaults import address_of
 from hasys.resources.virtual_ip.addresses import AssignedAddress

@@ -6,7 +6,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from hasys.model.text import join_texts, msg
+from hasys.model.coded_messages import join_texts, msg
 from hasys.monitors.agent_state_for_checks import AgentState
 from hasys.monitors.command_runner import MonitorCommandRunner
 from hasys.v1 import monitors_pb2 as mpb

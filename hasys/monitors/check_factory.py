@@ -9,7 +9,7 @@ import anyio
 
 from hasys.api.schema.field_rules import fill_defaults
 from hasys.api.schema.protobuf_time_conversion import seconds
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.monitors import (
     cpu_memory_check,
     database_replica_lag_check,

@@ -14,8 +14,8 @@ from pathlib import Path
 
 import anyio
 
+from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
-from hasys.model.text import msg
 from hasys.resources.application import process
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.process import CommandSpec

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import psutil
 
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.monitors.base import Check, CheckResult
 from hasys.v1 import monitors_pb2 as mpb
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from hasys.api.schema.protobuf_time_conversion import seconds
-from hasys.model.text import concat, msg
+from hasys.model.coded_messages import concat, msg
 from hasys.monitors.agent_state_for_checks import AgentState
 from hasys.monitors.base import Check, CheckResult
 from hasys.resources.postgresql.interfaces import ReplicaState

@@ -6,9 +6,9 @@ hang the agent. A process that cannot be killed is abandoned, and no other is st
 
 from __future__ import annotations
 
+from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
 from hasys.model.mount_table import MOUNTINFO_PATH
-from hasys.model.text import msg
 from hasys.monitors.base import Check, CheckResult
 from hasys.monitors.command_runner import MonitorCommandRunner
 from hasys.monitors.mount import explain_unwritable_mount, find_mount, read_mounts
@@ -36,10 +36,10 @@ class VolumeCheck(Check):
 
     async def run(self) -> CheckResult:
         if self._spec.device:
-            return await self._check_device(self._spec.device)
+            return await self._check_device_readable(self._spec.device)
         return await self._check_file_system(self._spec.path.rstrip("/") or "/")
 
-    async def _check_device(self, device: str) -> CheckResult:
+    async def _check_device_readable(self, device: str) -> CheckResult:
         """Read one block, bypassing all caches. A device whose storage was removed can still exist with size zero."""
         argv = ("dd", f"if={device}", "of=/dev/null", "bs=4096", "count=1", "iflag=direct")
         result = await self._runner.run(argv, env={"LC_ALL": "C"})

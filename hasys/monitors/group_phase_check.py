@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.monitors.agent_state_for_checks import AgentState
 from hasys.monitors.base import Check, CheckResult
 from hasys.v1 import monitors_pb2 as mpb

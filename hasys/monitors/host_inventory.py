@@ -24,7 +24,7 @@ from google.protobuf.timestamp_pb2 import Timestamp
 from hasys.api.schema.prose_fields import set_prose
 from hasys.linux.disks.stable_names import stable_name
 from hasys.model import mount_table
-from hasys.model.text import concat, msg
+from hasys.model.coded_messages import concat, msg
 from hasys.v1 import api_pb2 as api
 
 COMMAND_TIMEOUT_SECONDS = 4.0

@@ -41,9 +41,9 @@ class HostMetrics:
             time=Timestamp(seconds=int(time.time())),
         )
         metrics.host.uptime.CopyFrom(duration(round(time.clock_gettime(time.CLOCK_BOOTTIME))))
-        for name, (received, sent) in self._network_rates.sample().items():
+        for name, (received, sent) in self._network_rates.sample_rates().items():
             metrics.traffic[name].received, metrics.traffic[name].sent = received, sent
-        for read, written in self._disk_rates.sample().values():
+        for read, written in self._disk_rates.sample_rates().values():
             metrics.disk.read, metrics.disk.written = read, written
         return metrics
 

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 import anyio
 
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.monitors.base import CheckResult
 from hasys.monitors.threads import PreviousCallHung, SerialThreadRunner
 

@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
+from hasys.model.coded_messages import join_texts, msg
 from hasys.model.network_faults import FaultLevel, InterfaceFault
-from hasys.model.text import join_texts, msg
 
 MAX_MISSED_PROBES = 4
 """The number of consecutive unanswered probes after which a neighbor counts as unreachable."""
@@ -81,7 +81,7 @@ class InterfaceHealth:
         """Whether a neighbor has missed a reply but is not yet unreachable, so that faster probing is worthwhile."""
         return any(1 < count <= MAX_MISSED_PROBES for count in self._unanswered.values())
 
-    def evaluate(self, link_error: str, neighbors: Sequence[Neighbor], now: float) -> InterfaceFault | None:
+    def evaluate_fault(self, link_error: str, neighbors: Sequence[Neighbor], now: float) -> InterfaceFault | None:
         """Return the interface's fault, or None if it is healthy. ``link_error`` is "" if the link is working."""
         if link_error:
             self._unanswered.clear()  # give all neighbors time to reply after recovery

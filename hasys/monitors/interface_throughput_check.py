@@ -7,7 +7,7 @@ from collections.abc import Callable
 import anyio
 import psutil
 
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.monitors.base import Check, CheckResult, describe_bounds_violation
 from hasys.v1 import monitors_pb2 as mpb
 
@@ -33,7 +33,7 @@ class RateMeter:
         self._sampled_at = anyio.current_time()
         self._previous = self._read_counters()
 
-    def sample(self) -> dict[str, tuple[float, float]]:
+    def sample_rates(self) -> dict[str, tuple[float, float]]:
         """Return the inbound and outbound rates of each name that is in both this reading and the previous one.
 
         A counter that decreased was reset, and its rate is 0.
@@ -58,7 +58,7 @@ class TrafficCheck(Check):
 
     async def run(self) -> CheckResult:
         name = self._spec.interface
-        rates = self._meter.sample().get(name)
+        rates = self._meter.sample_rates().get(name)
         if rates is None:
             return CheckResult(msg("check.interface_missing", "interface {name} does not exist", name=name))
         rate = sum(rates)

@@ -19,7 +19,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import StrEnum
 
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.monitors.base import CheckResult
 
 MIN_STABLE_SECONDS = 60.0
@@ -66,7 +66,7 @@ class RestartPolicy:
     fallback: FailureAction = FailureAction.FAILOVER
 
     @property
-    def stable_after(self) -> float:
+    def restart_count_reset_after(self) -> float:
         """How long the monitor must be healthy before its restart count is reset."""
         return max(MIN_STABLE_SECONDS, 10 * self.start_time)
 
@@ -149,7 +149,7 @@ class CheckResultEvaluator:
         self._grace_until = 0.0
         if self._healthy_since is None:
             self._healthy_since = now
-        elif self._restart_count and now >= self._healthy_since + self._policy.restart_policy.stable_after:
+        elif self._restart_count and now >= self._healthy_since + self._policy.restart_policy.restart_count_reset_after:
             self._restart_count = 0
         return Verdict(MonitorState.OK, restarts=self._restart_count)
 

@@ -10,8 +10,8 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from hasys.linux.disks.device import is_removed
+from hasys.model.coded_messages import msg
 from hasys.model.mount_table import MOUNTINFO_PATH, SHUTDOWN_OPTIONS, Mount, parse_mountinfo
-from hasys.model.text import msg
 from hasys.monitors.base import Check, CheckResult, combine_errors
 from hasys.monitors.threads import SerialThreadRunner
 from hasys.v1 import monitors_pb2 as mpb

@@ -5,7 +5,7 @@ from __future__ import annotations
 import ipaddress
 from collections.abc import Mapping
 
-from hasys.model.text import concat, msg
+from hasys.model.coded_messages import concat, msg
 from hasys.monitors.agent_state_for_checks import AgentState
 from hasys.monitors.base import Check, CheckResult, combine_errors
 from hasys.v1 import monitors_pb2 as mpb

@@ -25,8 +25,8 @@ from anyio.lowlevel import checkpoint
 from hasys.linux.neighbor_discovery import ArpListener, NdpListener, NeighborListener
 from hasys.model import compat
 from hasys.model.arp import ArpClaim
+from hasys.model.coded_messages import msg
 from hasys.model.network_faults import FaultLevel, InterfaceFault
-from hasys.model.text import msg
 from hasys.monitors import default_gateways
 from hasys.monitors.interface_health import InterfaceHealth, Neighbor
 from hasys.resources.virtual_ip.addresses import AddressTable
@@ -107,7 +107,9 @@ class NetworkMonitor:
 
     # ------------------------------------------------------------ interface for drivers
     @contextmanager
-    def defend(self, interface: str, address: str, on_conflict: ConflictCallback) -> Iterator[AddressProbe]:
+    def watch_address_conflicts(
+        self, interface: str, address: str, on_conflict: ConflictCallback
+    ) -> Iterator[AddressProbe]:
         """Call ``on_conflict`` for each foreign host that claims ``address`` while the context is active.
 
         The context yields a function that probes for such a host immediately.
@@ -125,7 +127,7 @@ class NetworkMonitor:
     async def _probe_address_conflict(self, interface: str, address: str) -> None:
         await checkpoint()  # lets addresses that start together share one refresh
         if self._synced_inputs is None:
-            self._refresh(anyio.current_time())
+            self._refresh_interface_health(anyio.current_time())
         state, link = self._interfaces.get(interface), self._links.link(interface)
         if state is not None and link is not None and _send_probe(state, address, link.mac, anonymous=True):
             await anyio.sleep(PROBE_TIMEOUT_SECONDS)
@@ -151,7 +153,7 @@ class NetworkMonitor:
     async def _probe_loop(self) -> None:
         round_number = 0
         while True:
-            self._refresh(
+            self._refresh_interface_health(
                 anyio.current_time(), send_probes=True, probe_conflicts=round_number % CONFLICT_PROBE_ROUNDS == 0
             )
             round_number += 1
@@ -169,9 +171,11 @@ class NetworkMonitor:
         while True:
             await self._refresh_requested.wait()
             self._refresh_requested = anyio.Event()
-            self._refresh(anyio.current_time())
+            self._refresh_interface_health(anyio.current_time())
 
-    def _refresh(self, now: float, *, send_probes: bool = False, probe_conflicts: bool = False) -> None:
+    def _refresh_interface_health(
+        self, now: float, *, send_probes: bool = False, probe_conflicts: bool = False
+    ) -> None:
         """Update the interfaces, process received packets, optionally send probes, and evaluate the faults."""
         networks = self._get_networks()
         if networks is not None:
@@ -295,7 +299,7 @@ class NetworkMonitor:
     def _evaluate_faults(self, now: float) -> None:
         faults = []
         for name, state in sorted(self._interfaces.items()):
-            fault = state.health.evaluate(self._link_error(name), state.neighbors, now)
+            fault = state.health.evaluate_fault(self._link_error(name), state.neighbors, now)
             if fault is None and self._links.error:  # possibly stale state must not move groups
                 message = msg(
                     "network_check.stale_state",

@@ -10,9 +10,9 @@ import time
 
 import anyio
 
+from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
 from hasys.model.icmp import build_echo_request
-from hasys.model.text import msg
 from hasys.monitors import default_gateways
 from hasys.monitors.base import Check, CheckResult, combine_errors
 from hasys.v1 import monitors_pb2 as mpb

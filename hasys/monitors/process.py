@@ -5,7 +5,7 @@ from __future__ import annotations
 import fnmatch
 import re
 
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.monitors.base import Check, CheckResult, combine_errors, describe_bounds_violation
 from hasys.monitors.process_table import ProcessInfo, ProcessTable
 from hasys.v1 import monitors_pb2 as mpb

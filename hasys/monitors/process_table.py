@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 import anyio
 
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.monitors.threads import SerialThreadRunner
 
 CACHE_SECONDS = 0.15

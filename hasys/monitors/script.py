@@ -9,9 +9,9 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 
+from hasys.model.coded_messages import concat, msg
 from hasys.model.failure_reason_extraction import best_error_line
 from hasys.model.service_not_ready_detection import is_temporarily_not_ready
-from hasys.model.text import concat, msg
 from hasys.monitors.base import Check, CheckResult, describe_bounds_violation
 from hasys.monitors.command_runner import MonitorCommandRunner
 from hasys.v1 import monitors_pb2 as mpb
@@ -37,7 +37,7 @@ class ScriptCheck(Check):
         )
         lines = [line.strip() for line in result.output.splitlines() if line.strip()]
         if result.exit_code == 0:
-            return self._check_value(lines[-1] if lines else "")
+            return self._check_output_bounds(lines[-1] if lines else "")
         outcome = (
             msg("check.exit_status", "exit status {status}", status=result.exit_code)
             if result.exit_code is not None and result.exit_code >= 0
@@ -53,7 +53,7 @@ class ScriptCheck(Check):
         )
         return CheckResult(error, best_error_line(result.output), inconclusive=is_starting)
 
-    def _check_value(self, last_line: str) -> CheckResult:
+    def _check_output_bounds(self, last_line: str) -> CheckResult:
         """Compare the number in the last line of output with the bounds, if the spec has any."""
         spec = self._spec
         if not spec.HasField("minimum") and not spec.HasField("maximum"):

@@ -12,8 +12,8 @@ from dataclasses import dataclass
 
 import anyio
 
+from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError
-from hasys.model.text import concat, msg
 from hasys.monitors.base import Check, CheckResult
 from hasys.monitors.monitor_state_machine import (
     CheckResultEvaluator,

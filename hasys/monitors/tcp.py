@@ -10,7 +10,7 @@ from collections.abc import Sequence
 import anyio
 from anyio.abc import SocketAttribute
 
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.monitors.base import Check, CheckResult
 from hasys.monitors.host_resolver_for_checks import HostResolver, ResolutionError
 from hasys.monitors.tcp_self_connect_detection import reject_self_connection

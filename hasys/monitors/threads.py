@@ -12,8 +12,8 @@ from typing import TypeVar
 import anyio
 from anyio import to_thread
 
+from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
-from hasys.model.text import msg
 
 MAX_THREADS = 64
 """The maximum number of concurrent blocking calls."""

@@ -9,7 +9,7 @@ from contextlib import suppress
 
 import anyio
 
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.monitors.base import Check, CheckResult
 
 REFUSAL_VALID_SECONDS = 1.5

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from hasys.linux import drbd
 from hasys.linux.drbd import DrbdPaths
+from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.drbd_status import UP_TO_DATE, StatusParseError, Volume
-from hasys.model.text import concat, join_texts, msg
 from hasys.monitors.agent_state_for_checks import AgentState
 from hasys.monitors.base import Check, CheckResult
 from hasys.monitors.command_runner import MonitorCommandRunner
@@ -49,7 +49,7 @@ class ReplicationCheck(Check):
             "check.volume_progress",
             "{percent:.2f} % in sync, {kib} KiB out of sync; {states}",
             percent=volume.percent_in_sync,
-            kib=volume.out_of_sync,
+            kib=volume.out_of_sync_kib,
             states=_describe_drbd_states(volume),
         )
         return CheckResult(join_texts("; ", self._find_errors(volume)), detail, volume.percent_in_sync, "%")
@@ -79,7 +79,7 @@ class ReplicationCheck(Check):
             errors.append(
                 msg("check.volume_below_in_sync", "less than {percent} % in sync", percent=self._spec.in_sync)
             )
-        if self._spec.HasField("out_of_sync") and volume.out_of_sync * 1024 > self._spec.out_of_sync:
+        if self._spec.HasField("out_of_sync") and volume.out_of_sync_kib * 1024 > self._spec.out_of_sync:
             errors.append(
                 msg("check.volume_out_of_sync", "more than {bytes} bytes out of sync", bytes=self._spec.out_of_sync)
             )

@@ -6,8 +6,8 @@ from pathlib import Path
 
 from hasys.api.join.token import JoinToken
 from hasys.config import Member, endpoint
+from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused
-from hasys.model.text import msg
 from hasys.node import systemd
 from hasys.node.cluster_config_directory_writer import start_command_without_systemd
 from hasys.node.doctor.host_checks import is_port_in_use

@@ -68,7 +68,7 @@ class LogTail:
         """Open the log file for the child's output, and return a descriptor that the caller must close."""
         return os.open(self.path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o640)
 
-    def follow(self) -> None:
+    def print_new_lines_and_rotate(self) -> None:
         """Print as many new complete lines as the output accepts, and rotate the file if it exceeds its size limit."""
         try:
             size = self.path.stat().st_size

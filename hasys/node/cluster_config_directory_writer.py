@@ -12,8 +12,8 @@ import yaml
 
 from hasys.config import SMALL_CLUSTER_MEMBERS, Member
 from hasys.lease.wire import derive_key
+from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused
-from hasys.model.text import msg
 from hasys.model.timing import PROFILES, format_seconds, timing_settings
 from hasys.node.init_validation import ClusterPlan, api_endpoints
 from hasys.node.pki import CertificateAuthority, IssuedCertificate

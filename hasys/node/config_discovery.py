@@ -7,8 +7,8 @@ from pathlib import Path
 
 from hasys.config import CONFIG_VARIABLE, NodeConfig
 from hasys.config.node_yaml_parser import load
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.model.text import msg
 from hasys.node import paths as node_paths
 from hasys.node.member_machine_verification import load_local_members
 

@@ -14,8 +14,8 @@ from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from hasys.config import EtcdConfig
 from hasys.config.node_yaml_parser import HOST_PORT
+from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused, Refused
-from hasys.model.text import msg
 from hasys.node.pki import read_certificate
 from hasys.util.files import PUBLIC_MODE, create_and_sync_file
 

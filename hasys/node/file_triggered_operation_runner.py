@@ -15,9 +15,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeAlias
 
+from hasys.model.coded_messages import concat, join_texts, msg, restore_codes
 from hasys.model.errors import HasysError, Refused, Unknown
 from hasys.model.log_format import escape_to_one_line
-from hasys.model.text import concat, join_texts, msg, restore_codes
 from hasys.model.text_file_decoding import decode
 from hasys.util.files import replace_file
 from hasys.v1 import api_pb2 as api

@@ -19,8 +19,8 @@ from hasys.config import (
     Member,
     endpoint,
 )
+from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused
-from hasys.model.text import msg
 from hasys.model.timing import PROFILES
 from hasys.node.etcd_settings import EtcdAccess
 

@@ -15,8 +15,8 @@ from pathlib import Path
 
 from hasys.api.join.token import JOIN_PORT
 from hasys.linux.procfs import boot_id
+from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused
-from hasys.model.text import msg
 from hasys.util.files import replace_file
 
 MANAGER_SUFFIX = ".manager"

@@ -19,8 +19,8 @@ from hasys.api.join.client import JoinHandler, JoinOffer, TokenUsed, fetch_files
 from hasys.api.join.token import JoinToken
 from hasys.config import NodeConfig, endpoint
 from hasys.config.node_yaml_parser import load
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.model.text import msg
 from hasys.node import paths as node_paths
 from hasys.node.doctor.host_checks import is_port_in_use
 from hasys.node.init_validation import api_endpoints

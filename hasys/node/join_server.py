@@ -33,8 +33,8 @@ from hasys.api.join.protocol import (
 )
 from hasys.config.node_yaml_parser import load, read_yaml
 from hasys.linux import syscalls
+from hasys.model.coded_messages import encode_codes
 from hasys.model.errors import HasysError
-from hasys.model.text import encode_codes
 from hasys.node import invitations
 from hasys.node.invitations import MANAGER_SUFFIX, Invitation, InvitationList
 from hasys.util.files import lock_directory, read_text
@@ -81,7 +81,7 @@ class JoinServer:
             self._connections[task] = peer[0]
             task.add_done_callback(self._connections.pop)
 
-    def is_needed(self) -> bool:
+    def is_expecting_clients(self) -> bool:
         """Return whether a client may still connect, either to join or because it missed the final confirmation."""
         if self._failures.total() >= MAX_FAILURES:
             return False
@@ -280,7 +280,7 @@ async def serve(cluster_dir: Path, lock_fd: int, listeners: list[socket.socket])
     while True:
         await asyncio.sleep(POLL_SECONDS)
         with lock_directory(cluster_dir):  # A concurrent invitation finds either a running server or a free port.
-            if server.is_needed():
+            if server.is_expecting_clients():
                 continue
             for task in accept_tasks:
                 task.cancel()

@@ -17,8 +17,8 @@ from hasys.api.join.token import JoinToken
 from hasys.config import NodeConfig, endpoint
 from hasys.config.node_yaml_parser import load
 from hasys.linux import syscalls
+from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import ConfigRefused, Refused
-from hasys.model.text import concat, msg
 from hasys.node import invitations
 from hasys.node.cluster_config_directory_writer import write_client_dir
 from hasys.node.init_validation import api_endpoints

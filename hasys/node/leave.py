@@ -7,8 +7,8 @@ import shutil
 from contextlib import suppress
 
 from hasys.config import NodeConfig
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.model.text import msg
 from hasys.node.systemd_unit_installer import remove_drop_ins, remove_service
 from hasys.util.quarantine import Quarantine
 from hasys.util.role_lock import RoleLock
@@ -18,7 +18,7 @@ from hasys.workflows.progress import ProgressCallback
 
 def check_quarantine_empty(config: NodeConfig) -> None:
     """Raise :class:`Refused` if the member has quarantined data. Call this before :func:`leave_cluster`."""
-    if entries := Quarantine(config.quarantine_index).entries():
+    if entries := Quarantine(config.quarantine_index_dir).entries():
         raise Refused(
             msg(
                 "leave.quarantine_not_empty",

@@ -8,8 +8,8 @@ import sys
 from dataclasses import dataclass
 from pathlib import Path
 
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.model.text import msg
 from hasys.node import systemd, unit_files
 from hasys.node.systemd_unit_installer import UNIT_DIR
 from hasys.workflows.progress import ProgressCallback

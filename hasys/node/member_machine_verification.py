@@ -22,7 +22,7 @@ from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
 from hasys.linux.netlink import RouteNetlink
 from hasys.linux.procfs import boot_id
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.util.files import replace_file
 
 POLL_SECONDS = 0.5

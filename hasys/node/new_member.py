@@ -12,8 +12,8 @@ from hasys.config import Member
 from hasys.config.member_conversion import member_from_proto
 from hasys.config.node_yaml_parser import load
 from hasys.lease.wire import parse_secret
+from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused
-from hasys.model.text import msg
 from hasys.node.cluster_config_directory_writer import write_member_dir
 from hasys.node.etcd_settings import ETCD_PROFILE, access_from_config
 from hasys.node.init_validation import ClusterPlan

@@ -7,8 +7,8 @@ import socket
 from dataclasses import replace
 
 from hasys.config import Member, NodeConfig
+from hasys.model.coded_messages import concat, join_texts, msg, restore_codes
 from hasys.model.errors import HasysError
-from hasys.model.text import concat, join_texts, msg, restore_codes
 from hasys.v1 import api_pb2 as api
 
 TIMEOUT_SECONDS = 15.0

@@ -25,8 +25,8 @@ from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
 from hasys.guard.guard_restart_watchdog import BACK, READY
 from hasys.model.cluster_level import BASE_LEVEL
+from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import ConfigRefused, HasysError, Refused, TimedOut
-from hasys.model.text import join_texts, msg
 from hasys.node import paths as node_paths
 from hasys.node import systemd, unit_files
 from hasys.node.member_machine_verification import filter_local_addresses

@@ -10,16 +10,16 @@ from pathlib import Path
 
 from hasys.directories.storage import standby_read_only_mount
 from hasys.drill import namespaces
+from hasys.model.coded_messages import msg
 from hasys.model.data_rate_and_size_units import format_bytes
 from hasys.model.errors import Refused
-from hasys.model.text import msg
 from hasys.node.config_discovery import load_local_config
 from hasys.util.quarantine import Quarantine, QuarantineEntry, copy_tree, disk_usage, has_space
 
 
 def open_quarantine_index(config: Path | None) -> Quarantine:
     """Return the quarantine of the member with this node.yaml, by default the member on this machine."""
-    index = load_local_config(config).quarantine_index
+    index = load_local_config(config).quarantine_index_dir
     try:
         os.listdir(index)
     except PermissionError:

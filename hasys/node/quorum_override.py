@@ -17,9 +17,9 @@ from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
 from hasys.guard.client import GuardClient, GuardUnavailable, connect
 from hasys.guard.protocol import EndOverride
+from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError, Refused
 from hasys.model.farm_names import farm_of, instance_name
-from hasys.model.text import concat, msg
 from hasys.reconciler import persistent_object_cache
 from hasys.util import group_state_files
 from hasys.v1 import api_pb2 as api

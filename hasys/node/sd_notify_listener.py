@@ -45,7 +45,7 @@ class NotifyListener:
             self._socket = None
 
     @property
-    def environment(self) -> Mapping[str, str]:
+    def child_environment(self) -> Mapping[str, str]:
         """The environment for the next child, with the variables of the notification protocol."""
         if self._socket is None:
             return os.environ
@@ -57,7 +57,7 @@ class NotifyListener:
         }
         return variables | {"LISTEN_FDS": str(len(self.stored_fds)), "LISTEN_FDNAMES": ":".join(self.stored_fds)}
 
-    def receive(self, now: float, *, is_running: bool) -> None:
+    def process_notifications(self, now: float, *, is_running: bool) -> None:
         """Process all pending notifications. Without a socket, ``is_running`` alone determines the state."""
         if self._socket is None:
             self.ready, self._last_seen = is_running, now if is_running else self._last_seen
@@ -85,13 +85,13 @@ class NotifyListener:
         if fds:
             self.stored_fds = dict(sorted({**self.stored_fds, name: fds[0]}.items(), key=lambda item: item[1]))
 
-    def is_alive(self, now: float) -> bool:
+    def is_child_responsive(self, now: float) -> bool:
         """Return whether the child is ready and has sent a keep-alive recently."""
         return self.ready and now - self._last_seen < WATCHDOG_SECONDS
 
-    def on_exit(self) -> None:
+    def on_child_exit(self) -> None:
         """Reset the state after the process has exited, so that its successor must report readiness itself."""
-        self.receive(self._last_seen, is_running=False)  # Its last descriptors may still be queued.
+        self.process_notifications(self._last_seen, is_running=False)  # Its last descriptors may still be queued.
         self.ready = False
 
     def close(self) -> None:

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds, seconds
 from hasys.config import NodeCommand, NodeConfig
 from hasys.guard import client as guard
+from hasys.model.coded_messages import concat, msg, restore_codes
 from hasys.model.errors import HasysError, Unavailable
-from hasys.model.text import concat, msg, restore_codes
 from hasys.node import systemd
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.operations import run_operation

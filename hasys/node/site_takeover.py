@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING
 from hasys.api.schema.protobuf_time_conversion import seconds
 from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.model.text import msg
 from hasys.model.timing import format_seconds
 from hasys.node import paths as node_paths
 from hasys.node.member_machine_verification import load_local_members
@@ -75,7 +75,7 @@ def plan_takeover(context_path: Path, config: NodeConfig, *, others_are_off: boo
     with _refuse_on_os_error(config):
         # Replay the log here, because a restarted store applies nothing by itself.
         state, _, members = replay_log(LogDirectory(config.data_dir), config)
-    successor = state.successor
+    successor = state.next_generation_starter
     if successor and not others_are_off:
         raise Refused(
             msg(

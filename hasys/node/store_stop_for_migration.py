@@ -11,8 +11,8 @@ from contextlib import suppress
 from pathlib import Path
 
 from hasys.config import NodeConfig
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.model.text import msg
 from hasys.store.backup_restore import encode_backup
 from hasys.store.migration_backup import read_local_state
 from hasys.store.raft.journal import JOURNAL_FILE

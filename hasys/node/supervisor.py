@@ -127,9 +127,9 @@ class _Child:
             return f"adopted pid {holder.pid}"
         output = self.tail.open_for_child()
         try:
-            stored_fds, environment = tuple(self.listener.stored_fds.values()), self.listener.environment
+            stored_fds, environment = tuple(self.listener.stored_fds.values()), self.listener.child_environment
             realtime = self.role.realtime
-            if realtime and not self.lock.starts():  # First start since boot: no lease is at stake yet.
+            if realtime and not self.lock.read_acquisition_count():  # First start since boot: no lease is at stake yet.
                 realtime, environment = False, {**environment, "HASYS_FIRST": "1"}
             pid = _spawn(self.role.command, output, environment, stored_fds, realtime=realtime)
         finally:
@@ -142,7 +142,7 @@ class _Child:
         if self.pidfd >= 0:
             os.close(self.pidfd)
         self.pidfd, self.process = -1, None
-        self.listener.on_exit()
+        self.listener.on_child_exit()
         self._failures = 0 if now - self._started_at >= HEALTHY_UPTIME_SECONDS else self._failures + 1
         backoff = BACKOFF_SECONDS[min(max(self._failures - 1, 0), len(BACKOFF_SECONDS) - 1)]
         delay = min(backoff, self.role.max_restart_delay)
@@ -191,19 +191,19 @@ class Supervisor:
         self._children = [
             _Child(role, self._config.run_dir, self._terminal, self._config.log) for role in self._config.roles
         ]
-        while self._step(time.monotonic()):
+        while self._run_loop_iteration(time.monotonic()):
             pass
         self._log("stopped")
         return 0
 
-    def _step(self, now: float) -> bool:
+    def _run_loop_iteration(self, now: float) -> bool:
         """Do the work that is due, then wait for the next event. Return False when the supervisor has stopped."""
-        self._reap(now)
+        self._reap_and_schedule_restarts(now)
         self._start_due_children(now)
         self._advance_shutdown(now)
         self._forward_notifications(now)
         for child in self._children:
-            child.tail.follow()
+            child.tail.print_new_lines_and_rotate()
         if self._phase is _Phase.STOPPED:
             return False
         self._wait_for_event(now)
@@ -250,7 +250,7 @@ class Supervisor:
         :mod:`hasys.node.sd_notify_listener`.
         """
         for child in self._children:
-            child.listener.receive(now, is_running=child.is_running)
+            child.listener.process_notifications(now, is_running=child.is_running)
         if not self._ready and self._children and all(child.listener.ready for child in self._children):
             self._ready = True
             self._service_manager.send(READY)
@@ -258,7 +258,7 @@ class Supervisor:
         if (
             self._service_manager.period
             and now >= self._next_keepalive
-            and all(child.listener.is_alive(now) for child in vital)
+            and all(child.listener.is_child_responsive(now) for child in vital)
         ):
             self._next_keepalive = now + self._service_manager.period
             self._service_manager.send(ALIVE)
@@ -276,7 +276,7 @@ class Supervisor:
             if not child.is_running and now >= child.start_at:
                 self._log(f"{child.role.name}: {child.start(now)}")
 
-    def _reap(self, now: float) -> None:
+    def _reap_and_schedule_restarts(self, now: float) -> None:
         """Reap all exited processes and schedule restarts.
 
         As PID 1 of a container, this also reaps unrelated orphans.
@@ -348,7 +348,7 @@ class Supervisor:
                     child.send_signal(signal.SIGKILL)
                     self._deadline = now + _FORCED_STOP_SECONDS
                 return
-            child.tail.follow()
+            child.tail.print_new_lines_and_rotate()
             child.listener.close()
             self._children.pop()
             self._config.on_stopped.get(child.role.name, lambda: None)()

@@ -15,8 +15,8 @@ from hasys import __version__
 from hasys.api.schema.json_output import event_json, inventory_json, status_json
 from hasys.api.schema.kinds import kind_of
 from hasys.api.schema.render import dump_yaml, message_to_json, to_json
+from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError
-from hasys.model.text import concat, msg
 from hasys.v1 import objects_pb2 as pb
 
 if TYPE_CHECKING:

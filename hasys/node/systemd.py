@@ -6,8 +6,8 @@ import subprocess
 from collections.abc import Sequence
 from pathlib import Path
 
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused, TimedOut
-from hasys.model.text import msg
 
 RUNTIME_DIR = Path("/run/systemd/system")
 """This directory exists while systemd is the init system. See sd_booted(3)."""

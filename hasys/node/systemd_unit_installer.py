@@ -12,8 +12,8 @@ from pathlib import Path
 
 from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.model.text import msg
 from hasys.node import runtime_cleanup, systemd, unit_files
 from hasys.node.doctor.firewall import check_firewall
 from hasys.node.doctor.host_checks import find_blocking_problems

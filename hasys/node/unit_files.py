@@ -7,7 +7,7 @@ import re
 from collections.abc import Mapping
 from pathlib import Path
 
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.util.files import PUBLIC_MODE, replace_files
 from hasys.workflows.progress import ProgressCallback
 

@@ -37,7 +37,7 @@ class DecisionBuilder:
         self._next_check: float | None = None
 
     # ------------------------------------------------------------ reading
-    def condition(self, node: str) -> NodeCondition:
+    def get_node_condition(self, node: str) -> NodeCondition:
         """Return the current condition of a node. Raises ``KeyError`` if the node is not a member."""
         return condition_of(self.nodes[node], self.view)
 
@@ -58,7 +58,7 @@ class DecisionBuilder:
         return group in self._cause_durations
 
     # ------------------------------------------------------------ records
-    def set_group(self, name: str, record: placement_records.GroupRecord) -> None:
+    def set_group_record(self, name: str, record: placement_records.GroupRecord) -> None:
         """Replace the record of a group."""
         before = self.groups[name]
         group = replace(before, record=record).with_change_times(before, self.now, FUTURE_INDEX)
@@ -68,13 +68,13 @@ class DecisionBuilder:
             holders = before.seen.may_hold | ({before.assignment.node} - {""})
             group = replace(group, seen=replace(group.seen, may_hold=holders))
         self.groups[name] = group
-        self._add("Group", name, RecordWrite("Group", name, record))
+        self._add_steps("Group", name, RecordWrite("Group", name, record))
 
-    def assign(self, name: str, assignment: placement_records.Assignment) -> None:
+    def set_group_assignment(self, name: str, assignment: placement_records.Assignment) -> None:
         """Replace the assignment of a group."""
-        self.set_group(name, replace(self.groups[name].record, assignment=assignment))
+        self.set_group_record(name, replace(self.groups[name].record, assignment=assignment))
 
-    def move(
+    def move_group(
         self, name: str, node: str, cause: str, event: str, *, revoke: bool = False, operation: Operation | None = None
     ) -> None:
         """Assign the group to ``node``, or to no node if that is "", and record the event.
@@ -83,14 +83,14 @@ class DecisionBuilder:
         """
         assignment = self.groups[name].assignment
         operation_name, actor = (operation.name, operation.actor) if operation else ("", "controller")
-        self.assign(name, assignment.move_to(node, cause, operation=operation_name, revoke=revoke))
+        self.set_group_assignment(name, assignment.move_to(node, cause, operation=operation_name, revoke=revoke))
         holder = assignment.node
         self.add_group_event(name, event, actor=actor, node=node or holder, previous=holder, cause=cause)
 
     def delete_group(self, name: str) -> None:
         """Delete a group together with its resources."""
         self.groups.pop(name)
-        self._add("Group", name, RecordWrite("Group", name, None))
+        self._add_steps("Group", name, RecordWrite("Group", name, None))
 
     def set_node_record(self, name: str, record: placement_records.NodeRecord) -> None:
         """Replace the record of a node."""
@@ -100,17 +100,17 @@ class DecisionBuilder:
             began = node_timeout_start_time(node, self.view) if is_lost else self.wait_start_time(node.seen.state_since)
             self._state_durations[name] = self.now - began
         self.nodes[name] = replace(node, record=record).with_change_times(node, self.now)
-        self._add("Node", name, RecordWrite("Node", name, record))
+        self._add_steps("Node", name, RecordWrite("Node", name, record))
 
     def request_fence(self, name: str, executor: str, cause: str) -> None:
         """Create an operation in which the node ``executor`` powers off the node ``name``."""
         self._set_fencing_record(name, placement_records.FencingRecord("requested"))
-        self._add("Node", name, FenceRequest(name, executor, cause))
+        self._add_steps("Node", name, FenceRequest(name, executor, cause))
 
-    def end_fence(self, name: str, error: str = "") -> None:
+    def finish_fence_operation(self, name: str, error: str = "") -> None:
         """Record the end of a fence operation. ``error`` says why it failed, and is "" if it succeeded."""
         self._set_fencing_record(name, record := placement_records.FencingRecord(failed=error))
-        self._add("Node", name, RecordWrite("Fencing", name, record))
+        self._add_steps("Node", name, RecordWrite("Fencing", name, record))
 
     def _set_fencing_record(self, name: str, record: placement_records.FencingRecord) -> None:
         fencing = self.nodes[name].fencing
@@ -121,13 +121,13 @@ class DecisionBuilder:
     def start_operation(self, operation: Operation, epoch: int = 0) -> None:
         """Mark an operation as running. ``epoch`` is the group's epoch for which it waits."""
         record = placement_records.OperationRecord(placement_records.OperationState.RUNNING, epoch)
-        self._add(*transaction_key(operation, self.view), RecordWrite("Operation", operation.name, record))
+        self._add_steps(*transaction_key(operation, self.view), RecordWrite("Operation", operation.name, record))
 
     def set_operation_progress(self, operation: Operation, message: str) -> None:
         """Update the progress message of a running operation."""
         if message != operation.record.message:
             record = replace(operation.record, message=message)
-            self._add(*transaction_key(operation, self.view), RecordWrite("Operation", operation.name, record))
+            self._add_steps(*transaction_key(operation, self.view), RecordWrite("Operation", operation.name, record))
 
     def finish_operation(self, operation: Operation, succeeded: bool, message: str, epoch: int = 0) -> None:
         """End an operation and record an event with its duration in seconds.
@@ -148,7 +148,7 @@ class DecisionBuilder:
             cause=message,
         )
         record = placement_records.OperationRecord(state, epoch, message, duration)
-        self._add(*transaction_key(operation, self.view), RecordWrite("Operation", operation.name, record), event)
+        self._add_steps(*transaction_key(operation, self.view), RecordWrite("Operation", operation.name, record), event)
 
     # ------------------------------------------------------------ events
     def add_group_event(self, name: str, reason: str, *, actor: str = "controller", **fields: object) -> None:
@@ -170,14 +170,14 @@ class DecisionBuilder:
             node=str(fields.get("node", group.assignment.node)),
             epoch=group.assignment.epoch,
             actor=actor,
-            duration=duration if event_catalog.get_reason(reason).timed else None,
+            duration=duration if event_catalog.get_reason(reason).has_duration else None,
             cause=str(fields.get("cause", "")),
         )
-        self._add("Group", name, event)
+        self._add_steps("Group", name, event)
 
-    def add_deleted_event(self, name: str) -> None:
+    def add_group_deleted_event(self, name: str) -> None:
         epoch = self.groups[name].assignment.epoch
-        self._add(
+        self._add_steps(
             "Group",
             name,
             Event("GroupDeleted", event_catalog.format_message("GroupDeleted", group=name), name, epoch=epoch),
@@ -186,15 +186,15 @@ class DecisionBuilder:
     def add_node_event(self, name: str, reason: str, *, actor: str = "controller", **fields: object) -> None:
         duration = (
             self._state_durations[name]
-            if name in self._state_durations and event_catalog.get_reason(reason).timed
+            if name in self._state_durations and event_catalog.get_reason(reason).has_duration
             else None
         )
         cause = str(fields.get("cause", ""))
         message = event_catalog.format_message(reason, node=name, **fields)
-        self._add("Node", name, Event(reason, message, node=name, actor=actor, duration=duration, cause=cause))
+        self._add_steps("Node", name, Event(reason, message, node=name, actor=actor, duration=duration, cause=cause))
 
     # ------------------------------------------------------------ result
-    def _add(self, kind: str, name: str, *steps: DecisionStep) -> None:
+    def _add_steps(self, kind: str, name: str, *steps: DecisionStep) -> None:
         self._steps.setdefault((kind, name), []).extend(steps)
 
     def build(self) -> Decision:

@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from hasys.model.cluster_view import ClusterView, Group
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.in_sync_set import (
     SITE_GENERATION_STEP,
@@ -20,7 +21,6 @@ from hasys.model.in_sync_set import (
     resolve_divergence,
 )
 from hasys.model.placement_records import Phase
-from hasys.model.text import msg
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.node_conditions import (
     condition_of,
@@ -182,7 +182,7 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
     initial = _form_initial_set(group, builder.view)
     if isinstance(initial, CopySet):
         initial = replace(initial, generation=max(initial.generation, group.record.directories.generation + 1))
-        builder.set_group(name, replace(group.record, directories=initial))
+        builder.set_group_record(name, replace(group.record, directories=initial))
 
 
 def _adopt_newer_replica_metadata(builder: DecisionBuilder, group: Group) -> bool:
@@ -205,7 +205,7 @@ def _adopt_newer_replica_metadata(builder: DecisionBuilder, group: Group) -> boo
     except Refused:
         return False  # The replicas have diverged. The status shows them, and an operator chooses.
     if newer is not record:
-        builder.set_group(group.name, replace(group.record, directories=newer))
+        builder.set_group_record(group.name, replace(group.record, directories=newer))
     return newer is not record
 
 
@@ -226,7 +226,7 @@ def _adopt_two_node_metadata(builder: DecisionBuilder, group: Group) -> bool:
         record, [replica.metadata for replica in group.directory_replicas.values() if replica.metadata is not None]
     )
     if newer is not record:
-        builder.set_group(group.name, replace(group.record, directories=newer))
+        builder.set_group_record(group.name, replace(group.record, directories=newer))
     return newer is not record
 
 
@@ -264,7 +264,7 @@ def _form_initial_set(group: Group, view: ClusterView) -> CopySet | str:
 
 def _was_never_primary(node: str, group: Group, view: ClusterView) -> bool:
     """Return whether the node is at another site, and no replica at the primary site names it as the primary."""
-    candidate, info = group.candidate(node), view.nodes.get(node)
+    candidate, info = group.find_candidate(node), view.nodes.get(node)
     if info is None or info.site == view.primary_site or (candidate is not None and candidate.takeover):
         return False
     primary_site_nodes = {name for name, member in view.nodes.items() if member.site == view.primary_site}
@@ -303,7 +303,7 @@ def _permit_best_rebooted_replica(builder: DecisionBuilder, group: Group) -> Non
     chosen = min(usable, key=lambda node: (node in doubtful, node != last, -_priority(group, node), node))
     updated = record.permit_out_of_sync_primary(chosen, incarnations)
     # A doubtful replica starts a new timeline, so that the others quarantine whatever differs from it.
-    builder.set_group(
+    builder.set_group_record(
         group.name, replace(group.record, directories=replace(updated, lossy=updated.lossy or chosen in doubtful))
     )
     if updated.lossy:
@@ -342,7 +342,7 @@ def _permit_last_primary(
         for node in others
     ):
         updated = replace(record.permit_out_of_sync_primary(primary, incarnations), lossy=True)
-        builder.set_group(group.name, replace(group.record, directories=updated))
+        builder.set_group_record(group.name, replace(group.record, directories=updated))
 
 
 def _has_abandoned_timeline(node: str, group: Group) -> bool:
@@ -352,5 +352,5 @@ def _has_abandoned_timeline(node: str, group: Group) -> bool:
 
 
 def _priority(group: Group, node: str) -> int:
-    candidate = group.candidate(node)
+    candidate = group.find_candidate(node)
     return candidate.priority if candidate is not None else -1

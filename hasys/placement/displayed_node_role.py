@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from hasys.model.cluster_view import ClusterView, Group
+from hasys.model.coded_messages import msg
 from hasys.model.placement_records import NodeState, Phase
-from hasys.model.text import msg
 from hasys.placement import farms, group_dependencies, network_fault_failover, node_selection
 from hasys.placement.node_conditions import condition_of
 from hasys.placement.role_table_outcomes import FORGET_FAILURES_SECONDS

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from hasys.model.cluster_view import Group, Operation
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.placement import farms, node_selection
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.failover_timing_breakdown import START_TIMEOUT_SECONDS

@@ -6,9 +6,9 @@ node of higher priority once both have been stable for the configured time.
 
 from __future__ import annotations
 
+from hasys.model.coded_messages import msg
 from hasys.model.monitor_failures import MonitorAction
 from hasys.model.placement_records import Phase
-from hasys.model.text import msg
 from hasys.model.timing import format_seconds
 from hasys.placement import network_fault_failover, node_selection
 from hasys.placement.decision_builder import DecisionBuilder
@@ -34,8 +34,11 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
     if preferred is not None:
         since = max(builder.wait_start_time(finding.since) for finding in group.findings)
         if builder.check_deadline_or_schedule(since + SETTLE_SECONDS):
-            builder.move(
-                name, preferred, group.monitor_failures(group.assignment.node, MonitorAction.PREFER), "MoveStarted"
+            builder.move_group(
+                name,
+                preferred,
+                group.describe_monitor_failures(group.assignment.node, MonitorAction.PREFER),
+                "MoveStarted",
             )
         return
     if group.failback is None or _was_placed_by_operator(builder, name):
@@ -51,7 +54,7 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
         + group.failback
     )
     if builder.check_deadline_or_schedule(due):
-        builder.move(
+        builder.move_group(
             name,
             target,
             msg(
@@ -67,14 +70,14 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
 def find_failback_target(builder: DecisionBuilder, name: str) -> str | None:
     """Return the best node of higher priority that has no known problem, or None."""
     group = builder.groups[name]
-    current = group.candidate(group.assignment.node)
+    current = group.find_candidate(group.assignment.node)
     for node in node_selection.eligible_nodes(group, builder.view, without=[group.assignment.node]):
-        other = group.candidate(node)
+        other = group.find_candidate(node)
         if current is None or other is None or other.priority <= current.priority:
             return None  # The remaining nodes have no higher priority.
         objection = (
-            group.monitor_failures(node)
-            or group.monitor_failures(node, MonitorAction.PREFER)
+            group.describe_monitor_failures(node)
+            or group.describe_monitor_failures(node, MonitorAction.PREFER)
             or node_selection.find_preflight_problem(node, group, builder.view)
         )
         if (

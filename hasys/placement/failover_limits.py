@@ -7,7 +7,7 @@ leader counts earlier failovers from its own election, so it may wait longer tha
 from __future__ import annotations
 
 from hasys.model.cluster_view import ClusterView, Group
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.model.timing import format_seconds
 
 

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from hasys.model.cluster_view import ClusterView, Group, Node
+from hasys.model.coded_messages import msg
 from hasys.model.placement_records import Assignment
-from hasys.model.text import msg
 from hasys.placement import network_fault_failover
 from hasys.placement.node_conditions import condition_of, node_timeout_start_time
 

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from hasys.model.cluster_view import ClusterView, Group
+from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.placement_records import Phase
-from hasys.model.text import concat, join_texts, msg
 from hasys.placement import group_dependencies, node_selection
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.farms import (
@@ -44,7 +44,7 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
     )
     since = max(farm.seen.turned_away.get(holder, view.leader_since), builder.wait_start_time(farm.seen.epoch_since))
     if node is not None and builder.check_deadline_or_schedule(since + SETTLE_SECONDS):
-        builder.move(
+        builder.move_group(
             name,
             node,
             msg("placement.relay_not_serving", "the relay node {node} serves no clients", node=holder),

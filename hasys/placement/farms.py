@@ -10,10 +10,10 @@ import math
 from dataclasses import replace
 
 from hasys.model.cluster_view import ClusterView, Group, Operation, OperationType, ResourceState
+from hasys.model.coded_messages import concat, msg
 from hasys.model.farm_names import instance_name
 from hasys.model.monitor_failures import MonitorAction
 from hasys.model.placement_records import NodeState, Phase
-from hasys.model.text import concat, msg
 from hasys.model.timing import format_seconds
 from hasys.placement import network_fault_failover
 from hasys.placement.backoff import backoff_delay
@@ -63,7 +63,7 @@ def explain_not_ready(instance: Group, view: ClusterView) -> str:
         return msg("placement.fenced_by_guard", "fenced by the guard of {node}", node=node)
     for resource in instance.resources:
         if resource.essential and not resource.deleting:
-            state = resource.state if instance.is_current(resource) else ResourceState.STARTING
+            state = resource.state if instance.is_resource_report_current(resource) else ResourceState.STARTING
             if state is not ResourceState.RUNNING:
                 return msg(
                     "placement.resource_state", "{resource} is {state}", resource=resource.name, state=state.value
@@ -108,7 +108,7 @@ def explain_no_clients(instance: Group, view: ClusterView) -> str:
         if instance.name in view.changing_instances
         else ""
     )
-    unfit = instance.monitor_failures(node) or instance.monitor_failures(node, MonitorAction.STOP)
+    unfit = instance.describe_monitor_failures(node) or instance.describe_monitor_failures(node, MonitorAction.STOP)
     return (
         explain_not_serving(instance, view)
         or explain_planned_stop(instance, view)
@@ -155,7 +155,7 @@ def reconcile(builder: DecisionBuilder) -> None:
             continue
         has_stranded = any(buckets and node not in desired for node, buckets in before.items())
         if has_stranded or is_rebalance_complete(farm, builder.view):
-            builder.set_group(name, replace(farm.record, shares=desired))
+            builder.set_group_record(name, replace(farm.record, shares=desired))
             summary = ", ".join(
                 f"{node} {bucket_mask_to_percent(buckets)} %" for node, buckets in sorted(desired.items())
             )
@@ -213,7 +213,7 @@ def explain_planned_stop(instance: Group, view: ClusterView) -> str:
         return ""
     if farm.assignment.stopped:
         return msg("placement.farm_stopped", "{group} is stopped", group=farm.name)
-    if farm.candidate(info.name) is None:
+    if farm.find_candidate(info.name) is None:
         return msg("placement.node_removed_from_group", "{node} is no longer a node of the group", node=info.name)
     if info.record.shutdown_boot_id:
         return msg("placement.instance_node_shutting_down", "the node is shutting down")
@@ -298,9 +298,9 @@ def drain_and_stop(builder: DecisionBuilder, name: str, reason: str) -> PhaseOve
         return Phase.STOPPED, reason
     if builder.check_deadline_or_schedule(drain_deadline(instance, builder.view)):
         operation = find_stop_operation(instance, builder.view)
-        builder.move(name, "", reason, "GroupUnassigned", operation=operation)
+        builder.move_group(name, "", reason, "GroupUnassigned", operation=operation)
         if operation is not None and operation.type is OperationType.STOP:
-            builder.assign(name, replace(builder.groups[name].assignment, stopped=True))
+            builder.set_group_assignment(name, replace(builder.groups[name].assignment, stopped=True))
         return None
     phase, _ = phase_of(instance, moved=builder.has_new_epoch(name))
     return (

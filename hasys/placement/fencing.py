@@ -10,8 +10,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 from hasys.model.cluster_view import Node, Operation
+from hasys.model.coded_messages import concat, msg
 from hasys.model.placement_records import FencingRecord
-from hasys.model.text import concat, msg
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.node_conditions import has_recent_contact, node_loss_deadline
 
@@ -32,7 +32,7 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
         return
     if has_recent_contact(node, builder.view):
         if fencing.record.failed:
-            builder.end_fence(name)
+            builder.finish_fence_operation(name)
         return
     if fencing.record != FencingRecord() or not _needs_fence(builder, node):
         return
@@ -51,7 +51,7 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
             "{node} with {agent}: {reason}",
             node=executor,
             agent=fencing.agent,
-            reason=builder.condition(name).reason,
+            reason=builder.get_node_condition(name).reason,
         )
         builder.request_fence(name, executor, cause)
         builder.add_node_event(name, "FenceStarted", cause=cause)
@@ -60,7 +60,7 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
 def begin(builder: DecisionBuilder, op: Operation) -> str:
     """Start a fence operation, which the executing agent then picks up. Return the reason if it is refused."""
     if _is_target_back_or_removed(builder, op):
-        builder.end_fence(op.node)
+        builder.finish_fence_operation(op.node)
         return msg("placement.fence_target_back", "{node} is reachable again", node=op.node)
     builder.start_operation(op)
     return ""
@@ -69,7 +69,7 @@ def begin(builder: DecisionBuilder, op: Operation) -> str:
 def check_progress(builder: DecisionBuilder, op: Operation) -> None:
     """Finish a fence operation when its result has arrived, it has timed out, or its executor is unavailable."""
     if op.outcome and op.succeeded:
-        builder.end_fence(op.node)
+        builder.finish_fence_operation(op.node)
         if not _is_target_back_or_removed(
             builder, op
         ):  # Otherwise the node was rebooted and its next boot is in contact.
@@ -77,13 +77,13 @@ def check_progress(builder: DecisionBuilder, op: Operation) -> None:
             builder.add_node_event(op.node, "NodeFenced", cause=concat(op.executor, ": ", op.outcome))
         builder.finish_operation(op, True, concat(op.executor, ": ", op.outcome))
     elif op.outcome:
-        builder.end_fence(op.node, op.outcome)
+        builder.finish_fence_operation(op.node, op.outcome)
         builder.add_node_event(op.node, "FenceFailed", cause=concat(op.executor, ": ", op.outcome))
         builder.finish_operation(op, False, concat(op.executor, ": ", op.outcome))
     else:
         deadline = builder.wait_start_time(op.since) + MAX_ATTEMPTS * 2 * op.timeout + REPORT_GRACE_SECONDS
         if builder.check_deadline_or_schedule(deadline) or not _can_run_fence_agent(builder, op.executor):
-            builder.end_fence(op.node)
+            builder.finish_fence_operation(op.node)
             builder.finish_operation(
                 op, False, msg("placement.fence_no_result", "{node} did not report a result", node=op.executor)
             )
@@ -97,7 +97,7 @@ def record_powered_off(builder: DecisionBuilder, name: str) -> None:
 
 def _needs_fence(builder: DecisionBuilder, node: Node) -> bool:
     """Return whether the node is lost, is not known to be off, and may hold part of a group."""
-    if not builder.condition(node.name).is_lost or node.record.fence_confirmed or node.record.shutdown_boot_id:
+    if not builder.get_node_condition(node.name).is_lost or node.record.fence_confirmed or node.record.shutdown_boot_id:
         return False
     return any(
         node.name in group.seen.may_hold or node.name in (group.assignment.node, group.assignment.previous_node)

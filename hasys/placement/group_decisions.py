@@ -10,8 +10,8 @@ from __future__ import annotations
 import math
 from dataclasses import replace
 
+from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.placement_records import Assignment, Phase
-from hasys.model.text import concat, join_texts, msg
 from hasys.placement import (
     directory_replica_eligibility,
     failover_limits,
@@ -120,7 +120,7 @@ def _try_drain_farm_instance(builder: DecisionBuilder, name: str) -> bool:
     """Drain a farm instance that should stop gracefully, and return whether this is such an instance."""
     group = builder.groups[name]
     reason = "" if group.deleting or group.assignment.stopped else farms.explain_planned_stop(group, builder.view)
-    if not reason or builder.condition(group.candidates[0].node).is_lost:
+    if not reason or builder.get_node_condition(group.candidates[0].node).is_lost:
         return False
     _record_phase(builder, name, farms.drain_and_stop(builder, name, reason))
     _schedule_holder_checks(builder, name)
@@ -139,7 +139,7 @@ def _record_failover(builder: DecisionBuilder, name: str, situation: GroupSituat
         group = builder.groups[name]
         failovers = failover_limits.counted_failover_epochs(group, builder.view)
         if failovers != group.record.failovers:
-            builder.set_group(name, replace(group.record, failovers=failovers))
+            builder.set_group_record(name, replace(group.record, failovers=failovers))
         post_failover_reboot.request(builder, name, before)
     expiry = failover_limits.limit_expiry(builder.groups[name], builder.view)
     if expiry is not None:
@@ -171,7 +171,9 @@ def _record_phase(builder: DecisionBuilder, name: str, phase_override: PhaseOver
         phase_override = Phase.STARTING, msg("placement.starting_on", "starting on {node}", node=group.assignment.node)
     phase, reason = phase_override or phase_of(group, moved=builder.has_new_epoch(name))
     if phase is Phase.RUNNING and (
-        degraded := [resource for resource in group.resources if resource.degraded and group.is_current(resource)]
+        degraded := [
+            resource for resource in group.resources if resource.degraded and group.is_resource_report_current(resource)
+        ]
     ):
         phase, reason = (
             Phase.DEGRADED,
@@ -180,10 +182,10 @@ def _record_phase(builder: DecisionBuilder, name: str, phase_override: PhaseOver
     is_new_phase = phase is not group.phase
     pruned = group.assignment.without_released_holders(group.seen.may_hold)
     if (is_new_phase or phase not in _TRANSITIONAL_PHASES) and pruned != group.assignment and not group.deleting:
-        builder.assign(name, pruned)
+        builder.set_group_assignment(name, pruned)
     record = builder.groups[name].record
     if (record.phase, record.reason) != (phase, reason):
-        builder.set_group(name, replace(record, phase=phase, reason=reason))
+        builder.set_group_record(name, replace(record, phase=phase, reason=reason))
     is_reported_by_farm = group.owner and phase in (Phase.FAILED, Phase.BLOCKED)  # The other instances serve.
     if is_new_phase and phase in _PHASE_EVENTS and not is_reported_by_farm:
         builder.add_group_event(name, _PHASE_EVENTS[phase], node=group.assignment.node, cause=reason)

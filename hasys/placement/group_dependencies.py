@@ -12,8 +12,8 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from hasys.model.cluster_view import ClusterView, Group, ResourceState
+from hasys.model.coded_messages import join_texts, msg
 from hasys.model.placement_records import Phase
-from hasys.model.text import join_texts, msg
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.group_phase import PhaseOverride, phase_of
 
@@ -51,14 +51,14 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
     names, is_stuck = ", ".join(missing), any(_is_dependency_stuck(builder.groups.get(other)) for other in missing)
     if (names, is_stuck) == (group.record.waits, group.record.stuck):
         return
-    builder.set_group(name, replace(group.record, waits=names, stuck=is_stuck))
+    builder.set_group_record(name, replace(group.record, waits=names, stuck=is_stuck))
     if (
         group.phase is Phase.FAILED
         and group.record.waits
         and not (names or group.record.paused)
         and group.assignment.node
     ):
-        builder.assign(
+        builder.set_group_assignment(
             name, group.assignment.retry(msg("placement.dependencies_back", "its dependencies are running again"))
         )
         builder.add_group_event(
@@ -81,7 +81,8 @@ def dependency_wait_phase(builder: DecisionBuilder, name: str) -> PhaseOverride:
 def is_waiting_for_dependency(group: Group) -> bool:
     """Return whether the group waits for a dependency and its node has not started any of its resources."""
     has_begun = any(
-        group.is_current(resource) and resource.state is not ResourceState.STOPPED for resource in group.resources
+        group.is_resource_report_current(resource) and resource.state is not ResourceState.STOPPED
+        for resource in group.resources
     )
     return bool(group.record.waits) and not has_begun
 

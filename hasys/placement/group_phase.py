@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from hasys.model.cluster_view import ClusterView, Group, Resource, ResourceState
+from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.placement_records import Phase, boot_hash
-from hasys.model.text import concat, join_texts, msg
 
 PhaseOverride = tuple[Phase, str] | None
 """The phase and reason of a group that is waiting for something, or None to derive them from its resources."""
@@ -49,13 +49,17 @@ def has_stale_reports(group: Group, view: ClusterView) -> bool:
     # A new leader that has not heard from the node yet must not undo an earlier leader's finding that it rebooted.
     is_decidable = bool(current_boot) or group.phase is Phase.STARTING
     return is_decidable and any(
-        group.is_current(resource) and resource.boot not in (0, current_boot) for resource in group.resources
+        group.is_resource_report_current(resource) and resource.boot not in (0, current_boot)
+        for resource in group.resources
     )
 
 
 def _has_running_resource(group: Group) -> bool:
     """Return whether a resource runs at the current epoch, which implies that the previous holder is out."""
-    return any(group.is_current(resource) and resource.state is ResourceState.RUNNING for resource in group.resources)
+    return any(
+        group.is_resource_report_current(resource) and resource.state is ResourceState.RUNNING
+        for resource in group.resources
+    )
 
 
 def _phase_from_resources(group: Group, *, moved: bool) -> tuple[Phase, str]:
@@ -65,18 +69,23 @@ def _phase_from_resources(group: Group, *, moved: bool) -> tuple[Phase, str]:
     waiting = [
         resource
         for resource in resources
-        if not (group.is_current(resource) and resource.state is ResourceState.RUNNING)
+        if not (group.is_resource_report_current(resource) and resource.state is ResourceState.RUNNING)
     ]
     if not waiting:
         return Phase.RUNNING, ""
-    failed = [resource for resource in waiting if group.is_current(resource) and resource.state is ResourceState.FAILED]
+    failed = [
+        resource
+        for resource in waiting
+        if group.is_resource_report_current(resource) and resource.state is ResourceState.FAILED
+    ]
     if any(resource.essential for resource in failed):
         return Phase.FAILED, _describe_resources(failed)
     if len(failed) == len(waiting):
         return Phase.DEGRADED, _describe_resources(failed)
-    reported = [resource for resource in waiting if group.is_current(resource)]
+    reported = [resource for resource in waiting if group.is_resource_report_current(resource)]
     if reported and not any(
-        group.is_current(resource) and resource.state is not ResourceState.STOPPED for resource in resources
+        group.is_resource_report_current(resource) and resource.state is not ResourceState.STOPPED
+        for resource in resources
     ):
         before = Phase.STARTING  # Its node has rebooted and has not started the group yet.
     if before in (Phase.RUNNING, Phase.DEGRADED) and reported:

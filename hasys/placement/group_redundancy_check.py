@@ -13,8 +13,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 from hasys.model.cluster_view import ClusterView, Group, Node, Role
+from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.placement_records import Phase
-from hasys.model.text import concat, join_texts, msg
 from hasys.placement import directory_replica_eligibility, farm_relays, node_selection
 from hasys.placement.decision_builder import DecisionBuilder
 
@@ -42,7 +42,7 @@ def explain_not_redundant(group: Group, view: ClusterView) -> str:
         if candidate.node != holder and not node_selection.explain_manual_only(candidate.node, group, view)
     ]
     if not is_needed_for_quorum and any(
-        not group.monitor_failures(node)
+        not group.describe_monitor_failures(node)
         and not node_selection.find_obstacle(node, group, view)
         and not _find_takeover_obstacle(node, group, view)
         for node in spare
@@ -56,7 +56,7 @@ def explain_not_redundant(group: Group, view: ClusterView) -> str:
     return join_texts(
         "; ",
         (
-            concat(node, ": ", group.monitor_failures(node) or _find_takeover_obstacle(node, group, view))
+            concat(node, ": ", group.describe_monitor_failures(node) or _find_takeover_obstacle(node, group, view))
             for node in others
         ),
     )
@@ -132,12 +132,12 @@ def _update_redundancy_alert(builder: DecisionBuilder, name: str) -> None:
     if bool(reason) is bool(group.record.alone):
         return
     if not reason and any(
-        builder.condition(node.name).is_ready and not node.seen.preflight_reported
+        builder.get_node_condition(node.name).is_ready and not node.seen.preflight_reported
         for node in _standby_nodes(builder, group)
     ):
         return  # They report their preflight problems to a new leader within seconds.
     holder = group.assignment.node
-    builder.set_group(name, replace(group.record, alone=reason))
+    builder.set_group_record(name, replace(group.record, alone=reason))
     if reason:
         builder.add_group_event(name, "RedundancyLost", node=holder, cause=reason)
     else:

@@ -10,10 +10,10 @@ from dataclasses import dataclass
 
 from hasys.model import compat
 from hasys.model.cluster_view import ClusterView, Group, Node
+from hasys.model.coded_messages import msg
 from hasys.model.message_codes import Code
 from hasys.model.network_faults import LARGE_PACKETS_LOST
 from hasys.model.placement_records import NodeState
-from hasys.model.text import msg
 from hasys.model.timing import add_clock_drift_margin
 
 
@@ -148,7 +148,7 @@ def condition_of(node: Node, view: ClusterView) -> NodeCondition:
 
 def is_manual_only_target(node: str, group: Group, view: ClusterView) -> bool:
     """Return whether the group may run on this node, but goes there only on a user's command."""
-    info, candidate = view.nodes.get(node), group.candidate(node)
+    info, candidate = view.nodes.get(node), group.find_candidate(node)
     if info is None or candidate is None:
         return False
     return info.site != view.primary_site if candidate.takeover is None else not candidate.takeover

@@ -5,9 +5,9 @@ from __future__ import annotations
 from dataclasses import replace
 
 from hasys.model.cluster_view import Group
+from hasys.model.coded_messages import msg
 from hasys.model.network_faults import FaultLevel, LostTraffic, PathFault, describe_path_fault
 from hasys.model.placement_records import NodeState
-from hasys.model.text import msg
 from hasys.placement import network_fault_failover, post_failover_reboot, switchover_stop_supervisor
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.node_conditions import NO_AGENT, NOT_SEEN_YET, has_recent_contact, node_loss_deadline
@@ -39,7 +39,7 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
     if is_reachable and seen.agent_alive:
         _record_interface_faults(builder, name)
     post_failover_reboot.reconcile(builder, name)
-    condition = builder.condition(name)
+    condition = builder.get_node_condition(name)
     if node.runs_groups:
         builder.check_deadline_or_schedule(node_loss_deadline(builder.nodes[name], builder.view))
     if condition.state is before.state or condition is NOT_SEEN_YET:

@@ -8,10 +8,10 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from hasys.model.cluster_view import ClusterView, Group
+from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.monitor_failures import MonitorAction
 from hasys.model.network_faults import FaultLevel
 from hasys.model.placement_records import Phase
-from hasys.model.text import concat, join_texts, msg
 from hasys.placement import directory_replica_eligibility, farms, network_fault_failover
 from hasys.placement.node_conditions import condition_of, is_manual_only_target
 
@@ -30,7 +30,7 @@ def find_obstacle(node: str, group: Group, view: ClusterView) -> str:
     if fault is not None:
         return fault.text
     return (
-        group.outdated_reason(node)
+        group.outdated_data_reason(node)
         or directory_replica_eligibility.find_obstacle(node, group, view)
         or find_unmet_precondition(node, group)
         or _explain_lost_dependency(group, view)
@@ -124,7 +124,7 @@ def select_node(group: Group, view: ClusterView, *, without: Iterable[str] = ())
     def rank(node: str) -> tuple[bool, bool, bool, bool, bool, bool, int]:
         fault, is_preferred = (
             network_fault_failover.fault_level(group, node, view),
-            not group.monitor_failures(node, MonitorAction.PREFER),
+            not group.describe_monitor_failures(node, MonitorAction.PREFER),
         )
         has_failed, has_problem = node in group.record.failures, bool(find_preflight_problem(node, group, view))
         is_idle = bool(serving) and node not in serving
@@ -132,7 +132,7 @@ def select_node(group: Group, view: ClusterView, *, without: Iterable[str] = ())
             is_idle,
             has_problem,
             fault >= FaultLevel.GATEWAY,
-            bool(group.monitor_failures(node)),
+            bool(group.describe_monitor_failures(node)),
             has_failed,
             not is_preferred,
             fault,
@@ -144,7 +144,7 @@ def select_node(group: Group, view: ClusterView, *, without: Iterable[str] = ())
 def select_monitor_preferred_node(group: Group, view: ClusterView) -> str | None:
     """Return the node that the group's monitors with action Prefer favor over the current one, or None."""
     holder = group.assignment.node
-    if not group.monitor_failures(holder, MonitorAction.PREFER):
+    if not group.describe_monitor_failures(holder, MonitorAction.PREFER):
         return None
     nodes = eligible_nodes(group, view, without=[holder])
     healthy = (
@@ -157,7 +157,8 @@ def select_monitor_preferred_node(group: Group, view: ClusterView) -> str | None
         (
             node
             for node in healthy
-            if not group.monitor_failures(node) and not group.monitor_failures(node, MonitorAction.PREFER)
+            if not group.describe_monitor_failures(node)
+            and not group.describe_monitor_failures(node, MonitorAction.PREFER)
         ),
         None,
     )
@@ -171,7 +172,7 @@ def select_node_without_failures(group: Group, view: ClusterView, *, without: It
     nodes = (
         node
         for node in eligible_nodes(group, view, without=without)
-        if node not in group.record.failures and not group.monitor_failures(node)
+        if node not in group.record.failures and not group.describe_monitor_failures(node)
     )
     return min(nodes, key=lambda node: bool(find_preflight_problem(node, group, view)), default=None)
 

@@ -12,8 +12,8 @@ from dataclasses import replace
 from datetime import UTC, datetime
 
 from hasys.model.cluster_view import Group, Operation, OperationType
+from hasys.model.coded_messages import join_texts, msg
 from hasys.model.placement_records import NodeState, Phase
-from hasys.model.text import join_texts, msg
 from hasys.placement import (
     directory_replica_eligibility,
     drains,
@@ -79,7 +79,7 @@ def begin(builder: DecisionBuilder, op: Operation) -> None:
     elif refusal:
         builder.finish_operation(op, False, refusal)
     elif op.type in _RESETS_FAILOVER_COUNT and builder.groups[op.group].record.failovers:
-        builder.set_group(op.group, replace(builder.groups[op.group].record, failovers=()))
+        builder.set_group_record(op.group, replace(builder.groups[op.group].record, failovers=()))
 
 
 def _must_defer_stop(builder: DecisionBuilder, groups: Iterable[Group]) -> bool:
@@ -99,7 +99,9 @@ def _begin_drain(builder: DecisionBuilder, op: Operation) -> str:
 def _is_discovering_nodes(builder: DecisionBuilder) -> bool:
     """Return whether a new leader is still waiting for the first contact from some guard."""
     unseen = (
-        node for node in builder.nodes.values() if node.runs_groups and builder.condition(node.name) is NOT_SEEN_YET
+        node
+        for node in builder.nodes.values()
+        if node.runs_groups and builder.get_node_condition(node.name) is NOT_SEEN_YET
     )
     return builder.now < discovery_deadline(builder.view) and any(unseen)
 
@@ -164,7 +166,7 @@ def _is_last_resort_data_loss_start(builder: DecisionBuilder, op: Operation) -> 
 def _begin_move(builder: DecisionBuilder, op: Operation, node: str, *, revoke: bool) -> str:
     holder = builder.groups[op.group].assignment.node
     event = "GroupAssigned" if not holder else "FailoverStarted" if revoke else "MoveStarted"
-    builder.move(op.group, node, op.cause, event, revoke=revoke, operation=op)
+    builder.move_group(op.group, node, op.cause, event, revoke=revoke, operation=op)
     builder.start_operation(op, builder.groups[op.group].assignment.epoch)
     return ""
 
@@ -178,7 +180,7 @@ def _begin_switchover(builder: DecisionBuilder, op: Operation) -> str:
     if op.node and op.node == assignment.node:
         return msg("placement.already_on_node", "{group} is already on {node}", group=op.group, node=op.node)
     if op.node:
-        if group.candidate(op.node) is None:
+        if group.find_candidate(op.node) is None:
             return msg(
                 "placement.node_not_in_group",
                 "{node} is not a node of {group}; its nodes are {names}",
@@ -213,7 +215,7 @@ def _begin_switchover(builder: DecisionBuilder, op: Operation) -> str:
             node=target,
             reason=problem,
         )
-    is_lost = assignment.node in builder.nodes and builder.condition(assignment.node).is_lost
+    is_lost = assignment.node in builder.nodes and builder.get_node_condition(assignment.node).is_lost
     if group.disk_busy_reason and not is_lost:
         return msg(
             "placement.switchover_disk_busy",
@@ -224,7 +226,7 @@ def _begin_switchover(builder: DecisionBuilder, op: Operation) -> str:
             reason=group.disk_busy_reason,
             target=target,
         )
-    if group.outdated_reason(target):
+    if group.outdated_data_reason(target):
         return pre_switchover_sync.prepare(builder, op) or _KEEP_PENDING
     return (
         _KEEP_PENDING
@@ -264,7 +266,7 @@ def _begin_stop(builder: DecisionBuilder, op: Operation) -> str:
         return ""
     if group.is_moving:
         return _describe_move_in_progress(group)
-    is_lost = assignment.node in builder.nodes and builder.condition(assignment.node).is_lost
+    is_lost = assignment.node in builder.nodes and builder.get_node_condition(assignment.node).is_lost
     if group.owner and assignment.node and not is_lost:
         builder.start_operation(op, assignment.epoch + 1)  # It gets that epoch once its clients have drained.
         return ""
@@ -279,7 +281,7 @@ def _begin_stop(builder: DecisionBuilder, op: Operation) -> str:
     stopped = replace(
         assignment.move_to("", op.cause, operation=op.name, revoke=is_lost or not assignment.node), stopped=True
     )
-    builder.set_group(op.group, replace(group.record, assignment=stopped, starts_at=op.until))
+    builder.set_group_record(op.group, replace(group.record, assignment=stopped, starts_at=op.until))
     if assignment.node:
         builder.add_group_event(op.group, "GroupUnassigned", actor=op.actor, node=assignment.node, cause=op.cause)
     builder.start_operation(op, stopped.epoch)
@@ -319,7 +321,7 @@ def _force_failover(builder: DecisionBuilder, op: Operation) -> str:
     group = builder.groups[op.group]
     if not op.node:
         return msg("placement.target_required", "specify the target node with --to NODE")
-    if group.candidate(op.node) is None:
+    if group.find_candidate(op.node) is None:
         return msg(
             "placement.node_not_in_group",
             "{node} is not a node of {group}; its nodes are {names}",
@@ -330,7 +332,7 @@ def _force_failover(builder: DecisionBuilder, op: Operation) -> str:
     if op.node == group.assignment.node and group.phase in (Phase.RUNNING, Phase.DEGRADED):
         return msg("placement.already_on_node", "{group} is already on {node}", group=op.group, node=op.node)
     node = builder.nodes[op.node]
-    if builder.condition(op.node).is_lost or node.is_leaving or not node.runs_groups:
+    if builder.get_node_condition(op.node).is_lost or node.is_leaving or not node.runs_groups:
         return msg(
             "placement.node_cannot_take",
             "{node} cannot take {group}: {reason}",
@@ -339,7 +341,7 @@ def _force_failover(builder: DecisionBuilder, op: Operation) -> str:
             reason=node_selection.find_obstacle(op.node, group, builder.view),
         )
     incomplete = directory_replica_eligibility.explain_missing_writes(op.node, group, builder.view)
-    outdated = join_texts("; ", filter(None, (group.outdated_reason(op.node), incomplete)))
+    outdated = join_texts("; ", filter(None, (group.outdated_data_reason(op.node), incomplete)))
     if outdated and not op.accept_loss:
         return msg(
             "placement.needs_accept_loss",
@@ -375,7 +377,7 @@ def _force_failover(builder: DecisionBuilder, op: Operation) -> str:
         replica_records = {name: record.force_primary(op.node) for name, record in group.record.copies.items()}
         in_sync_set = group.record.directories
         new_set = in_sync_set.force_primary(op.node) if incomplete else in_sync_set
-        builder.set_group(op.group, replace(group.record, copies=replica_records, directories=new_set))
+        builder.set_group_record(op.group, replace(group.record, copies=replica_records, directories=new_set))
         builder.add_group_event(op.group, "CommitsGivenUp", actor=op.actor, node=op.node, cause=outdated)
     return _begin_move(builder, op, op.node, revoke=True)
 
@@ -433,7 +435,7 @@ def _begin_retry(builder: DecisionBuilder, op: Operation) -> str:
         )
     if rolling_restart.retry_instances(builder, op):
         return ""
-    if group.phase is not Phase.RUNNING and assignment.node and builder.condition(assignment.node).is_lost:
+    if group.phase is not Phase.RUNNING and assignment.node and builder.get_node_condition(assignment.node).is_lost:
         return msg(
             "placement.retry_node_lost",
             "{node} is lost; run 'hasys switchover {group}'",
@@ -441,7 +443,7 @@ def _begin_retry(builder: DecisionBuilder, op: Operation) -> str:
             group=op.group,
         )
     if cleared := ", ".join(sorted(group.record.failures)):
-        builder.set_group(op.group, replace(group.record, failures={}))
+        builder.set_group_record(op.group, replace(group.record, failures={}))
     if group.phase is Phase.RUNNING:
         message = msg(
             "placement.failures_cleared",
@@ -462,7 +464,7 @@ def _begin_retry(builder: DecisionBuilder, op: Operation) -> str:
         return _assign_to_best_node(builder, op)
     if builder.nodes[assignment.node].seen.released.get(op.group, 0) >= assignment.epoch:
         return _begin_move(builder, op, assignment.node, revoke=True)
-    builder.assign(op.group, assignment.retry(op.cause, step=op.step, operation=op.name))
+    builder.set_group_assignment(op.group, assignment.retry(op.cause, step=op.step, operation=op.name))
     builder.add_group_event(op.group, "Retrying", actor=op.actor, node=assignment.node, cause=op.cause)
     builder.start_operation(op, assignment.epoch)
     return ""
@@ -545,7 +547,7 @@ def _pause_or_resume(builder: DecisionBuilder, op: Operation) -> str:
     if until and until <= builder.view.wall_time:
         return msg("placement.pause_end_passed", "the end time of the pause is in the past")
     if (record.paused, record.paused_until) != (paused, until):
-        builder.set_group(op.group, replace(record, paused=paused, paused_until=until))
+        builder.set_group_record(op.group, replace(record, paused=paused, paused_until=until))
         cause = (
             msg(
                 "placement.paused_until",
@@ -566,7 +568,7 @@ def _pause_or_resume(builder: DecisionBuilder, op: Operation) -> str:
 
 
 def _confirm_node_powered_off(builder: DecisionBuilder, op: Operation) -> str:
-    if builder.condition(op.node).state is not NodeState.LOST:
+    if builder.get_node_condition(op.node).state is not NodeState.LOST:
         return msg(
             "placement.fence_confirm_node_alive",
             "{node} is still running: its guard is responding; power it off first",
@@ -583,12 +585,12 @@ def _confirm_node_powered_off(builder: DecisionBuilder, op: Operation) -> str:
 # ---------------------------------------------------------------- running a command
 def _delegate_to_agent(builder: DecisionBuilder, op: Operation) -> str:
     """Mark the operation as running, which makes the agent on its node execute it."""
-    if builder.condition(op.node).is_lost or not builder.nodes[op.node].seen.agent_alive:
+    if builder.get_node_condition(op.node).is_lost or not builder.nodes[op.node].seen.agent_alive:
         return msg(
             "placement.agent_unavailable",
             "{node} is not available to run the command: {reason}",
             node=op.node,
-            reason=builder.condition(op.node).reason or NO_AGENT.reason,
+            reason=builder.get_node_condition(op.node).reason or NO_AGENT.reason,
         )
     builder.start_operation(op)
     return ""
@@ -609,7 +611,7 @@ def _track_agent_operation(builder: DecisionBuilder, op: Operation) -> None:
         )
         return
     # A drill does not survive its node.
-    if op.command.startswith(DRILL_COMMAND_PREFIX) and builder.condition(op.node).is_lost:
+    if op.command.startswith(DRILL_COMMAND_PREFIX) and builder.get_node_condition(op.node).is_lost:
         builder.finish_operation(
             op,
             False,

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from hasys.model.coded_messages import msg
 from hasys.model.placement_records import Assignment, Reboot
-from hasys.model.text import msg
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.node_conditions import has_recent_contact
 

@@ -10,8 +10,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 from hasys.model.cluster_view import ClusterView, Group, Operation, OperationType
+from hasys.model.coded_messages import msg
 from hasys.model.placement_records import GroupRecord, Phase
-from hasys.model.text import msg
 from hasys.model.timing import SYNC_TIMEOUT_SECONDS, format_seconds
 from hasys.placement import node_selection, scheduled_operations
 from hasys.placement.decision_builder import DecisionBuilder
@@ -73,7 +73,7 @@ def prepare(builder: DecisionBuilder, op: Operation) -> str:
         )
     record = with_switchover_destination(group.record, op.node, builder.view.wall_time)
     if record is not group.record:
-        builder.set_group(op.group, record)
+        builder.set_group_record(op.group, record)
     scheduled_operations.check_wall_deadline_or_schedule(builder, record.destination_until - RENEW_MARGIN_SECONDS + 1)
     return ""
 
@@ -87,7 +87,7 @@ def clear(builder: DecisionBuilder, name: str) -> None:
     """Remove the recorded destination of the group's planned move, if it has one."""
     record = builder.groups[name].record
     if record.destination:
-        builder.set_group(name, replace(record, destination="", destination_until=0))
+        builder.set_group_record(name, replace(record, destination="", destination_until=0))
 
 
 def reconcile(builder: DecisionBuilder, name: str) -> None:
@@ -102,7 +102,7 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
     if (
         scheduled_operations.check_wall_deadline_or_schedule(builder, group.record.destination_until)
         or group.deleting
-        or group.candidate(node) is None
+        or group.find_candidate(node) is None
     ):
         clear(builder, name)
     elif (
@@ -110,11 +110,11 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
     ):  # Only a new cluster generation forgets the last node.
         if not node_selection.find_obstacle(node, group, builder.view):
             clear(builder, name)
-            builder.move(
+            builder.move_group(
                 name,
                 node,
                 msg("placement.start_after_site_move", "the group was stopped for a site switchover"),
                 "GroupAssigned",
             )
-    elif assignment.node in ("", node) or node not in builder.nodes or builder.condition(node).is_lost:
+    elif assignment.node in ("", node) or node not in builder.nodes or builder.get_node_condition(node).is_lost:
         clear(builder, name)

@@ -6,8 +6,8 @@ Such a node may hold the group under a quorum override, may be lost, or may be u
 from __future__ import annotations
 
 from hasys.model.cluster_view import Group
+from hasys.model.coded_messages import concat, msg
 from hasys.model.placement_records import Phase
-from hasys.model.text import concat, msg
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.group_phase import PhaseOverride, phase_of
 from hasys.placement.node_conditions import NOT_SEEN_YET, discovery_deadline
@@ -34,7 +34,7 @@ def adopt_override(builder: DecisionBuilder, name: str) -> bool:
             node=node,
             epoch=override_epoch,
         )
-        builder.assign(name, group.assignment.adopt_override(node, override_epoch, cause))
+        builder.set_group_assignment(name, group.assignment.adopt_override(node, override_epoch, cause))
         builder.add_group_event(
             name,
             "OathAdopted",
@@ -62,7 +62,9 @@ def _block_on_lost_holders(builder: DecisionBuilder, name: str) -> PhaseOverride
     holder, unconfirmed = group.assignment.node, group.seen.may_hold if builder.view.uses_tokens else frozenset[str]()
     for nodes, has_override in ((group.seen.unbounded_overrides, True), (unconfirmed if holder else (), False)):
         lost = sorted(
-            other for other in nodes if other != holder and other in builder.nodes and builder.condition(other).is_lost
+            other
+            for other in nodes
+            if other != holder and other in builder.nodes and builder.get_node_condition(other).is_lost
         )
         node = lost[0] if lost else ""
         if has_override and node and not builder.nodes[node].record.fence_confirmed:
@@ -120,7 +122,7 @@ def _block_on_unreleased_holders(builder: DecisionBuilder, name: str) -> PhaseOv
         for holder, _ in assignment.previous_holders
         if holder != assignment.node and holder in group.seen.may_hold and holder in builder.nodes
     ):
-        if builder.condition(node.name).is_lost:
+        if builder.get_node_condition(node.name).is_lost:
             if (
                 node.record.stays_up
                 and not node.record.watchdog
@@ -179,7 +181,7 @@ def _keep_blocked_during_discovery(builder: DecisionBuilder, name: str) -> Phase
     """
     group = builder.groups[name]
     holder = group.assignment.node
-    is_unseen = holder in builder.nodes and builder.condition(holder) is NOT_SEEN_YET
+    is_unseen = holder in builder.nodes and builder.get_node_condition(holder) is NOT_SEEN_YET
     return (
         (group.phase, group.record.reason)
         if group.phase is Phase.BLOCKED and is_unseen and not builder.has_new_epoch(name)

@@ -10,10 +10,10 @@ import math
 from enum import StrEnum
 
 from hasys.model.cluster_view import ClusterView, Group, ResourceState
+from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.monitor_failures import MonitorAction
 from hasys.model.network_faults import SEVERE_LEVEL
 from hasys.model.placement_records import NodeState, Phase
-from hasys.model.text import concat, join_texts, msg
 from hasys.placement import failover_limits, network_fault_failover, node_selection
 from hasys.placement.node_conditions import DISK_NOT_WRITABLE, STORE_UNREACHABLE, condition_of
 
@@ -130,7 +130,7 @@ def situation_of(group: Group, view: ClusterView) -> tuple[GroupSituation, str]:
         return GroupSituation.GAVE_UP, msg(
             "placement.fenced_by_guard", "fenced by the guard of {node}", node=holder
         ) + (concat(": ", node.seen.message) if node.seen.message else "")
-    if group.candidate(holder) is None:
+    if group.find_candidate(holder) is None:
         return GroupSituation.LEAVING, msg(
             "placement.node_removed_from_group", "{node} is no longer a node of the group", node=holder
         )
@@ -156,10 +156,10 @@ def situation_of(group: Group, view: ClusterView) -> tuple[GroupSituation, str]:
     failure = describe_failed_vital_resources(group)
     if failure:
         return GroupSituation.FAILED, failure
-    halted = group.monitor_failures(holder, MonitorAction.STOP)
+    halted = group.describe_monitor_failures(holder, MonitorAction.STOP)
     if halted:
         return GroupSituation.HALTED, halted
-    unfit = group.monitor_failures(holder)
+    unfit = group.describe_monitor_failures(holder)
     if unfit:
         return GroupSituation.UNFIT, unfit
     return GroupSituation.SERVING, ""
@@ -171,7 +171,9 @@ def start_attempt_deadline(group: Group, view: ClusterView) -> float:
     The result is infinite if the node is able to receive its assignment, or has already acted on it.
     """
     node = view.nodes.get(group.assignment.node)
-    has_begun = group.phase not in (Phase.STARTING, Phase.FAILING_OVER) or any(map(group.is_current, group.resources))
+    has_begun = group.phase not in (Phase.STARTING, Phase.FAILING_OVER) or any(
+        map(group.is_resource_report_current, group.resources)
+    )
     if node is None or has_begun or group.is_moving:
         return math.inf
     state = condition_of(node, view).state
@@ -190,6 +192,6 @@ def describe_failed_vital_resources(group: Group) -> str:
         if resource.essential
         and not resource.deleting
         and resource.state is ResourceState.FAILED
-        and group.is_current(resource)
+        and group.is_resource_report_current(resource)
     ]
     return join_texts("; ", parts)

@@ -11,8 +11,8 @@ from dataclasses import replace
 from functools import partial
 
 from hasys.model.cluster_view import ClusterView, Group
+from hasys.model.coded_messages import concat, msg
 from hasys.model.placement_records import GroupFailureRecord, Phase
-from hasys.model.text import concat, msg
 from hasys.placement import failback, failover_limits, group_dependencies, network_fault_failover, node_selection
 from hasys.placement.backoff import backoff_delay
 from hasys.placement.decision_builder import DecisionBuilder
@@ -48,7 +48,7 @@ def _stay_or_fail_back(builder: DecisionBuilder, name: str, cause: str) -> Phase
     if can_forget and builder.check_deadline_or_schedule(
         builder.wait_start_time(group.seen.phase_since) + FORGET_FAILURES_SECONDS
     ):
-        builder.set_group(name, replace(group.record, failures={}))
+        builder.set_group_record(name, replace(group.record, failures={}))
     phase_override = _report_unavoidable_network_fault(builder, name)
     if phase_override is None:
         failback.reconcile(builder, name)
@@ -103,7 +103,7 @@ def _assign_unheld_group(builder: DecisionBuilder, name: str, cause: str) -> Pha
             )
         )
     operation = group.assignment.operation if group.owner else ""  # A rolling restart tracks its instances by this.
-    builder.assign(
+    builder.set_group_assignment(
         name,
         group.assignment.move_to(
             node, msg("placement.was_unassigned", "the group had no node"), operation=operation, revoke=False
@@ -150,7 +150,7 @@ def _fail_over(builder: DecisionBuilder, name: str, cause: str) -> PhaseOverride
 
 def _revoke_and_reassign(builder: DecisionBuilder, name: str, node: str, cause: str) -> None:
     holder = builder.groups[name].assignment.node
-    builder.move(name, node, cause, "RestartOnNode" if node == holder else "FailoverStarted", revoke=True)
+    builder.move_group(name, node, cause, "RestartOnNode" if node == holder else "FailoverStarted", revoke=True)
 
 
 def _restart_fenced(builder: DecisionBuilder, name: str, cause: str, *, elsewhere: bool) -> PhaseOverride:
@@ -195,9 +195,9 @@ def _move_off_leaving_node(builder: DecisionBuilder, name: str, cause: str) -> P
     if group.is_moving or holder in group.seen.override_epochs:
         return None
     node, info = node_selection.select_node(group, builder.view, without=[holder]), builder.nodes.get(holder)
-    must_leave = info is None or bool(info.record.shutdown_boot_id) or group.candidate(holder) is None
+    must_leave = info is None or bool(info.record.shutdown_boot_id) or group.find_candidate(holder) is None
     if node is not None and (must_leave or not node_selection.find_preflight_problem(node, group, builder.view)):
-        builder.move(name, node, cause, "MoveStarted")
+        builder.move_group(name, node, cause, "MoveStarted")
     elif must_leave:
         return _stop_or_delete(
             builder,
@@ -218,7 +218,7 @@ def _move_off_unusable_node(builder: DecisionBuilder, name: str, cause: str) -> 
     node = node_selection.select_node(group, builder.view, without=[holder])
     if group.is_moving or node is None:
         return None
-    builder.move(name, node, cause, "FailoverStarted")
+    builder.move_group(name, node, cause, "FailoverStarted")
     return None
 
 
@@ -228,9 +228,9 @@ def _stop_or_delete(builder: DecisionBuilder, name: str, cause: str) -> PhaseOve
     if group.is_moving:
         return None
     if group.assignment.node:
-        builder.move(name, "", cause, "GroupUnassigned")
+        builder.move_group(name, "", cause, "GroupUnassigned")
     elif group.deleting and not group.seen.may_hold:
-        builder.add_deleted_event(name)
+        builder.add_group_deleted_event(name)
         builder.delete_group(name)
     return None
 
@@ -253,7 +253,7 @@ def _move_or_retry(builder: DecisionBuilder, name: str, cause: str) -> PhaseOver
         group = builder.groups[name]
     node = node_selection.select_node_without_failures(group, builder.view, without=[holder])
     if node is not None:
-        builder.move(name, node, cause, "MoveStarted")
+        builder.move_group(name, node, cause, "MoveStarted")
         return None
     due = builder.now if group.phase is not Phase.FAILED else builder.wait_start_time(group.seen.phase_since)
     due += 0.0 if was_stable else backoff_delay(_failure_count(group, holder))
@@ -311,7 +311,7 @@ def _move_on_monitor_failure(builder: DecisionBuilder, name: str, cause: str) ->
             ),
         )
     _count_failure(builder, name, cause)
-    builder.move(name, node, cause, "MoveStarted")
+    builder.move_group(name, node, cause, "MoveStarted")
     return None
 
 
@@ -341,8 +341,8 @@ def _stop_and_pause(builder: DecisionBuilder, name: str, cause: str) -> PhaseOve
     """Stop the group at a monitor's request, and pause it so that only an operator can start it again."""
     if builder.groups[name].is_moving:
         return None
-    builder.move(name, "", cause, "GroupUnassigned")
-    builder.set_group(name, replace(builder.groups[name].record, paused=True))
+    builder.move_group(name, "", cause, "GroupUnassigned")
+    builder.set_group_record(name, replace(builder.groups[name].record, paused=True))
     builder.add_group_event(name, "GroupPaused")
     return None
 
@@ -360,9 +360,9 @@ def _retry_on_least_failed_node(
     nodes = node_selection.eligible_nodes(group, builder.view, without=without)
     node = min(nodes, key=lambda candidate: (_failure_count(group, candidate), candidate == holder), default=holder)
     if node != holder:
-        builder.move(name, node, cause, "Retrying")
+        builder.move_group(name, node, cause, "Retrying")
         return
-    builder.assign(name, group.assignment.retry(cause))
+    builder.set_group_assignment(name, group.assignment.retry(cause))
     builder.add_group_event(name, "Retrying", node=node, cause=cause)
 
 
@@ -378,7 +378,7 @@ def _count_failure(builder: DecisionBuilder, name: str, cause: str) -> None:
     previous = group.record.failures.get(holder)
     failure = GroupFailureRecord(epoch, cause, previous.count + 1 if previous else 1)
     elsewhere = {node: previous for node, previous in group.record.failures.items() if node != holder}
-    builder.set_group(name, replace(group.record, failures={**elsewhere, holder: failure}))
+    builder.set_group_record(name, replace(group.record, failures={**elsewhere, holder: failure}))
     builder.add_group_event(name, "StartFailed", node=holder, cause=cause)
 
 

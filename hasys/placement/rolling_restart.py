@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 from hasys.model.cluster_view import Operation, OperationType
+from hasys.model.coded_messages import msg
 from hasys.model.placement_records import Phase
-from hasys.model.text import msg
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.failover_timing_breakdown import START_TIMEOUT_SECONDS
 from hasys.placement.farms import instances_by_node, is_expected_not_to_serve, is_serving
@@ -41,7 +41,7 @@ def retry_instances(builder: DecisionBuilder, op: Operation) -> bool:
         else []
     )
     for instance in failed:
-        builder.set_group(
+        builder.set_group_record(
             instance.name, replace(instance.record, failures={}, assignment=instance.assignment.retry(op.cause))
         )
         builder.add_group_event(

@@ -13,7 +13,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from hasys.model.cluster_view import Operation, OperationType
-from hasys.model.text import concat, msg
+from hasys.model.coded_messages import concat, msg
 from hasys.placement import node_selection
 from hasys.placement.decision_builder import DecisionBuilder
 
@@ -76,7 +76,7 @@ def resume_if_due(builder: DecisionBuilder, name: str) -> None:
     """Resume a paused group at the time that the operator specified."""
     record = builder.groups[name].record
     if record.paused and record.paused_until and check_wall_deadline_or_schedule(builder, record.paused_until):
-        builder.set_group(name, replace(record, paused=False, paused_until=0, failovers=()))
+        builder.set_group_record(name, replace(record, paused=False, paused_until=0, failovers=()))
         builder.add_group_event(name, "GroupResumed", cause=msg("placement.pause_expired", "the pause has expired"))
 
 
@@ -88,7 +88,9 @@ def start_if_due(builder: DecisionBuilder, name: str) -> None:
     if group.assignment.stopped and not check_wall_deadline_or_schedule(builder, group.record.starts_at):
         return
     stopped = group.assignment.stopped
-    builder.set_group(name, replace(group.record, starts_at=0, assignment=replace(group.assignment, stopped=False)))
+    builder.set_group_record(
+        name, replace(group.record, starts_at=0, assignment=replace(group.assignment, stopped=False))
+    )
     target = node_selection.select_node(group, builder.view) if stopped else ""
     if target:
-        builder.move(name, target, msg("placement.stop_expired", "the timed stop has expired"), "GroupAssigned")
+        builder.move_group(name, target, msg("placement.stop_expired", "the timed stop has expired"), "GroupAssigned")

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from enum import Enum, auto
 
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 
 
 class StepState(Enum):

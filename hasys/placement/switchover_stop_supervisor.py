@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from hasys.model.cluster_view import Group, OperationType, Resource, ResourceState
-from hasys.model.text import concat, join_texts, msg
+from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.placement import network_fault_failover
 from hasys.placement.decision_builder import DecisionBuilder
 from hasys.placement.node_conditions import node_loss_deadline
@@ -22,7 +22,7 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
         is_released = previous is not None and previous.seen.released.get(name, 0) >= assignment.previous_epoch
         if is_previous_holder_ruled_out(group) and not assignment.revoked and not is_released and not group.deleting:
             # Its grant expired without a release, so the new node need not wait for one.
-            builder.assign(name, assignment.without_released_holders(group.seen.may_hold))
+            builder.set_group_assignment(name, assignment.without_released_holders(group.seen.may_hold))
         return
     previous = builder.nodes.get(assignment.previous_node)
     is_cut_off = (
@@ -31,7 +31,7 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
     deadline = builder.wait_start_time(group.seen.epoch_since) + (
         min(group.stop_timeout, CUT_OFF_STOP_SECONDS) if is_cut_off else group.stop_timeout
     )
-    if previous is None or builder.condition(assignment.previous_node).is_lost:
+    if previous is None or builder.get_node_condition(assignment.previous_node).is_lost:
         cause = msg("placement.lost_while_stopping", "{node} was lost during the stop", node=assignment.previous_node)
     elif builder.now >= deadline:
         cause = msg(
@@ -42,7 +42,7 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
         builder.check_deadline_or_schedule(node_loss_deadline(previous, builder.view))
         return
     if blocker := _explain_rollback(builder, group):
-        builder.assign(
+        builder.set_group_assignment(
             name,
             assignment.revert_to_previous_holder(
                 msg(
@@ -55,7 +55,7 @@ def reconcile(builder: DecisionBuilder, name: str) -> None:
         )
         builder.add_group_event(name, "MoveTurnedBack", node=assignment.previous_node, cause=blocker)
         return
-    builder.assign(name, assignment.revoke_previous_holder())
+    builder.set_group_assignment(name, assignment.revoke_previous_holder())
     builder.add_group_event(name, "StopOverdue", node=assignment.previous_node, cause=cause)
 
 
@@ -74,7 +74,7 @@ def _explain_rollback(builder: DecisionBuilder, group: Group) -> str:
     failure = group.record.failures.get(assignment.previous_node)
     if (
         not is_requested
-        or not builder.condition(assignment.previous_node).is_ready
+        or not builder.get_node_condition(assignment.previous_node).is_ready
         or (failure and failure.epoch == assignment.previous_epoch)
     ):
         return ""

@@ -9,9 +9,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
 from hasys.model.cluster_view import ClusterView, Group, Node, Operation, OperationType
+from hasys.model.coded_messages import msg
 from hasys.model.network_faults import FaultLevel, InterfaceFault
 from hasys.model.placement_records import OperationRecord, OperationState, Phase
-from hasys.model.text import msg
 from hasys.placement import group_dependencies as dependencies
 from hasys.placement import node_selection, pre_switchover_sync
 from hasys.placement.decide import evaluate_placement
@@ -192,7 +192,7 @@ def _live_holder(group: Group, view: ClusterView) -> str:
 def _predict_group(current_node: str, group: Group, builder: DecisionBuilder) -> Prediction:
     """Return the prediction for a group from the simulated decision."""
     node, is_impaired = group.assignment.node, group.phase in (Phase.BLOCKED, Phase.DEGRADED)
-    if node not in builder.nodes or builder.condition(node).is_lost:
+    if node not in builder.nodes or builder.get_node_condition(node).is_lost:
         return Prediction(current_node, "", group.record.reason if is_impaired or node else group.assignment.cause)
     problem = builder.nodes[node].seen.preflight_errors.get(group.name, "") if node != current_node else ""
     reason = group.record.reason if is_impaired else problem

@@ -14,7 +14,7 @@ import anyio
 from hasys.api.schema.virtual_ip_interfaces import interface_on
 from hasys.config import NodeConfig
 from hasys.guard.fence_plan_entries import Address, AnyAddress
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.monitors.network_monitor import MonitoredNetworks, NetworkMonitor
 from hasys.reconciler.guard_connection import GuardConnection
 from hasys.reconciler.in_memory_object_cache import ObjectCache
@@ -54,13 +54,13 @@ class AddressRegistrar:
             inputs = self._cache.spec_version, self._guard.session, sum(self._is_preexisting.values())
             if inputs == self._last_checked:
                 return
-            desired = frozenset(self.addresses())
+            desired = frozenset(self.candidate_group_addresses())
             if (self._guard.session, desired) != self._last_sent:
                 await self._guard.filter_addresses(sorted(desired))
                 self._last_sent = inputs[1], desired
             self._last_checked = inputs
 
-    def addresses(self) -> set[Address]:
+    def candidate_group_addresses(self) -> set[Address]:
         """Return the addresses of all groups for which this node is a candidate, each with its local interface."""
         addresses = set()
         for name, group in self._cache.groups.items():
@@ -130,7 +130,7 @@ class NetworkWatcher:
             return None
         if self._spec_version != self._cache.spec_version:
             self._spec_version = self._cache.spec_version
-            filtered = self._registrar.addresses()
+            filtered = self._registrar.candidate_group_addresses()
             peers = {name: tuple(node.spec.addresses) for name, node in self._cache.nodes.items() if name != self._name}
             self._targets = MonitoredNetworks(
                 frozenset(address.interface for address in filtered),

@@ -49,7 +49,7 @@ def _is_equal_except_codes(first: ReportedStatus, second: ReportedStatus) -> boo
 class Reporter(ChangeSender):
     """Queues statuses and events and sends them to the store.
 
-    :meth:`set_status` is level-triggered. It can be called any number of times, and only changes are sent.
+    :meth:`queue_status_if_changed` is level-triggered. It can be called any number of times, and only changes are sent.
     """
 
     def __init__(self, store: StoreClient, node: str, wall_clock: Callable[[], float] = time.time) -> None:
@@ -65,7 +65,7 @@ class Reporter(ChangeSender):
         self._recent_repairs: dict[tuple[str, Ref], deque[float]] = {}
         """The times at which the latest rate-limited events were recorded."""
 
-    def set_status(self, ref: Ref, status: ReportedStatus, stored: ReportedStatus) -> None:
+    def queue_status_if_changed(self, ref: Ref, status: ReportedStatus, stored: ReportedStatus) -> None:
         """Queue a resource status or monitor result if it differs from the last one reported.
 
         ``status`` must not have ``since`` set. ``stored`` is the version in the store, which is used for the comparison
@@ -79,19 +79,19 @@ class Reporter(ChangeSender):
         if (last.state, last.epoch) != (status.state, status.epoch):
             status.since.CopyFrom(self._now())
         self._last_reported[ref] = self._pending[ref] = status
-        self.notify()
+        self.schedule_send()
 
     def set_replica_status(self, ref: Ref, status: pb.CopyStatus) -> None:
         """Queue the new status of one of this node's replicas."""
         status.since.CopyFrom(self._now())
         self._pending_replicas[ref] = status
-        self.notify()
+        self.schedule_send()
 
     def force_resend(self, ref: Ref) -> None:
         """Send the resource's next status even if it is unchanged, because a new attempt needs a fresh report."""
         self._last_reported[ref] = pb.ResourceStatus()
 
-    def reset(self) -> None:
+    def clear_reported_statuses(self) -> None:
         """Compare future statuses with the store's versions instead of the reported ones. Call this after a relist."""
         self._last_reported = dict(self._pending)
 
@@ -119,7 +119,7 @@ class Reporter(ChangeSender):
         if took is not None:
             event.duration.CopyFrom(duration(round(max(0.0, took), 6)))
         self._events.append((anyio.current_time(), event))
-        self.notify()
+        self.schedule_send()
 
     def _admit_rate_limited_event(self, reason: str, ref: Ref) -> bool:
         """Count a rate-limited event, and return False if it exceeds the limit."""

@@ -18,8 +18,8 @@ from hasys.api.schema.kinds import executing_node_of
 from hasys.api.schema.operation_validation import drilled_groups
 from hasys.api.schema.prose_fields import get_prose
 from hasys.config import CONFIG_VARIABLE
+from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError
-from hasys.model.text import concat, msg
 from hasys.reconciler.drills import DrillInconclusive
 from hasys.reconciler.hasys_process_restarter import ProcessRestarter
 from hasys.reconciler.store_client import AgentReport, set_reported_prose
@@ -112,7 +112,7 @@ class CommandExecutor:
         self._records.write(
             RECORD_GROUP, name, {"command": list(spec.command), "pid": self._restarter.pid_of(spec.role)}
         )
-        return await self._dispatch(name, spec)
+        return await self._run_operation_by_type(name, spec)
 
     def _result_after_restart(self, spec: pb.OperationSpec, pid: object) -> pb.RunResult:
         """Return the result of an operation that a previous agent started.
@@ -142,7 +142,7 @@ class CommandExecutor:
             msg("agent.operation_result_unknown", "the agent exited during the operation; the result is unknown")
         )
 
-    async def _dispatch(self, name: str, spec: pb.OperationSpec) -> pb.RunResult:
+    async def _run_operation_by_type(self, name: str, spec: pb.OperationSpec) -> pb.RunResult:
         if spec.type == pb.OperationSpec.Fence:
             return await self._run_fence_agent(spec)
         if spec.type == pb.OperationSpec.Run and tuple(spec.command[:3]) == COMPARE_COMMAND and len(spec.command) == 4:
@@ -209,7 +209,7 @@ class CommandExecutor:
         except HasysError as e:
             return _build_result(str(e))
         finally:
-            self._outputs.drain(file)
+            self._outputs.drain_pipe_to_file(file)
             output_tail = output_files.tail(file)
             self._outputs.remove(file)
         exited = result.code is not None

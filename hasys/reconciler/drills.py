@@ -27,8 +27,8 @@ from hasys.api.schema.protobuf_time_conversion import duration, event_time
 from hasys.drill import agent_messages
 from hasys.drill.clone import CLONE_SUBDIR
 from hasys.model import cluster_level
+from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError, Refused
-from hasys.model.text import concat, msg
 from hasys.reconciler.in_memory_object_cache import ObjectCache
 from hasys.reconciler.replicas.directory.worker_supervisor import ReplicaChangedDuringFreeze
 from hasys.reconciler.store_client import set_reported_prose
@@ -104,7 +104,7 @@ class DrillCoordinator:
         self._ready = anyio.Event()
 
     # ------------------------------------------------------------ public interface
-    def preempt(self, group: str) -> None:
+    def abort_for_group_start(self, group: str) -> None:
         """Abort any running drill because ``group`` is starting on this node. This does not block."""
         if (running := self._running) is not None and not running.abort_reason:
             running.abort_reason = msg(
@@ -190,7 +190,7 @@ class DrillCoordinator:
             )
         objects: list[pb.Object] = []
         directories: dict[str, str] = {}
-        groups = self._with_dependencies(groups)
+        groups = self._groups_with_dependencies(groups)
         for name in groups:
             self._require_drillable_group(name)
             for member in self._cache.resources(name).values():
@@ -200,7 +200,7 @@ class DrillCoordinator:
             objects += map(wrap, self._cache.monitors(name).values())
         return Drill(groups, objects, directories, pb.DrillReport(groups=groups, node=self._node))
 
-    def _with_dependencies(self, groups: Iterable[str]) -> Sequence[str]:
+    def _groups_with_dependencies(self, groups: Iterable[str]) -> Sequence[str]:
         """Return the groups and their dependencies in start order.
 
         Farms are omitted because they are never drilled and already run on this node.
@@ -281,7 +281,9 @@ class DrillCoordinator:
         """Clone the data, run the resources in the sandbox, and fill in the drill's report."""
         await self._ready.wait()
         databases = [
-            (await self._open_replica(item.postgresql)).backup for item in drill.objects if item.HasField("postgresql")
+            (await self._open_replica(item.postgresql)).base_backup
+            for item in drill.objects
+            if item.HasField("postgresql")
         ]
         database_paths = [await database.directories() for database in databases]
         drill.clones += [*drill.directories, *(path for paths in database_paths for path in paths)]

@@ -33,7 +33,7 @@ class FarmReadiness:
         self._group, self._guard = group, guard
         self._last_sent = (0, False)
 
-    async def update(self, epoch: int, runners: Iterable[ResourceRunner]) -> None:
+    async def report_readiness(self, epoch: int, runners: Iterable[ResourceRunner]) -> None:
         """Report the instance as ready if all its resources are up, and as not ready otherwise.
 
         A newly started agent sends nothing while it is still checking the resources that it adopted. Until then, the

@@ -110,7 +110,7 @@ def abandon_stuck_disks(runners: Iterable[ResourceRunner]) -> bool:
     if not all(runner.driver.can_keep_running for runner in present):
         return False
     for runner in present:
-        runner.abandon()
+        runner.cancel_stop()
     return True
 
 

@@ -18,10 +18,10 @@ from hasys.api.schema.kinds import Ref, Resource
 from hasys.api.schema.post_lease_stop_time import max_unmount_timeout
 from hasys.guard.fence_plan_entries import AnyAddress
 from hasys.guard.protocol import DEFAULT_UNMOUNT_SECONDS, Plan
+from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
 from hasys.model.farm_names import is_instance
 from hasys.model.log_format import set_log_context
-from hasys.model.text import msg
 from hasys.placement import start_order
 from hasys.placement.start_order import Step
 from hasys.reconciler.desired_role import DesiredRole, DesiredState, compute_desired_state
@@ -132,7 +132,7 @@ class GroupReconciler:
         if self.serving_epoch and not is_instance(self.name):
             self._reporter.report_interruptions(self._epoch, self._runners)
         self._record_local_state()
-        await self._farm_readiness.update(self._epoch if self._is_running else 0, self._runners.values())
+        await self._farm_readiness.report_readiness(self._epoch if self._is_running else 0, self._runners.values())
         return PERMIT_RETRY_SECONDS if delay is None and self._failed_directories() else delay
 
     def _record_local_state(self) -> None:
@@ -216,7 +216,7 @@ class GroupReconciler:
             self._reporter.report_fenced(desired.epoch)
         return await self._tear_down_unassigned()
 
-    def announce(self) -> None:
+    def reannounce_addresses(self) -> None:
         """Announce the addresses that the group holds on this node to the network neighbors again."""
         for runner in self._runners.values():
             runner.driver.announce()
@@ -234,7 +234,7 @@ class GroupReconciler:
             self._switch_to_leader_epoch(desired)
         if self._epoch != desired.epoch:
             self._context.on_group_start(self.name)
-            if not self._stop_all(force=True) and not abandon_stuck_disks(self._runners.values()):
+            if not self._continue_stopping_resources(force=True) and not abandon_stuck_disks(self._runners.values()):
                 return None  # Resources of an older epoch must be removed first.
             self._begin_epoch(desired)
         self._is_restarting = self._is_restarting and any(runner.is_present for runner in self._runners.values())
@@ -246,7 +246,7 @@ class GroupReconciler:
         await self._farm_readiness.withdraw_addresses_if_failed(
             self._runners.values(), retrying=desired.attempt != self._attempt
         )
-        self._retry(desired)
+        self._retry_failed_resources(desired)
         delay: float | None = None
         if desired.should_run and not self._is_restarting:
             delay = await self._start_ready_resources(is_waiting=desired.is_waiting)
@@ -277,7 +277,7 @@ class GroupReconciler:
             if runner.stopping:
                 continue
             if runner.is_present and driver.can_take_over(runner.driver):
-                runner.replace(runner.resource, driver)
+                runner.replace_driver(runner.resource, driver)
             elif runner.is_present:
                 runner.stop(force=False)
             else:
@@ -327,7 +327,7 @@ class GroupReconciler:
                 continue
             driver = self._create_driver(resource)
             if not resource.metadata.HasField("deleting") and can_take_over(driver, runner):
-                runner.replace(resource, driver)
+                runner.replace_driver(resource, driver)
                 self._runners[name] = runner
                 return True
         return False
@@ -351,7 +351,7 @@ class GroupReconciler:
             return
         driver = self._create_driver(resource)
         if runner.is_present and driver.can_take_over(runner.driver):
-            runner.replace(resource, driver)
+            runner.replace_driver(resource, driver)
         elif runner.is_present:
             runner.stop(force=False)
         else:
@@ -374,7 +374,7 @@ class GroupReconciler:
             await self._context.guard.send_plan(plan)
             self._sent_plan = session, plan
 
-    def _retry(self, desired: DesiredState) -> None:
+    def _retry_failed_resources(self, desired: DesiredState) -> None:
         """Begin a new attempt to start the group's failed resources, at the same epoch.
 
         Only the resources that failed run again, unless one of them is a replicated directory that was mounted. Files
@@ -468,7 +468,7 @@ class GroupReconciler:
         self._is_running = False
         await self._farm_readiness.mark_not_ready()
         if self._epoch != desired.epoch:
-            if not self._stop_all(force=True):
+            if not self._continue_stopping_resources(force=True):
                 return None
             self._begin_epoch(desired)
             for name, resource in list(self._context.cache.resources(self.name).items()):
@@ -495,7 +495,7 @@ class GroupReconciler:
         """Remove everything of a group that must not be on this node."""
         self._is_running = False
         await self._farm_readiness.mark_not_ready()
-        if not self._stop_all(force=True):
+        if not self._continue_stopping_resources(force=True):
             return None
         last_epoch, self._epoch = self._epoch, 0
         self._runners.clear()
@@ -519,7 +519,7 @@ class GroupReconciler:
             if self._runners[name].is_present:
                 self._runners[name].stop(force=force)
 
-    def _stop_all(self, *, force: bool) -> bool:
+    def _continue_stopping_resources(self, *, force: bool) -> bool:
         """Continue stopping the resources, and return whether none of them is left."""
         self._stop_next_resources(force=force)
         return not any(runner.is_present for runner in self._runners.values())

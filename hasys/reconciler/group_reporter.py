@@ -7,8 +7,8 @@ from dataclasses import replace
 
 from hasys.api.schema.kinds import Ref, Resource
 from hasys.model import cluster_level
+from hasys.model.coded_messages import concat, msg
 from hasys.model.placement_records import Phase, boot_hash
-from hasys.model.text import concat, msg
 from hasys.placement import start_order
 from hasys.placement.start_order import Step, StepState
 from hasys.reconciler.fence_plan_builder import ref_of
@@ -113,7 +113,9 @@ class GroupReporter:
         else:
             return
         runner.reported_state = condition.state
-        self._context.reporter.record_event(reason, ref_of(runner.resource), epoch, condition.message, runner.elapsed)
+        self._context.reporter.record_event(
+            reason, ref_of(runner.resource), epoch, condition.message, runner.seconds_in_transition
+        )
 
     def report_fenced(self, epoch: int) -> None:
         """Report that the guard has fenced a group that is still assigned here.
@@ -162,4 +164,4 @@ class GroupReporter:
             boot=boot_hash(self._context.guard.boot_id) if self._context.cache.level >= cluster_level.FARMS else 0,
         )
         set_reported_prose(status, message=condition.message, move_blocker=condition.move_blocker)
-        self._context.reporter.set_status(ref_of(resource), status, resource.status)
+        self._context.reporter.queue_status_if_changed(ref_of(resource), status, resource.status)

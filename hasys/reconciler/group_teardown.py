@@ -10,8 +10,8 @@ from anyio import to_thread
 
 from hasys.guard.client import ReleaseBlocked
 from hasys.guard.fence_plan_entries import AnyAddress, CgroupEntry, FuseEntry
+from hasys.model.coded_messages import msg
 from hasys.model.farm_names import node_of
-from hasys.model.text import msg
 from hasys.reconciler.fence_plan_builder import planned_mounts, ref_of
 from hasys.reconciler.node_context import NodeContext
 from hasys.resources.driver import MountTarget
@@ -84,9 +84,9 @@ class GroupReleaser:
         for resource in list(self._context.cache.resources(self._group).values()):
             if isinstance(resource, pb.SharedDisk | pb.ReplicatedVolume):
                 mount = MountTarget(resource.spec.device, resource.spec.mount_point)
-                self._record_event_if_changed("ForeignMount", resource, await cleaner.unmount_foreign(mount))
+                self._record_event_if_changed("ForeignMount", resource, await cleaner.unmount_unmanaged_mount(mount))
             if isinstance(resource, pb.ReplicatedVolume):
-                clear = partial(cleaner.kill_holders, mount) if mount in planned else None
+                clear = partial(cleaner.kill_device_holders, mount) if mount in planned else None
                 message = await cleaner.drbd.demote_stray(resource.spec.drbd_resource, resource.spec.device, clear)
                 self._record_event_if_changed("ForeignPrimary", resource, message)
 

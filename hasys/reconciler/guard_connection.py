@@ -29,9 +29,9 @@ from hasys.guard.client import (
 )
 from hasys.guard.fence_plan_entries import Address
 from hasys.guard.protocol import Plan, StandbyGroup, StoreEndpoint
+from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
 from hasys.model.network_faults import InterfaceFault
-from hasys.model.text import msg
 
 log = logging.getLogger(__name__)
 

@@ -15,7 +15,7 @@ from google.protobuf.timestamp_pb2 import Timestamp
 from hasys.api.schema.kinds import Ref
 from hasys.guard.client import FenceReport, OverrideReport
 from hasys.model import compat, event_catalog
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.reconciler.guard_connection import GuardConnection
 from hasys.reconciler.split_brain_record import SplitBrainRecorder
 from hasys.reconciler.state_sender_base import ChangeSender

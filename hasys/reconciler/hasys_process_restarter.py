@@ -11,8 +11,8 @@ from pathlib import Path
 import anyio
 
 from hasys.linux import syscalls
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.model.text import msg
 from hasys.util.role_lock import ProcessIdentity, RoleLock
 
 POLL_SECONDS = 0.05

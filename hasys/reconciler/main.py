@@ -23,8 +23,8 @@ from hasys.config import ARBITER, TAKEOVER_POLICIES, NodeCommand, NodeConfig
 from hasys.guard import client as guard_client
 from hasys.linux import memory_lock, procfs
 from hasys.linux.sd_notify import Notifier
+from hasys.model.coded_messages import msg
 from hasys.model.log_format import log_to_stderr
-from hasys.model.text import msg
 from hasys.monitors.agent_state_for_checks import AgentState
 from hasys.monitors.hasys_processes import list_own_processes
 from hasys.monitors.load_balancer_checks import BackendCheckFactory
@@ -94,7 +94,7 @@ def run(config: NodeConfig) -> None:
 async def _main(config: NodeConfig) -> None:
     base_cgroup = Cgroup(node_cgroup_path(config.instance))
     agent_cgroup = Cgroup(base_cgroup.path / AGENT_DIR)
-    agent_cgroup.join()
+    agent_cgroup.add_current_process()
     to_thread.current_default_thread_limiter().total_tokens = WORKER_THREADS
     stop_requested = anyio.Event()
     async with Client(from_node_config(config), lasting=True) as client, anyio.create_task_group() as tasks:
@@ -102,7 +102,7 @@ async def _main(config: NodeConfig) -> None:
         agent = Agent(config, store, base_cgroup, agent_cgroup, tasks)
         tasks.start_soon(_stop_on_signal, tasks, stop_requested)
         tasks.start_soon(Notifier.from_environment().run_watchdog_pings, anyio.sleep)  # The common start can be slow.
-        await agent.run_common_start()
+        await agent.run_boot_hook()
         await agent.start()
         tasks.start_soon(run_until_cancelled, "runs", lambda: agent.command_executor.run(store.watch_operations()))
         memory_lock.tune_garbage_collector()
@@ -127,17 +127,21 @@ class Agent:
         self._tasks = tasks
         self._groups: dict[str, GroupReconciler] = {}
         self._address_index = AddressIndex(self.cache)
-        self.queue = WorkQueue(self._reconcile)
+        self.queue = WorkQueue(self._reconcile_group)
         self.addresses = AddressTable(self._on_addresses_changed)
         self.reporter = Reporter(store, config.name)
         connect = partial(guard_client.connect, config.guard_socket)
         self.guard = GuardConnection(connect, os.getpid(), str(agent_cgroup.path), self._on_guard_change)
         cache_accessors = self.cache.groups, self.cache.resources
         agent_state = AgentState(
-            *cache_accessors, self.addresses, lambda: self.guard.is_connected,
+            *cache_accessors,
+            self.addresses,
+            lambda: self.guard.is_connected,
             (config.me.addresses[0], config.me.api_port),
-            lambda group, name: self._databases.status_of(group, name) or self._directories.status_of(group, name),
-        )  # fmt: skip
+            lambda group, name: (
+                self._databases.status_of(group, name) or self._directories.get_replica_status(group, name)
+            ),
+        )
         monitor_dependencies = MonitorDependencies(
             config.name,
             self.cache,
@@ -160,7 +164,7 @@ class Agent:
             config.name,
             SplitBrainRecorder(config.data_dir / "aside", self._cache_path, config.name),
         )
-        quarantine = Quarantine(config.quarantine_index)
+        quarantine = Quarantine(config.quarantine_index_dir)
         self.quarantine_reporter = QuarantineReporter(config.name, quarantine, self.cache, store.report)
         self.member_sender = StoreMembershipSender(self.cache, self.guard, store.set_servers, config.me)
         self.standby_sender = StandbyGroupsSender(self.cache, self.guard, config.name)
@@ -175,8 +179,8 @@ class Agent:
             config.name,
             base_cgroup,
             self.cache,
-            lambda group: self._directories.freeze(group),
-            lambda resource: self._databases.replica_for(resource).get_replica(),
+            lambda group: self._directories.freeze_replica(group),
+            lambda resource: self._databases.get_or_create_replica(resource).get_replica(),
             config.run_dir,
             config.data_dir,
         )
@@ -240,7 +244,7 @@ class Agent:
                 lambda group: config.policy == ARBITER and self.guard.is_automatic_two_node_takeover(group),
                 self.guard.leader_uptime,
                 self.guard.set_standalone,
-                self.standby_sender.notify,
+                self.standby_sender.schedule_send,
             )
         )
         self.standby_sender.is_in_sync = directories.is_in_sync
@@ -268,9 +272,9 @@ class Agent:
                 self._outputs,
                 mounts,
                 systemctl,
-                databases.replica_for,
-                directories.worker_for,
-                self.networks.monitor.defend,
+                databases.get_or_create_replica,
+                directories.ensure_worker_supervisor,
+                self.networks.monitor.watch_address_conflicts,
                 address_conflict=registrar.find_local_address_conflict,
                 get_farm=partial(find_farm, self.cache, config.name),
                 get_volume_record=lambda volume: ReplicaRecordClient(config.name, self.cache, store, ref_of(volume)),
@@ -282,13 +286,13 @@ class Agent:
             replicas=CompositeReplicaManager((databases, directories)),
             tasks=tasks,
             wake=self.queue.wake,
-            on_group_start=self._drills.preempt,
+            on_group_start=self._drills.abort_for_group_start,
         )
 
     async def _verify_directories(self, group: str) -> tuple[bool, str]:
-        return await self._directories.verify(group)
+        return await self._directories.verify_replicas(group)
 
-    async def run_common_start(self) -> None:
+    async def run_boot_hook(self) -> None:
         """Run this node's boot hook (``commonStart`` in node.yaml), if it has one. See docs/flow.md."""
         if self._config.common_start is not None:
             cgroup, on_failure = (
@@ -339,8 +343,8 @@ class Agent:
         if cached is None:
             return
         self.cache.stale = True
-        self.member_sender.notify()
-        self.standby_sender.notify()
+        self.member_sender.schedule_send()
+        self.standby_sender.schedule_send()
         for name in self.cache.apply(cached):
             self.queue.wake(name)
         log.warning("no store is reachable; loaded %d group(s) from the disk cache", len(self.cache.groups))
@@ -359,25 +363,25 @@ class Agent:
             affected = self.cache.apply(batch)
             members_changed = any(obj.WhichOneof("kind") in ("node", "fencing", "cluster") for obj, _ in batch.changes)
             if affected or members_changed:
-                self.disk_cache.notify()
-                self.standby_sender.notify()
+                self.disk_cache.schedule_send()
+                self.standby_sender.schedule_send()
             if self.cache.synced and (members_changed or batch.synced):
-                self.member_sender.notify()
-                self.reboot_handler.notify()
+                self.member_sender.schedule_send()
+                self.reboot_handler.schedule_send()
                 self.monitors.on_nodes_changed()
             if batch.synced:
                 self.networks.monitor.request_refresh()
-                self.reporter.reset()
-                self.guard_reporter.notify()
+                self.reporter.clear_reported_statuses()
+                self.guard_reporter.schedule_send()
                 if is_first_sync:
                     affected |= (
                         self.guard.groups_with_fence_plans()
                         | self._groups_with_cgroups()
-                        | self._databases.restore(previous)
+                        | self._databases.resume_tracking_replicas(previous)
                     )
                     previous.clear()  # Free the memory, which this task would otherwise keep.
                     log.info("store: received %d group(s)", len(self.cache.groups))
-            self.readiness.notify()
+            self.readiness.schedule_check()
             for name in affected:
                 self.queue.wake(name)
 
@@ -386,9 +390,9 @@ class Agent:
         for event in events:
             group = self._groups.get(event.regarding.group or event.regarding.name)
             if event.reason in REANNOUNCE_REASONS and group is not None:
-                group.announce()
+                group.reannounce_addresses()
 
-    async def _reconcile(self, name: str) -> float | None:
+    async def _reconcile_group(self, name: str) -> float | None:
         group = self._groups.get(name)
         if group is None:
             group = self._groups[name] = GroupReconciler(name, self._context)
@@ -407,10 +411,10 @@ class Agent:
 
     def _on_guard_change(self, group: str | None) -> None:
         """Wake the components that depend on the guard's state of one group, or of all groups if it is None."""
-        self.guard_reporter.notify()
+        self.guard_reporter.schedule_send()
         if group is None:
-            self.member_sender.notify()
-            self.standby_sender.notify()
+            self.member_sender.schedule_send()
+            self.standby_sender.schedule_send()
             for name in self.guard.groups_with_fence_plans() | self.guard.quorum_override_groups():
                 self.queue.wake(name)
             self.queue.wake_all()
@@ -429,7 +433,7 @@ class Agent:
         virtual = self._address_index.groups_by_address()
         return {
             address: interface
-            for address, interface in self.addresses.native_addresses().items()
+            for address, interface in self.addresses.unmanaged_address_interfaces().items()
             if address not in virtual
         }
 

@@ -17,9 +17,9 @@ from hasys.api.schema.kinds import Ref
 from hasys.api.schema.monitor_validation import monitor_type
 from hasys.api.schema.prose_fields import set_prose
 from hasys.api.schema.protobuf_time_conversion import seconds
+from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
 from hasys.model.farm_names import farm_of
-from hasys.model.text import msg
 from hasys.monitors.agent_state_for_checks import AgentState
 from hasys.monitors.base import CheckContext
 from hasys.monitors.check_factory import CheckFactory, check_schedule, evaluation_policy, with_defaults
@@ -207,7 +207,7 @@ class MonitorManager:
                 check = self._check_factory.create(spec, check_context)
             except (ValueError, OSError) as e:
                 log.error("%s: %s", ref, e)
-                self._deps.reporter.set_status(
+                self._deps.reporter.queue_status_if_changed(
                     ref, self._to_result(Verdict(MonitorState.WAITING, str(e)), running.key), self._stored_result(ref)
                 )
                 return
@@ -218,7 +218,7 @@ class MonitorManager:
 
     def _report_verdict(self, ref: Ref, running: _RunningMonitor) -> None:
         if running.task is not None and self._running.get((ref.group, ref.name)) is running:
-            self._deps.reporter.set_status(
+            self._deps.reporter.queue_status_if_changed(
                 ref, self._to_result(running.task.verdict, running.key), self._stored_result(ref)
             )
 
@@ -241,7 +241,7 @@ class MonitorManager:
         stored = self._stored_result(ref)
         if stored.state and self._deps.cache.synced and not self._deps.cache.stale:
             idle = mpb.MonitorResult(state=MonitorState.IDLE.value, observed_generation=stored.observed_generation)
-            self._deps.reporter.set_status(ref, idle, stored)
+            self._deps.reporter.queue_status_if_changed(ref, idle, stored)
 
     def _to_result(self, verdict: Verdict, key: tuple[str, int, int]) -> mpb.MonitorResult:
         result = mpb.MonitorResult(

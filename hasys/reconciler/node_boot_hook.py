@@ -12,8 +12,8 @@ from collections.abc import Callable
 import anyio
 
 from hasys.config import BootCommand
+from hasys.model.coded_messages import concat
 from hasys.model.errors import HasysError
-from hasys.model.text import concat
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application import output_files, script_runner
 from hasys.resources.application.cgroup import Cgroup
@@ -61,7 +61,7 @@ async def run_node_command(
         )
     except HasysError as e:
         return str(e)
-    outputs.drain(file)
+    outputs.drain_pipe_to_file(file)
     if result.code == 0:
         return ""
     last_line = output_files.last_line(file)

@@ -10,8 +10,8 @@ import logging
 from collections.abc import Awaitable, Callable
 
 from hasys.config import NodeCommand
+from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
-from hasys.model.text import msg
 from hasys.reconciler.in_memory_object_cache import ObjectCache
 from hasys.reconciler.state_sender_base import ChangeSender
 from hasys.resources.adoption_records import RuntimeRecords
@@ -45,11 +45,11 @@ class RebootHandler(ChangeSender):
         self._run_command, self._on_failure = callbacks
 
     async def _send(self) -> None:
-        request = self._pending_request()
+        request = self._pending_request_id()
         if request:
             await self._reboot(request)
 
-    def _pending_request(self) -> str:
+    def _pending_request_id(self) -> str:
         """Return an identifier for the leader's pending request to reboot this node, or "" if there is none."""
         node = self._cache.nodes.get(self._node)
         if node is None or self._cache.stale or not node.status.reboot.due:

@@ -8,8 +8,8 @@ import anyio
 from anyio.abc import TaskGroup
 
 from hasys.api.schema.kinds import Resource
+from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
-from hasys.model.text import msg
 from hasys.placement.start_order import StepState
 from hasys.resources.driver import Driver, State
 from hasys.v1 import objects_pb2 as pb
@@ -67,7 +67,7 @@ class ResourceRunner:
         return tolerated or self.progress is StepState.UP
 
     @property
-    def elapsed(self) -> float:
+    def seconds_in_transition(self) -> float:
         """The number of seconds since the current start or stop began."""
         return anyio.current_time() - self._began_at
 
@@ -100,16 +100,16 @@ class ResourceRunner:
         assert self._idle.is_set(), "the driver is already running"
         self.started = True
         self._began_at = anyio.current_time()
-        self._launch()
+        self._start_driver_task()
 
-    def replace(self, resource: Resource, driver: Driver) -> None:
+    def replace_driver(self, resource: Resource, driver: Driver) -> None:
         """Switch to a driver created from a changed spec without stopping the resource."""
         running = self.started and not self.has_given_up
         self._scope.cancel()
         driver.take_over(self.driver)
         self.resource, self.driver = resource, driver
         if running:
-            self._launch()
+            self._start_driver_task()
 
     def stop(self, *, force: bool) -> None:
         """Begin to stop the resource. A later call with ``force`` supersedes a graceful stop."""
@@ -125,11 +125,11 @@ class ResourceRunner:
         previous_done, self._idle = self._idle, anyio.Event()
         self._tasks.start_soon(self._stop, self._scope, previous_done, self._idle)
 
-    def abandon(self) -> None:
+    def cancel_stop(self) -> None:
         """Cancel a stop in progress and leave the resource as it is."""
         self._scope.cancel()
 
-    def _launch(self) -> None:
+    def _start_driver_task(self) -> None:
         self._scope = anyio.CancelScope()
         previous_done, self._idle = self._idle, anyio.Event()
         self._tasks.start_soon(self._run, self.driver, self._scope, previous_done, self._idle)
@@ -176,6 +176,6 @@ class ResourceRunner:
             delay = min(delay * 2, MAX_STOP_RETRY_SECONDS)
         self.gone = True
         if (self.started or self.adopted) and not self._force:
-            self.driver.context.record_event("ResourceStopped", "", took=self.elapsed)
+            self.driver.context.record_event("ResourceStopped", "", took=self.seconds_in_transition)
         self.driver.set_state(State.STOPPED)
         self.driver.context.on_change()

@@ -51,7 +51,7 @@ class StandbyReadiness:
         self._results: dict[str, tuple[object, str]] = {}
         """Maps each group to the resource versions that were last checked, and to the problem that was found."""
 
-    def notify(self) -> None:
+    def schedule_check(self) -> None:
         """Schedule a check of whether this node could run its Standby groups, if any spec has changed."""
         if self._cache.synced and self._cache.spec_version != self._spec_version:
             self._wakeup.set()

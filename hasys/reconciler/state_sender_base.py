@@ -27,7 +27,7 @@ class ChangeSender(ABC):
         self._debounce = debounce
         self._wakeup = anyio.Event()
 
-    def notify(self) -> None:
+    def schedule_send(self) -> None:
         """Schedule a send because the state may have changed."""
         self._wakeup.set()
 

@@ -122,14 +122,14 @@ class StoreClient:
         while True:
             try:
                 async for response in self._client.watch(kinds, node=self._node):
-                    self._set_removed(removed=False)
+                    self._set_removed_from_cluster(removed=False)
                     yield response
                 return
             except NotAMember:
-                self._set_removed(removed=True)
+                self._set_removed_from_cluster(removed=True)
             await anyio.sleep(REMOVED_RETRY_SECONDS)
 
-    def _set_removed(self, *, removed: bool) -> None:
+    def _set_removed_from_cluster(self, *, removed: bool) -> None:
         """Record whether this node has been removed from the cluster, and log each transition."""
         if removed and not self._is_removed:
             log.error(

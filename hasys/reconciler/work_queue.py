@@ -87,11 +87,11 @@ class WorkQueue:
             return RESYNC_SECONDS, 0
         except HasysError as e:
             log.warning("%s: %s", key, e)
-            return self._backoff(failures), failures + 1
+            return self._compute_backoff_delay(failures), failures + 1
         except Exception:  # A bug must not affect the other groups, so retry this key.
             log.exception("%s: reconciliation failed", key)
-            return self._backoff(failures), failures + 1
+            return self._compute_backoff_delay(failures), failures + 1
 
-    def _backoff(self, failures: int) -> float:
+    def _compute_backoff_delay(self, failures: int) -> float:
         exponent = min(failures, 16)  # An unbounded power overflows after 1,024 failures.
         return min(MIN_BACKOFF_SECONDS * 2.0**exponent, MAX_BACKOFF_SECONDS) * (0.5 + 0.5 * self._jitter())

@@ -30,7 +30,7 @@ class RuntimeRecords:
             return None
         return raw if isinstance(raw, dict) and raw.get("boot") == self.boot_id else None
 
-    def read_group(self, group: str) -> list[dict[str, Any]]:
+    def read_group_records(self, group: str) -> list[dict[str, Any]]:
         """Return every record of the group."""
         names = sorted(file.stem for file in (self.directory / group).glob("*.json"))
         return [record for name in names if (record := self.read(group, name))]
@@ -45,7 +45,7 @@ class RuntimeRecords:
     def delete(self, group: str, name: str) -> None:
         self._path(group, name).unlink(missing_ok=True)
 
-    def delete_group(self, group: str) -> None:
+    def delete_group_records(self, group: str) -> None:
         directory = self.directory / group
         if directory.is_dir():
             shutil.rmtree(directory, ignore_errors=True)

@@ -16,9 +16,9 @@ import anyio
 
 from hasys.api.schema.kinds.command import KIND
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
+from hasys.model.coded_messages import concat
 from hasys.model.errors import HasysError
 from hasys.model.failure_reason_extraction import best_error_line
-from hasys.model.text import concat
 from hasys.resources.application import output_files, script_runner
 from hasys.resources.application.cgroup import KILL_TIMEOUT_SECONDS, Cgroup
 from hasys.resources.application.graceful_stop import DEFAULT_GRACE_SECONDS, signal_and_wait_for_exit
@@ -27,7 +27,7 @@ from hasys.resources.application.script_runner import ScriptResult
 from hasys.resources.application.service_interface import ServicePaths, build_command
 from hasys.resources.application.service_restart_supervisor import command_fingerprint
 from hasys.resources.driver import CgroupTarget, Driver, DriverContext, FenceTarget, State, TemporaryError
-from hasys.resources.implementation import Implementation
+from hasys.resources.kind_registration import Implementation
 from hasys.v1 import objects_pb2
 
 
@@ -46,7 +46,7 @@ class CommandDriver(Driver):
 
     async def adopt(self) -> bool:
         record = self._paths.load_record()
-        return record.get("command") == "done" and self._paths.is_current(record)
+        return record.get("command") == "done" and self._paths.is_record_current(record)
 
     def can_take_over(self, previous: Driver) -> bool:
         return isinstance(previous, CommandDriver) and previous._paths.fingerprint == self._paths.fingerprint
@@ -78,7 +78,7 @@ class CommandDriver(Driver):
     async def stop(self, *, force: bool) -> None:
         record = self._paths.load_record()
         if self._spec.HasField("undo") and not force and record:
-            self._paths.outputs.drain(self._paths.output_file())
+            self._paths.outputs.drain_pipe_to_file(self._paths.output_file())
             result = await self._run_script(self._spec.undo, self._paths.helper_cgroup, "undo")
             if result is None or result.code != 0:
                 self.context.record_event("UndoFailed", self.condition.message)
@@ -107,7 +107,7 @@ class CommandDriver(Driver):
         except HasysError as e:
             self.set_state(failure_state, concat(name, ": ", e))
             return None
-        self._paths.outputs.drain(self._paths.output_file())
+        self._paths.outputs.drain_pipe_to_file(self._paths.output_file())
         output_tail = output_files.tail(self._paths.output_file())
         if result.code == 0:
             self.set_state(self.condition.state, "", exit_code=0, output=output_tail)
@@ -121,7 +121,7 @@ class CommandDriver(Driver):
 COMMAND = Implementation(
     kind=KIND,
     create_driver=lambda resource, context, factory: CommandDriver(
-        context, resource.spec, factory.service_paths(context)
+        context, resource.spec, factory.build_service_paths(context)
     ),
     preflight=lambda resource, context: explain_cannot_start(resource.spec.run, context),
     may_provide=True,

@@ -8,7 +8,7 @@ from hasys.api.schema.kinds.delay import KIND
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.driver import Driver, DriverContext, FenceTarget, State
-from hasys.resources.implementation import Implementation
+from hasys.resources.kind_registration import Implementation
 from hasys.v1 import objects_pb2
 
 

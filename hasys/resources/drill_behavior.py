@@ -5,7 +5,7 @@ from __future__ import annotations
 from hasys.api.schema.kinds import Resource
 from hasys.resources.application.service_interface import ServicePaths
 from hasys.resources.driver import Driver, DriverContext
-from hasys.resources.implementation import DrillSandbox
+from hasys.resources.kind_registration import DrillSandbox
 from hasys.resources.registry import implementation_of
 from hasys.resources.systemd_unit.systemctl import Systemctl
 

@@ -17,9 +17,9 @@ from pathlib import Path
 import anyio
 
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
+from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import Refused
 from hasys.model.log_format import escape_to_one_line
-from hasys.model.text import concat, join_texts, msg
 from hasys.model.text_file_decoding import decode
 from hasys.resources.system_commands import MAX_OUTPUT_BYTES, CommandRunner
 from hasys.util.files import check_private, memory_file

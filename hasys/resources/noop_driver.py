@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 import anyio
 
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.resources.driver import Driver, DriverContext, FenceTarget, State
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from hasys.linux.disks.device import Disk, number_of
 from hasys.linux.disks.mounts_holding_disk import is_mount_of
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application.cgroup import GROUPS_DIR, HUNG_AFTER_SECONDS, Cgroup
 from hasys.resources.application.output_files import OutputFiles
@@ -73,10 +73,10 @@ class OrphanCleaner:
             await Cgroup(Path(match)).destroy(allow_hung_after=HUNG_AFTER_SECONDS)
         await self._unmount(mounts)
         if self._systemctl is not None:
-            await clean_up_after_fence(self._systemctl, self._records.read_group(group))
-        await load_balancer.clean_up_after_fence(self._ipvs, self._records.read_group(group))
-        self._records.delete_group(group)
-        self._outputs.remove_group(group)
+            await clean_up_after_fence(self._systemctl, self._records.read_group_records(group))
+        await load_balancer.clean_up_after_fence(self._ipvs, self._records.read_group_records(group))
+        self._records.delete_group_records(group)
+        self._outputs.remove_group_files(group)
         return removed
 
     async def clean_deleted_resources(
@@ -96,7 +96,7 @@ class OrphanCleaner:
                 self._records.delete(group, cgroup.path.name)
         await self._unmount(mounts)
 
-    async def unmount_foreign(self, mount: MountTarget) -> str:
+    async def unmount_unmanaged_mount(self, mount: MountTarget) -> str:
         """Unmount a disk that was mounted outside hasys, unless it is in use.
 
         Return a description of what was found.
@@ -115,7 +115,7 @@ class OrphanCleaner:
             )
         return msg("shared_disk.foreign_mount_found", "{device} was mounted on {path}", device=mount.device, path=point)
 
-    async def kill_holders(self, mount: MountTarget) -> str:
+    async def kill_device_holders(self, mount: MountTarget) -> str:
         """Kill the processes that have the unmounted device itself open. Return a description of any that remain."""
         result = await self._mounts.unmount(self._planned_disk(mount), mount.point, kill=True, include_device=True)
         return result.blocker

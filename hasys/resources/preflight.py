@@ -11,8 +11,8 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
 
 from hasys.api.schema.kinds import Resource
-from hasys.model.text import concat, join_texts
-from hasys.resources.implementation import PreflightContext
+from hasys.model.coded_messages import concat, join_texts
+from hasys.resources.kind_registration import PreflightContext
 from hasys.resources.registry import implementation_of
 from hasys.resources.systemd_unit.systemctl import Systemctl
 from hasys.resources.volume.mounts import MountManager

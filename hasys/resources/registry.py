@@ -8,14 +8,14 @@ from pkgutil import resolve_name
 from typing import Any
 
 from hasys.api.schema.kinds import Resource, kind_name
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.application.cgroup import AGENT_DIR, GROUPS_DIR, Cgroup, CompositeCgroup
 from hasys.resources.application.output_files import OutputFiles
 from hasys.resources.application.service_interface import ServicePaths
 from hasys.resources.dns_name.driver import DnsTarget
 from hasys.resources.driver import Driver, DriverContext, TemporaryError
-from hasys.resources.implementation import Implementation
+from hasys.resources.kind_registration import Implementation
 from hasys.resources.load_balancer.driver import ServerCheck
 from hasys.resources.load_balancer.ipvs import Ipvs, KernelIpvs
 from hasys.resources.postgresql.driver import ReplicaHandle
@@ -33,20 +33,20 @@ from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb
 
 _IMPLEMENTATION_PATHS = (
-    "hasys.resources.application.implementation:APPLICATION",
-    "hasys.resources.application.implementation:DATABASE",
+    "hasys.resources.application.kind_registration:APPLICATION",
+    "hasys.resources.application.kind_registration:DATABASE",
     "hasys.resources.command:COMMAND",
-    "hasys.resources.config_file.implementation:CONFIG_FILE",
+    "hasys.resources.config_file.kind_registration:CONFIG_FILE",
     "hasys.resources.delay:DELAY",
-    "hasys.resources.dns_name.implementation:DNS_NAME",
-    "hasys.resources.load_balancer.implementation:LOAD_BALANCER",
-    "hasys.resources.postgresql.implementation:POSTGRESQL",
-    "hasys.resources.replicated_directory.implementation:REPLICATED_DIRECTORY",
+    "hasys.resources.dns_name.kind_registration:DNS_NAME",
+    "hasys.resources.load_balancer.kind_registration:LOAD_BALANCER",
+    "hasys.resources.postgresql.kind_registration:POSTGRESQL",
+    "hasys.resources.replicated_directory.kind_registration:REPLICATED_DIRECTORY",
     "hasys.resources.share:SHARE",
-    "hasys.resources.systemd_unit.implementation:SYSTEMD_UNIT",
-    "hasys.resources.virtual_ip.implementation:VIRTUAL_IP",
-    "hasys.resources.volume.implementation:REPLICATED_VOLUME",
-    "hasys.resources.volume.implementation:SHARED_DISK",
+    "hasys.resources.systemd_unit.kind_registration:SYSTEMD_UNIT",
+    "hasys.resources.virtual_ip.kind_registration:VIRTUAL_IP",
+    "hasys.resources.volume.kind_registration:REPLICATED_VOLUME",
+    "hasys.resources.volume.kind_registration:SHARED_DISK",
 )
 """The location of each kind's :class:`Implementation`, as ``module:name``."""
 
@@ -110,7 +110,7 @@ class DriverFactory:
         """Return a new driver for ``resource``."""
         return implementation_of(resource).create_driver(resource, context, self)
 
-    def service_paths(self, context: DriverContext, runs_in: Iterable[str] = ()) -> ServicePaths:
+    def build_service_paths(self, context: DriverContext, runs_in: Iterable[str] = ()) -> ServicePaths:
         """Return the cgroups, records and output files of a resource. ``runs_in`` names its external cgroups."""
         instance, base = context.instance, self.base.path
         external_paths = tuple(f"{base.parent}/{path.strip('/')}" for path in runs_in)

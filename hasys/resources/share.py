@@ -20,12 +20,12 @@ from anyio import to_thread
 from hasys.api.schema.kinds.share import KIND
 from hasys.linux.disks.mount_namespaces import mount_table
 from hasys.linux.disks.mounts_holding_disk import is_below
+from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError
 from hasys.model.failure_reason_extraction import best_error_line
 from hasys.model.mount_table import Mount
-from hasys.model.text import concat, msg
 from hasys.resources.driver import Driver, DriverContext, FenceTarget, PermanentError, State, TemporaryError
-from hasys.resources.implementation import Implementation
+from hasys.resources.kind_registration import Implementation
 from hasys.resources.system_commands import CommandHung, CommandRunner
 from hasys.util.files import PUBLIC_MODE, replace_file
 from hasys.v1 import objects_pb2 as pb

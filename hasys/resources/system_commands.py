@@ -10,7 +10,7 @@ from typing import IO
 import anyio
 from anyio.abc import Process
 
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 
 KILL_TIMEOUT_SECONDS = 1.0
 """The time that a killed command may take to exit."""

@@ -23,9 +23,9 @@ from hasys.api.schema.kinds import ref_of, unwrap
 from hasys.api.schema.prose_fields import get_prose, set_prose
 from hasys.config import Member, NodeConfig
 from hasys.config.member_conversion import member_from_proto
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.placement_records import RECOVERY_JUMP
-from hasys.model.text import msg
 from hasys.store.log.file_format import SnapshotFile
 from hasys.store.log.file_operations import LogDirectory
 from hasys.store.log.membership import Membership, pack_snapshot
@@ -247,7 +247,7 @@ def _write_journal(config: NodeConfig, backup: Backup, state: store_pb2.Snapshot
     data = pack_snapshot(membership, state.SerializeToString(deterministic=True))
     journal = Journal(directory, secrets.randbits(64), voting=True)
     journal.set_term_and_vote(term, "")
-    journal.install(SnapshotFile(state.index, term, data))
-    job = journal.take_job()
+    journal.install_snapshot(SnapshotFile(state.index, term, data))
+    job = journal.take_disk_job()
     assert job is not None
     job.run()

@@ -44,7 +44,7 @@ def build_object_sync_command(
         for member in config.members:
             _sync_node(command, member, machine)
         return command
-    for member in config.stores if stores is None else stores:
+    for member in config.store_members if stores is None else stores:
         _sync_node(command, member, machine)
     if stores is not None:
         _delete_removed_member_nodes(command, {m.name for m in stores}, machine)
@@ -112,13 +112,13 @@ def build_raise_level_command(
 ) -> store_pb2.Command | None:
     """Return the command that raises the cluster level once every member has reported a higher one, or None."""
     cluster = machine.cluster()
-    if cluster is None or machine.level >= max_supported_cluster_level.LEVEL:
+    if cluster is None or machine.cluster_level >= max_supported_cluster_level.LEVEL:
         return None
-    names = {m.name for m in (config.stores if stores is None else stores)}
+    names = {m.name for m in (config.store_members if stores is None else stores)}
     supported = max_supported_cluster_level.highest_common_level(
         levels.get(name, cluster_level.BASE_LEVEL) for name in names
     )
-    if supported <= machine.level:
+    if supported <= machine.cluster_level:
         return None
     command = _build_cluster_status_command(cluster, level=supported)
     command.mutations.add(record=cluster_event("LevelRaised", name=cluster.metadata.name, level=str(supported)))

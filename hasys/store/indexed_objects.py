@@ -41,13 +41,13 @@ class ObjectIndex:
     def by_group(self, name: str) -> dict[Ref, pb.Object]:
         return self._by_group.get(name, {})
 
-    def candidate_refs(self, kind: str, group: str) -> list[Ref]:
+    def candidate_refs_for_listing(self, kind: str, group: str) -> list[Ref]:
         """Return the references that a listing for this kind and group must examine."""
         if kind in _MEMBER_KINDS and group:
             return [ref for ref in self.by_group(group) if ref.kind == kind]
         return list(self.by_kind(kind) if kind else self.objects)
 
-    def by_address(self, address: str) -> tuple[Ref, ...]:
+    def virtual_ips_by_address(self, address: str) -> tuple[Ref, ...]:
         """Return the virtual IPs that claim this address."""
         return tuple(self._by_address.get(strip_prefix_length(address), ()))
 

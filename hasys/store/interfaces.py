@@ -11,7 +11,7 @@ from typing import Protocol
 
 from hasys.config import Member, NodeConfig
 from hasys.lease.leader_view_of_guards import LeadershipProof as LeadershipProof
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 
 
 class StateMachine(Protocol):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from hasys.model.text import encode_codes
+from hasys.model.coded_messages import encode_codes
 from hasys.v1 import objects_pb2 as pb
 
 MAX_OBJECT_BYTES = 256 * 1024

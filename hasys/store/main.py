@@ -25,9 +25,9 @@ from hasys.config import NodeConfig
 from hasys.lease.wire import DISK_FAILURE_PREFIX
 from hasys.linux import memory_lock
 from hasys.linux.sd_notify import Notifier
+from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import HasysError
 from hasys.model.log_format import log_to_stderr
-from hasys.model.text import join_texts, msg
 from hasys.model.timing import Timing, format_seconds
 from hasys.store import cluster_and_node_object_updates
 from hasys.store.commit_and_node_metrics_cache import StoreMetrics
@@ -83,17 +83,17 @@ class Store:
         self.hub = WatchHub(self.machine)
         self.directory = MemberRegistry(config, self.machine, self.engine)
         self.api = ApiServer(
-            config, self.engine, self.machine, self.hub, self.status.fill, self._extra_rpc_methods,
+            config, self.engine, self.machine, self.hub, self.status.fill_status_incrementally, self._extra_rpc_methods,
             self.status.metrics,
         )  # fmt: skip
-        self.controllers.set_authorizer(self.api.denial_reason)
+        self.controllers.set_authorizer(self.api.operation_denial_reason)
         self.leadership = ReachabilityMonitor(
             config.name, self.engine, self.leases.probes, lambda: self.directory.members,
             may_transfer=not config.policy,
             get_serving=lambda: {group.node for group in self.assigned().groups.values()},
             get_primary_site=lambda: self.machine.primary_site,
         )  # fmt: skip
-        self.status.get_lost_paths = lambda node: self.leadership.lost_paths.from_node(node)
+        self.status.get_lost_paths = lambda node: self.leadership.lost_paths.iter_paths_from_node(node)
         self.directory.subscribe(self._on_members_change)
         self.engine.on_change(self.assigned.invalidate_if_awaited_changed)
         self.engine.on_change(lambda: config.store_error_file.unlink(missing_ok=True))
@@ -111,10 +111,10 @@ class Store:
             "controllers": self.controllers.run,
             "leadership": lambda: self.leadership.run(lambda: self._timing.heartbeat / 2, self._on_lease_change),
             "takeover": self._raise_if_named_successor,
-            "liveness": self._notify_liveness,
+            "liveness": self._report_readiness_and_liveness,
         }
 
-    async def _notify_liveness(self) -> None:
+    async def _report_readiness_and_liveness(self) -> None:
         """Tell systemd or the supervisor that the API is ready, and then that the event loop is still running."""
         notifier = Notifier.from_environment()
         await self.api.listening.wait()
@@ -136,7 +136,7 @@ class Store:
                 config.me.site != machine.primary_site
                 or (not config.me.runs_groups and self.leases.probes.is_isolated(self._clock()))
             ),
-            has_successor=lambda: bool(machine.successor),
+            has_successor=lambda: bool(machine.next_generation_starter),
             is_leader_stranded=lambda leader, unreachable: is_isolated_by_own_link_failure(
                 machine, leader, config.name, unreachable
             ),
@@ -167,8 +167,8 @@ class Store:
         """
         if changes and all(change.ref.kind != "Cluster" for change in changes):
             return
-        max_supported_cluster_level.check_supported(self.machine.level)
-        if self.machine.successor == self.config.name:
+        max_supported_cluster_level.check_supported(self.machine.cluster_level)
+        if self.machine.next_generation_starter == self.config.name:
             self._is_successor.set()
         timing, ttl_max = cluster_and_node_object_updates.current_timing(self.config, self.machine)
         if timing != self._timing:
@@ -281,7 +281,7 @@ def _report_failure(config: NodeConfig, failed: Sequence[BaseException]) -> None
         log.critical("%s", error)
         if isinstance(error, YieldToSite):
             generations.schedule_yield(LogDirectory(config.data_dir), error.members)
-            TakeoverCheck(config.takeover_check_file).clear()
+            TakeoverCheck(config.takeover_check_file).delete_record()
         if isinstance(error, TakeOverAsSite):
             generations.schedule_takeover(LogDirectory(config.data_dir), config, planned=True)
     text = join_texts("; ", map(str, failed))

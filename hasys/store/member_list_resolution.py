@@ -44,7 +44,7 @@ class MemberRegistry:
         """Recompute the member list, and notify the subscribers if it has changed."""
         stores = self._engine.members()
         if stores is None:
-            stores = self._config.stores
+            stores = self._config.store_members
         members = (*stores, *self._read_observers())
         if members != self._members:
             self._members = members

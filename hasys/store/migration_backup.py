@@ -14,8 +14,8 @@ from google.protobuf.message import DecodeError
 
 from hasys.api.schema.protobuf_time_conversion import now
 from hasys.config import NodeConfig
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.model.text import msg
 from hasys.store.backup_restore import Backup, store_members
 from hasys.store.log.file_operations import LogDirectory
 from hasys.store.sites.generations import replay_log

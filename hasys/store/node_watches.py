@@ -14,8 +14,8 @@ from typing import TypeVar
 
 from hasys.api.schema.kinds import Ref, executing_node_of, group_of, metadata, ref_of
 from hasys.config import SMALL_CLUSTER_MEMBERS
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Unavailable
-from hasys.model.text import msg
 from hasys.store.state_machine import ClusterStateMachine, ObjectChange
 from hasys.store.watch import BATCH_BYTES, MAX_BATCH_CHANGES
 from hasys.v1 import objects_pb2 as pb
@@ -80,7 +80,7 @@ class NodeWatches:
         machine.subscribe(self._on_change)
 
     @property
-    def is_needed(self) -> bool:
+    def is_required_by_cluster_size(self) -> bool:
         """Whether the cluster is too large for every node to watch every object."""
         return self._machine.count("Node") > SMALL_CLUSTER_MEMBERS
 

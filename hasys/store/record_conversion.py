@@ -15,10 +15,10 @@ from google.protobuf.timestamp_pb2 import Timestamp
 from hasys.api.schema.prose_fields import get_prose, prose_fields, set_prose
 from hasys.api.schema.protobuf_time_conversion import duration, seconds
 from hasys.model import placement_records
+from hasys.model.coded_messages import encode_codes
 from hasys.model.database_replica_record import ReplicaRecord
 from hasys.model.farm_bucket_sets import from_hex, to_hex
 from hasys.model.in_sync_set import CopySet, ReplicaMetadata
-from hasys.model.text import encode_codes
 from hasys.v1 import objects_pb2 as pb
 
 _T = TypeVar("_T")

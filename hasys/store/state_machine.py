@@ -15,7 +15,7 @@ from typing import NamedTuple
 from google.protobuf.message import DecodeError
 
 from hasys.api.schema.kinds import Ref, copy_object, group_of, ref_of, unwrap
-from hasys.model.text import encode_codes, msg
+from hasys.model.coded_messages import encode_codes, msg
 from hasys.store.indexed_objects import ObjectIndex
 from hasys.store.transaction import FINISHED_STATES, CommandRefused, Transaction
 from hasys.v1 import objects_pb2 as pb
@@ -84,7 +84,7 @@ class ClusterStateMachine:
             events: Iterable[pb.Object] = store.by_kind("Event").values()
         else:
             events = ()
-        refs = sorted(ref for ref in store.candidate_refs(kind, group) if ref.kind != "Event")
+        refs = sorted(ref for ref in store.candidate_refs_for_listing(kind, group) if ref.kind != "Event")
         objects = [store.objects[ref] for ref in refs]
         if group:
             objects = [obj for obj in objects if group_of(obj) == group]
@@ -119,7 +119,7 @@ class ClusterStateMachine:
         return cluster.status.home if cluster is not None else ""
 
     @property
-    def successor(self) -> str:
+    def next_generation_starter(self) -> str:
         """The member at another site that starts the next cluster generation, or "" while this generation continues."""
         cluster = self.cluster()
         return cluster.status.heir if cluster is not None else ""
@@ -131,7 +131,7 @@ class ClusterStateMachine:
         return cluster.status.behind if cluster is not None else 0
 
     @property
-    def level(self) -> int:
+    def cluster_level(self) -> int:
         """The cluster level that every member supports; see :mod:`hasys.model.cluster_level`."""
         return self._store.level
 
@@ -141,7 +141,7 @@ class ClusterStateMachine:
 
     def holders_of_address(self, address: str) -> tuple[Ref, ...]:
         """Return the virtual IPs that claim an address, with any prefix length."""
-        return self._store.by_address(address)
+        return self._store.virtual_ips_by_address(address)
 
     def subscribe(self, listener: ChangeListener) -> Callable[[], None]:
         """Call the listener on every change. Return a function that cancels the subscription."""
@@ -164,14 +164,14 @@ class ClusterStateMachine:
         cached = self._outcomes.get(parsed.id) if parsed.id else None
         if cached is not None:
             return cached
-        outcome = self._apply(index, parsed).SerializeToString()
+        outcome = self._apply_command(index, parsed).SerializeToString()
         if parsed.id:
             self._outcomes[parsed.id] = outcome
             if len(self._outcomes) > MAX_CACHED_OUTCOMES:
                 self._outcomes.popitem(last=False)
         return outcome
 
-    def _apply(self, index: int, command: store_pb2.Command) -> store_pb2.Outcome:
+    def _apply_command(self, index: int, command: store_pb2.Command) -> store_pb2.Outcome:
         transaction = Transaction(self._store, index, command, self._event_serial, self._min_epoch)
         try:
             transaction.run()
@@ -179,7 +179,7 @@ class ClusterStateMachine:
             return _refusal_outcome(refusal.code, refusal.message)
         self._event_serial = transaction.event_serial
         self._min_epoch = transaction.min_epoch
-        changes = [self._commit(ref, new, index) for ref, new in transaction.staged.items()]
+        changes = [self._commit_staged_object(ref, new, index) for ref, new in transaction.staged.items()]
         self._track_finished_operations(transaction.staged)
         changes.extend(self._evict_operations(index))
         self._evict_events()
@@ -188,11 +188,11 @@ class ClusterStateMachine:
             self._notify_listeners(index, effective)
         return store_pb2.Outcome(done=True, resource_version=index)
 
-    def _commit(self, ref: Ref, new: pb.Object | None, index: int) -> ObjectChange | None:
+    def _commit_staged_object(self, ref: Ref, new: pb.Object | None, index: int) -> ObjectChange | None:
         """Store or remove one staged object. Return the change, or None if nothing changed."""
         old = self._store.objects.get(ref)
         if new is None:
-            return self._remove(ref, index) if old is not None else None
+            return self._remove_object(ref, index) if old is not None else None
         if new is old:
             return None
         self._store.put(ref, new)
@@ -204,7 +204,7 @@ class ClusterStateMachine:
             if (obj := staged[ref]) is not None and obj.operation.status.state in FINISHED_STATES:
                 self._finished.setdefault(ref)
 
-    def _remove(self, ref: Ref, index: int) -> ObjectChange:
+    def _remove_object(self, ref: Ref, index: int) -> ObjectChange:
         last = copy_object(self._store.remove(ref))
         unwrap(last).metadata.resource_version = index
         self._finished.pop(ref, None)
@@ -212,7 +212,7 @@ class ClusterStateMachine:
 
     def _evict_operations(self, index: int) -> Iterable[ObjectChange]:
         while len(self._finished) > MAX_FINISHED_OPERATIONS:
-            yield self._remove(next(iter(self._finished)), index)
+            yield self._remove_object(next(iter(self._finished)), index)
 
     def _evict_events(self) -> None:
         events = self._store.by_kind("Event")

@@ -15,8 +15,8 @@ from hasys.api.schema.protobuf_time_conversion import duration, seconds, timing_
 from hasys.api.schema.resource_claims import are_both_farms
 from hasys.model import cluster_level
 from hasys.model.addresses import strip_prefix_length
+from hasys.model.coded_messages import msg
 from hasys.model.farm_names import farm_of
-from hasys.model.text import msg
 from hasys.model.timing import InvalidTiming
 from hasys.store.indexed_objects import ObjectIndex
 from hasys.store.limits import MAX_EVENT_BYTES, MAX_GROUP_MEMBERS, MAX_MUTATIONS, MAX_OBJECT_BYTES, MAX_STATE_BYTES
@@ -79,7 +79,7 @@ class Transaction:
             elif action == "put_status":
                 self._put_status(mutation)
             elif action == "delete":
-                self._delete(mutation)
+                self._delete_object(mutation)
             elif action == "record":
                 self._record_event(mutation.record)
             else:
@@ -99,13 +99,13 @@ class Transaction:
             self._check_start_order(group)
 
     # ------------------------------------------------------------ reads that include staged changes
-    def _get(self, ref: Ref) -> pb.Object | None:
+    def _get_staged_or_stored(self, ref: Ref) -> pb.Object | None:
         if ref in self.staged:
             return self.staged[ref]
         return self._store.objects.get(ref)
 
     def _group(self, name: str) -> pb.Group | None:
-        obj = self._get(Ref("Group", "", name))
+        obj = self._get_staged_or_stored(Ref("Group", "", name))
         return obj.group if obj is not None else None
 
     def _group_resources_and_monitors(self, group: str) -> Mapping[Ref, pb.Object]:
@@ -150,7 +150,7 @@ class Transaction:
     def _put_spec(self, mutation: store_pb2.Mutation, ordinal: int) -> None:
         desired = mutation.put_spec
         ref = self._ref_of(desired)
-        old = self._get(ref)
+        old = self._get_staged_or_stored(ref)
         self._check_expectations(mutation, ref, old)
         if not ref.name or bool(ref.group) != KINDS[ref.kind].grouped:
             raise CommandRefused(
@@ -173,11 +173,11 @@ class Transaction:
                 "Invalid", msg("transaction.event_put", "{ref}: events can only be recorded, not applied", ref=ref)
             )
         if old is None:
-            self._create(ref, desired, ordinal)
+            self._create_object(ref, desired, ordinal)
         else:
-            self._update(ref, old, desired)
+            self._update_object(ref, old, desired)
 
-    def _create(self, ref: Ref, desired: pb.Object, ordinal: int) -> None:
+    def _create_object(self, ref: Ref, desired: pb.Object, ordinal: int) -> None:
         if self._store.total_bytes + desired.ByteSize() > MAX_STATE_BYTES:
             raise CommandRefused(
                 "TooLarge",
@@ -214,7 +214,7 @@ class Transaction:
             if res.spec.after:
                 self._reordered_groups[ref.group] = None
 
-    def _update(self, ref: Ref, old: pb.Object, desired: pb.Object) -> None:
+    def _update_object(self, ref: Ref, old: pb.Object, desired: pb.Object) -> None:
         current, requested = unwrap(old), unwrap(desired)
         if current.metadata.HasField("deleting"):
             raise CommandRefused(
@@ -303,7 +303,11 @@ class Transaction:
                 ),
             )
         for kind in KINDS.values():
-            if kind.grouped and kind.name != ref.kind and self._get(Ref(kind.name, ref.group, ref.name)) is not None:
+            if (
+                kind.grouped
+                and kind.name != ref.kind
+                and self._get_staged_or_stored(Ref(kind.name, ref.group, ref.name)) is not None
+            ):
                 raise CommandRefused(
                     "Invalid",
                     msg(
@@ -321,7 +325,7 @@ class Transaction:
     def _check_address_valid_and_unclaimed(self, ref: Ref, res: pb.VirtualIP, group: pb.Group) -> None:
         """Raise :class:`CommandRefused` if the address is invalid or another virtual IP claims it."""
         try:
-            claims = self._store.by_address(res.spec.address)
+            claims = self._store.virtual_ips_by_address(res.spec.address)
         except ValueError:
             raise CommandRefused(
                 "Invalid",
@@ -339,7 +343,9 @@ class Transaction:
             and strip_prefix_length(obj.virtual_ip.spec.address) == strip_prefix_length(res.spec.address)
         ]  # fmt: skip
         for other in (*claims, *staged):
-            if self._get(other) is None or (other.group != ref.group and farm_of(other.group) == farm_of(ref.group)):
+            if self._get_staged_or_stored(other) is None or (
+                other.group != ref.group and farm_of(other.group) == farm_of(ref.group)
+            ):
                 continue  # the instances of a farm share its addresses
             if other.group == ref.group or not are_both_farms(group, self._group(other.group)):
                 raise CommandRefused(
@@ -357,7 +363,7 @@ class Transaction:
     def _bump_resources_version(self, group: str) -> None:
         """Record that this log entry changes the group's resources, and so what a node must remove to fence it."""
         ref = Ref("Group", "", group)
-        old = self._get(ref)
+        old = self._get_staged_or_stored(ref)
         if old is not None and old.group.status.resources_version != self._index:
             new = self.staged[ref] = copy_object(old)
             new.group.status.resources_version = self._index
@@ -398,7 +404,7 @@ class Transaction:
     def _put_status(self, mutation: store_pb2.Mutation) -> None:
         desired = mutation.put_status
         ref = self._ref_of(desired)
-        old = self._get(ref)
+        old = self._get_staged_or_stored(ref)
         if old is None:
             raise CommandRefused("NotFound", msg("transaction.not_found", "{ref}: does not exist", ref=ref))
         self._check_expectations(mutation, ref, old)
@@ -412,7 +418,7 @@ class Transaction:
         current, requested = unwrap(old), unwrap(desired)
         if isinstance(current, pb.Event) or isinstance(requested, pb.Event):
             raise CommandRefused("Invalid", msg("transaction.event_immutable", "{ref}: events are immutable", ref=ref))
-        self._check_status(ref, old, desired)
+        self._validate_status_change(ref, old, desired)
         new = copy_object(old)
         target = unwrap(new)
         # the status types differ by kind
@@ -424,14 +430,14 @@ class Transaction:
         target.metadata.resource_version = self._index
         self.staged[ref] = new
         res = unwrap_resource(new)
-        if res is not None and self._is_released(res):
+        if res is not None and self._is_deleted_resource_gone(res):
             self.staged[ref] = None
         elif ref.kind == "Group" and is_unassigned(new.group) and new.group.metadata.HasField("deleting"):
             self._delete_group(ref, new, purge=True)
         elif ref.kind == "Group":
-            self._purge_deleted(ref.name, unassigned=is_unassigned(new.group))
+            self._purge_deleted_resources(ref.name, unassigned=is_unassigned(new.group))
 
-    def _check_status(self, ref: Ref, old: pb.Object, desired: pb.Object) -> None:
+    def _validate_status_change(self, ref: Ref, old: pb.Object, desired: pb.Object) -> None:
         """Raise :class:`CommandRefused` if the new status would go back in epoch or break a rule of the object's
         kind.
         """
@@ -472,7 +478,7 @@ class Transaction:
                     ),
                 )
         elif ref.kind == "Cluster" and desired.cluster.status.heir:
-            self._check_all_unassigned()
+            self._require_all_groups_unassigned()
         elif ref.kind == "Operation":
             ended = old.operation.status.state in FINISHED_STATES
             if ended and old.operation.status != desired.operation.status:
@@ -486,7 +492,7 @@ class Transaction:
                     ),
                 )
 
-    def _check_all_unassigned(self) -> None:
+    def _require_all_groups_unassigned(self) -> None:
         """Refuse to hand the cluster over to another site while any node may hold a group.
 
         The successor, the member that continues the cluster there, waits for no lease to expire.
@@ -504,7 +510,7 @@ class Transaction:
                     ),
                 )
 
-    def _is_released(self, res: Resource) -> bool:
+    def _is_deleted_resource_gone(self, res: Resource) -> bool:
         """Return whether a deleted resource can be removed: the only node that could have it reports it as gone."""
         group = self._group(res.metadata.group)
         if group is None or not res.metadata.HasField("deleting") or not res.status.gone:
@@ -516,9 +522,9 @@ class Transaction:
         )
 
     # ------------------------------------------------------------ deletion and events
-    def _delete(self, mutation: store_pb2.Mutation) -> None:
+    def _delete_object(self, mutation: store_pb2.Mutation) -> None:
         ref = Ref.of_key(mutation.delete)
-        old = self._get(ref)
+        old = self._get_staged_or_stored(ref)
         if old is None:
             raise CommandRefused("NotFound", msg("transaction.not_found", "{ref}: does not exist", ref=ref))
         self._check_expectations(mutation, ref, old)
@@ -545,14 +551,18 @@ class Transaction:
             new.group.status.resources_version = self._index
             self.staged[ref] = new
 
-    def _purge_deleted(self, group: str, *, unassigned: bool) -> None:
+    def _purge_deleted_resources(self, group: str, *, unassigned: bool) -> None:
         """Remove the group's deleted resources if no node holds the group or its only node reports them gone.
 
         That report may have come earlier, while a previous node could still have had the resource.
         """
         for member, obj in sorted(self._group_resources_and_monitors(group).items()):
             res = unwrap_resource(obj)
-            if res is not None and res.metadata.HasField("deleting") and (unassigned or self._is_released(res)):
+            if (
+                res is not None
+                and res.metadata.HasField("deleting")
+                and (unassigned or self._is_deleted_resource_gone(res))
+            ):
                 self.staged[member] = None
 
     def _delete_resource_or_monitor(self, ref: Ref, old: pb.Object, *, purge: bool) -> None:

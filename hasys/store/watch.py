@@ -15,8 +15,8 @@ from typing import TypeAlias
 
 from hasys.api.schema.errors import Relist
 from hasys.api.schema.kinds import Ref, group_of, has_labels, ref_of
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Unavailable
-from hasys.model.text import msg
 from hasys.store.state_machine import ClusterStateMachine, ObjectChange
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1.api_pb2 import Change, WatchResponse
@@ -60,7 +60,7 @@ class _WatchFilter:
             return False
         return self.predicate is None or self.predicate(change.object)
 
-    def select_initial(self, obj: pb.Object) -> bool:
+    def select_for_initial_listing(self, obj: pb.Object) -> bool:
         """Return whether the object belongs in the initial listing, and remember it if so."""
         if (self.predicate is not None and not self.predicate(obj)) or not has_labels(obj, self.labels):
             return False
@@ -183,7 +183,7 @@ class WatchHub:
                     newest=revision,
                 )
             )
-        return self._follow(self._position_after(start), selector, start, self._generation)
+        return self._stream_changes(self._position_after(start), selector, start, self._generation)
 
     def _position_after(self, version: int) -> int:
         """Return the position of the first change after a version.
@@ -202,7 +202,7 @@ class WatchHub:
         for response in self._initial_responses(selector, version):
             yield response
         del response  # the watch may last for months: release the listing
-        async for later in self._follow(position, selector, version, generation):
+        async for later in self._stream_changes(position, selector, version, generation):
             yield later
 
     def _initial_responses(self, selector: _WatchFilter, version: int) -> Iterator[WatchResponse]:
@@ -221,10 +221,13 @@ class WatchHub:
     def _list_objects(self, selector: _WatchFilter) -> list[pb.Object]:
         kinds = sorted(selector.kinds) or [""]
         return [
-            obj for kind in kinds for obj in self._machine.list(kind, selector.group) if selector.select_initial(obj)
+            obj
+            for kind in kinds
+            for obj in self._machine.list(kind, selector.group)
+            if selector.select_for_initial_listing(obj)
         ]
 
-    async def _follow(
+    async def _stream_changes(
         self, position: int, selector: _WatchFilter, version: int, generation: int
     ) -> AsyncIterator[WatchResponse]:
         loop = asyncio.get_running_loop()

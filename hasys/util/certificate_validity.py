@@ -12,8 +12,8 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
+from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused
-from hasys.model.text import msg
 
 EXPIRY_WARNING_SECONDS = 60 * 86_400.0
 """How long before a certificate expires the warnings begin."""

@@ -13,13 +13,13 @@ from functools import cache
 from types import NoneType, UnionType
 from typing import Any, Union, get_args, get_origin, get_type_hints
 
+from hasys.model.coded_messages import encode_codes, restore_codes
 from hasys.model.errors import HasysError
-from hasys.model.text import encode_codes, restore_codes
 
 _TYPE_KEY = "is"
 """The key that holds the wire name of the class, which selects one of several dataclasses."""
 _CODES_KEY = "codes"
-"""The key that holds the codes of the dataclass's messages, if it has any (see :mod:`hasys.model.text`)."""
+"""The key that holds the codes of the dataclass's messages, if it has any (see :mod:`hasys.model.coded_messages`)."""
 
 
 class DecodeError(HasysError):

@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import BinaryIO
 
 from hasys.linux import syscalls
+from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused, Refused
-from hasys.model.text import msg
 from hasys.model.text_file_decoding import decode
 
 PUBLIC_MODE = 0o644

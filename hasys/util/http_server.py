@@ -55,7 +55,7 @@ class HttpServer:
         while True:
             try:
                 server = await asyncio.start_server(
-                    self._serve, self.address or None, self.port, limit=MAX_REQUEST_BYTES
+                    self._serve_connection, self.address or None, self.port, limit=MAX_REQUEST_BYTES
                 )
             except OSError as e:
                 if str(e) != last_error:
@@ -74,7 +74,7 @@ class HttpServer:
                 for writer in self._connections:
                     writer.transport.abort()
 
-    async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def _serve_connection(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         if len(self._connections) >= MAX_CONNECTIONS:
             oldest = next(iter(self._connections))
             del self._connections[oldest]

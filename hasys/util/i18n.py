@@ -1,8 +1,9 @@
 """Translate the messages of hasys into Korean.
 
 Messages are created and stored in English, and translated when they are displayed. The CLI, the web manager and the
-notifications all use :meth:`Catalog.translate`, which looks a message up by its code (see :mod:`hasys.model.text`) and
-fills in its arguments. A label, such as a state or a column heading, has no code and is looked up by its exact text.
+notifications all use :meth:`Catalog.translate`, which looks a message up by its code (see
+:mod:`hasys.model.coded_messages`) and fills in its arguments. A label, such as a state or a column heading, has no code
+and is looked up by its exact text.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from functools import cache, cached_property
 from gettext import GNUTranslations
 from pathlib import Path
 
-from hasys.model.text import PROGRAM_OUTPUT, CodedText
+from hasys.model.coded_messages import PROGRAM_OUTPUT, CodedText
 from hasys.util.i18n_english_text_matching import TemplateMatcher
 
 CATALOG_PATH = Path(__file__).parents[1] / "locale" / "ko.mo"
@@ -56,7 +57,7 @@ class Catalog:
         if not text.code:
             return "".join(piece if _may_be_object_name(piece) else self.translate(piece) for _, piece in text.pieces)
         if text.code == PROGRAM_OUTPUT:
-            return self._fallback.translate_output(str.__str__(text))
+            return self._english_text_matcher.translate_output(str.__str__(text))
         arguments = {
             name: self.translate(value) if isinstance(value, CodedText) or name in TRANSLATED_ARGUMENTS else value
             for name, value in text.arguments.items()
@@ -68,10 +69,10 @@ class Catalog:
         return PLACEHOLDER.sub(lambda placeholder: arguments[placeholder[1]], translation)
 
     def _translate_by_template_match(self, text: str) -> str:
-        return self._fallback.translate(text) if any(map(str.isalpha, text)) else text
+        return self._english_text_matcher.translate(text) if any(map(str.isalpha, text)) else text
 
     @cached_property
-    def _fallback(self) -> TemplateMatcher:
+    def _english_text_matcher(self) -> TemplateMatcher:
         current = {
             PLACEHOLDER.sub(r"{\1}", template): self._translations[code]
             for code, template in self.templates.items()

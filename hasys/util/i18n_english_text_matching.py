@@ -55,7 +55,7 @@ class Template:
         )
         return re.compile("".join(parts))
 
-    def match(self, text: str, matcher: TemplateMatcher) -> str | None:
+    def translate_if_matching(self, text: str, matcher: TemplateMatcher) -> str | None:
         """Return the translation of ``text`` if it was built from this template, and otherwise None."""
         if not all(part in text for part in self._fixed):
             return None
@@ -121,7 +121,12 @@ class TemplateMatcher:
             key=lambda template: (-template.weight, template.text),
         )
         return next(
-            (translation for template in ranked if (translation := template.match(text, self)) is not None), None
+            (
+                translation
+                for template in ranked
+                if (translation := template.translate_if_matching(text, self)) is not None
+            ),
+            None,
         )
 
     def _translate_parts(self, text: str, min_weight: int) -> Iterator[str]:

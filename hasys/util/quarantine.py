@@ -20,9 +20,9 @@ from dataclasses import asdict, dataclass, fields, replace
 from pathlib import Path
 from typing import Any
 
+from hasys.model.coded_messages import msg
 from hasys.model.data_rate_and_size_units import format_bytes
 from hasys.model.errors import NotFound, Refused
-from hasys.model.text import msg
 from hasys.util.files import replace_file, sync_directory
 
 MAX_RESERVE_BYTES = 1 << 30
@@ -90,7 +90,7 @@ class Quarantine:
                     raise
                 copy_tree(source, target)
                 _remove(source)
-        entry = self.finish(entry)
+        entry = self.mark_entry_complete(entry)
         for directory in {source.parent for source in present.values() if source.parent.is_dir()}:
             sync_directory(directory)
         return entry
@@ -104,7 +104,7 @@ class Quarantine:
         entry = self.begin(origin, parent, sum(map(disk_usage, present.values())))
         for name, source in present.items():
             copy_tree(source, _unused_name(entry.location / name))
-        return self.finish(entry)
+        return self.mark_entry_complete(entry)
 
     def begin(self, origin: Origin, parent: Path, needed: int = 0) -> QuarantineEntry:
         """Create an incomplete entry for the caller to fill, or return the one that a crash left for this data.
@@ -118,21 +118,23 @@ class Quarantine:
         entry = next((e for e in earlier if e.location.parent == parent), None)
         if entry is None:
             name = _new_id()
-            entry = self._write(QuarantineEntry(name, time.time(), origin, parent / name, complete=False))
+            entry = self._write_record(QuarantineEntry(name, time.time(), origin, parent / name, complete=False))
         parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         entry.location.mkdir(mode=0o700, exist_ok=True)
         sync_directory(parent)
         return entry
 
-    def finish(self, entry: QuarantineEntry) -> QuarantineEntry:
+    def mark_entry_complete(self, entry: QuarantineEntry) -> QuarantineEntry:
         """Make the data of an entry durable and mark the entry complete."""
         _sync_file_system(entry.location)
-        return self._write(replace(entry, complete=True))
+        return self._write_record(replace(entry, complete=True))
 
     def register(self, origin: Origin, location: Path, covered_by: str = "") -> QuarantineEntry:
         """Record data that the caller has already put in a safe place. A location is recorded only once."""
         existing = next((entry for entry in self.entries() if entry.location == location), None)
-        return existing or self._write(QuarantineEntry(_new_id(), time.time(), origin, location, True, covered_by))
+        return existing or self._write_record(
+            QuarantineEntry(_new_id(), time.time(), origin, location, True, covered_by)
+        )
 
     def entries(self) -> list[QuarantineEntry]:
         """Return every readable entry, the oldest first."""
@@ -164,7 +166,7 @@ class Quarantine:
             sync_directory(data.parent)
         self._delete_record(entry)
 
-    def forget(self, location: Path) -> None:
+    def forget_entry_keeping_data(self, location: Path) -> None:
         """Delete the record of a location, but not the data that is there now."""
         for entry in self.entries():
             if entry.location == location:
@@ -202,7 +204,7 @@ class Quarantine:
     def _reported_marker_path(self, entry: QuarantineEntry) -> Path:
         return self._index / f"{entry.id}.reported"
 
-    def _write(self, entry: QuarantineEntry) -> QuarantineEntry:
+    def _write_record(self, entry: QuarantineEntry) -> QuarantineEntry:
         if not self._index.is_dir():
             self._index.mkdir(mode=0o700, parents=True, exist_ok=True)
             sync_directory(self._index.parent)

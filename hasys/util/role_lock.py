@@ -14,8 +14,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from hasys.linux import procfs
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.model.text import msg
 from hasys.util.files import ensure_private_directory
 
 
@@ -32,7 +32,7 @@ class ProcessIdentity:
     """The start time in clock ticks after boot, which is field 22 of /proc/PID/stat."""
 
     @classmethod
-    def of(cls, pid: int) -> ProcessIdentity | None:
+    def of_live_process(cls, pid: int) -> ProcessIdentity | None:
         """Return the identity of the live process with this PID, or None. A zombie does not count as live."""
         start_time = procfs.started_at(pid)
         return None if start_time is None else cls(pid, start_time)
@@ -46,7 +46,7 @@ class ProcessIdentity:
 
     @property
     def alive(self) -> bool:
-        return ProcessIdentity.of(self.pid) == self
+        return ProcessIdentity.of_live_process(self.pid) == self
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,9 +88,9 @@ class RoleLock:
                     path=self.path,
                 )
             ) from None
-        identity = ProcessIdentity.of(os.getpid())
+        identity = ProcessIdentity.of_live_process(os.getpid())
         assert identity is not None
-        record = {"pid": identity.pid, "startTime": identity.start_time, "starts": self.starts() + 1}
+        record = {"pid": identity.pid, "startTime": identity.start_time, "starts": self.read_acquisition_count() + 1}
         os.ftruncate(descriptor, 0)
         os.pwrite(descriptor, json.dumps(record).encode() + b"\n", 0)
         self._descriptor = descriptor
@@ -116,7 +116,7 @@ class RoleLock:
             return None
         return record if record.process.pid > 0 else None
 
-    def starts(self) -> int:
+    def read_acquisition_count(self) -> int:
         """Return how many times the role was taken since the run directory was created, which is usually at boot."""
         record = self.read_record()
         return record.starts if record else 0

@@ -284,7 +284,7 @@ rule: _extension_dict._ExtensionFieldDescriptor[_descriptor_pb2.FieldOptions, Gl
 prose: _extension_dict._ExtensionFieldDescriptor[_descriptor_pb2.FieldOptions, _builtins.bool]
 """The field holds English text for users. Its wording may change in any release, so programs must not parse it. The
 field `codes` of the same message identifies the text and its arguments, so that hasys can display it in another
-language. hasys/model/text.py defines that encoding. `codes` is empty if an older version wrote the text.
+language. hasys/model/coded_messages.py defines that encoding. `codes` is empty if an older version wrote the text.
 """
 union: _extension_dict._ExtensionFieldDescriptor[_descriptor_pb2.MessageOptions, _containers.RepeatedCompositeFieldContainer[Global___Union]]
 shorthand: _extension_dict._ExtensionFieldDescriptor[_descriptor_pb2.MessageOptions, Global___Shorthand]

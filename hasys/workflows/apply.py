@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 from hasys.api.schema.errors import Invalid
 from hasys.api.schema.kinds import KINDS, Ref, ref_of
 from hasys.api.schema.manifest import Manifests
+from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import NotFound, Refused, TimedOut, Unavailable
-from hasys.model.text import join_texts, msg
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.wait import wait_until_gone
 

@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.prose_fields import get_prose
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.model.text import msg
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.operations import run_operation
 

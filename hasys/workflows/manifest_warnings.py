@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from hasys.api.schema.protobuf_time_conversion import format_duration, seconds
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.v1 import objects_pb2 as pb
 
 LONG_STOP_SECONDS = 25 * 60.0

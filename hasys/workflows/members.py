@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING
 
 from hasys.api.schema.kinds import wrap
 from hasys.api.schema.prose_fields import get_prose
+from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Conflict, HasysError, Refused, TimedOut, Unavailable, Unknown
-from hasys.model.text import concat, msg
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.operations import run_operation

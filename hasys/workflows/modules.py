@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING
 
 from hasys.api.schema.kinds import ref_of
 from hasys.api.schema.manifest import Manifests, load
+from hasys.model.coded_messages import msg
 from hasys.model.errors import NotFound, Refused
-from hasys.model.text import msg
 from hasys.modules import templates
 from hasys.modules.definition import Module, is_condition_met
 from hasys.modules.site_addresses import add_site_addresses

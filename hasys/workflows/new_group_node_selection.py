@@ -7,8 +7,8 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.prose_fields import get_prose
+from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Refused
-from hasys.model.text import concat, msg
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.operations import run_operation
 

@@ -8,8 +8,8 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.prose_fields import get_prose
+from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import HasysError, Refused, TimedOut, Unavailable, Unknown
-from hasys.model.text import concat, join_texts, msg
 from hasys.v1 import objects_pb2 as pb
 
 if TYPE_CHECKING:

@@ -9,8 +9,8 @@ from dataclasses import dataclass, field
 from ipaddress import ip_address
 from typing import TYPE_CHECKING
 
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.model.text import msg
 from hasys.workflows.progress import ProgressCallback
 
 if TYPE_CHECKING:
@@ -73,7 +73,7 @@ class GroupAddresses:
     site_addresses: Mapping[str, VirtualAddress] = field(default_factory=dict)
     """The address at each other site for which the user has given one."""
 
-    def nodes_clause(self, nodes: Sequence[str]) -> str:
+    def render_nodes_field(self, nodes: Sequence[str]) -> str:
         """Return the ``nodes`` field for the spec of the main address, or "" if all nodes can hold that address."""
         local = [node for node in nodes if node not in self.remote_nodes]
         return f", nodes: [{', '.join(local)}]" if len(local) < len(nodes) else ""

@@ -6,8 +6,8 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
+from hasys.model.coded_messages import msg
 from hasys.model.errors import TimedOut
-from hasys.model.text import msg
 
 _Result = TypeVar("_Result")
 

@@ -15,8 +15,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
 
 from hasys.config import NodeConfig
+from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused
-from hasys.model.text import msg
 from hasys.v1 import api_pb2 as api
 from hasys.workflows.progress import with_timeout
 
@@ -85,7 +85,7 @@ async def check_takeover_allowed(context_path: Path, config: NodeConfig) -> api.
     Raises :class:`Refused` if any member is in contact with a working leader, or if another member of this site must
     start the takeover. If two members started one at the same time, both would serve.
     """
-    others = [member for member in config.stores if member.name != config.name]
+    others = [member for member in config.store_members if member.name != config.name]
     timeouts = [_STORE_RESTART_SECONDS if member.site == config.me.site else 0.0 for member in others]
     poll = partial(_poll_member_status, context_path)
     responses = await asyncio.gather(*map(poll, (member.api_endpoints for member in others), timeouts))

@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING
 
 from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import duration
+from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import Conflict, HasysError, Refused, Unavailable, Unknown
-from hasys.model.text import join_texts, msg
 from hasys.model.timing import SYNC_TIMEOUT_SECONDS
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb

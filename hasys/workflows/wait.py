@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING, NamedTuple
 from hasys.api.schema.farm_expansion import has_same_config
 from hasys.api.schema.kinds import MEMBER_KINDS, Ref, ref_of, unwrap_resource
 from hasys.api.schema.prose_fields import get_prose
+from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import Refused, TimedOut, Unavailable, Unknown
 from hasys.model.farm_names import instance_name
-from hasys.model.text import concat, join_texts, msg
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.progress import with_timeout

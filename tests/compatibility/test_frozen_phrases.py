@@ -221,7 +221,7 @@ def test_older_agent_reads_same_verdicts() -> None:
     events: list[ReplicaEvent] = []
     replicas, peer = Mock(_on_event=events.append, _drop_reasons={}), Mock(node="n2")
     ReplicaSet._finish_verification(replicas, peer, Mock(mismatches={}))
-    ReplicaSet._drop(replicas, peer, NONSENSE)
+    ReplicaSet._drop_out_of_sync_replica(replicas, peer, NONSENSE)
     assert [(event.replica, event.verdict) for event in events] == [("n2", "same"), ("n2", "different")]
     for event in events:
         found = re.compile(r"the copy on (\S+) (?:was compared|is out of step)").match(event.text)

@@ -155,10 +155,10 @@ def write_store(directory: Path) -> None:
         journal.append(payload, index, 1)
     journal.set_term_and_vote(7, "n2")
     journal.become_voter()
-    journal.compact(SnapshotFile(2, 1, snapshot), keep=0)
-    while (job := journal.take_job()) is not None:
+    journal.compact_with_snapshot(SnapshotFile(2, 1, snapshot), keep=0)
+    while (job := journal.take_disk_job()) is not None:
         job.run()
-        journal.complete_job(job)
+        journal.complete_disk_job(job)
     disk.close()
 
 

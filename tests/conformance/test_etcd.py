@@ -191,7 +191,7 @@ async def test_write_rejected_by_full_etcd_is_checked_for_having_been_applied(tm
     log = SimpleNamespace(keys=KeyLayout("/test/"), snapshot_revision=0, txn=txn)
     appender = Appender(log, SimpleNamespace(timing=waiting.RELAXED_TIMING))
     appender.propose(0.0, b"command", outcomes.append)
-    (entry,) = appender.take_entries()
+    (entry,) = appender.take_proposed_entries()
     try:
         writing = asyncio.create_task(appender.write(entry))
         writing.add_done_callback(lambda _: checked.set())

@@ -65,7 +65,7 @@ def arbiter_area(data: bytes) -> None:
         claim_table.on_round(DiskRound(None, 0.0, None, block), 0.0)
         for started in (1.0, 3.0):
             claim_table.claim("web")
-            written = claim_table.next_block()
+            written = claim_table.next_claims_to_write()
             assert written is not None
             arbiter_disk.encode("c1", written)
             claim_table.on_round(DiskRound(written, started, written, block), started)

@@ -101,7 +101,7 @@ def _methods(machine: ClusterStateMachine, config: NodeConfig) -> list[RpcMethod
         *service_methods(members, "Maintenance"),
     ]  # fmt: skip
     authorizer = Authorizer(machine, writer, lambda: False)
-    return [authorizer.wrap(method) for method in methods if method.serve is not None]
+    return [authorizer.wrap_with_authorization(method) for method in methods if method.serve is not None]
 
 
 def _grant_editor_access(machine: ClusterStateMachine) -> None:

@@ -125,8 +125,8 @@ def raft_messages(data: bytes) -> None:
             now += 0.05
             core.receive(now, f"n{2 + serial % 2}", message)
             core.advance(now)
-            core.take_outgoing()
-            job = core.take_job(now)
+            core.take_outgoing_messages()
+            job = core.take_disk_job(now)
             if job is not None:
                 job.run()
                 core.on_persisted(now, job)
@@ -152,9 +152,9 @@ def journal_file(data: bytes) -> None:
     disk.create(journal.MARKERS_FILE, markers)
     opened = journal.open_journal(disk)
     assert opened.loss_reason or opened.existed
-    while (job := opened.journal.take_job()) is not None:
+    while (job := opened.journal.take_disk_job()) is not None:
         job.run()
-        opened.journal.complete_job(job)
+        opened.journal.complete_disk_job(job)
     reopened = journal.open_journal(disk)
     assert not reopened.loss_reason, reopened.loss_reason
     assert reopened.journal.items == opened.journal.items

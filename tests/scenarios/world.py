@@ -201,7 +201,7 @@ class World:
     def _step_guard(self, machine: Machine, holder: LeaseHolder) -> None:
         self._apply_effects(machine, holder, holder.expire(self.now))
         if machine.agent_gone_at is not None and self.now >= machine.agent_gone_at + self.timing.agent_grace:
-            self._apply_effects(machine, holder, holder.give_up_all("the agent stayed away"))
+            self._apply_effects(machine, holder, holder.revoke_all_groups("the agent stayed away"))
         if not holder.schedule.is_due(self.now):
             return
         message = (
@@ -221,12 +221,14 @@ class World:
         )
         keepalive, _ = holder.make_keepalive(self.now, health)
         if holder.instances:
-            keepalive = replace(keepalive, instances=holder.instances.report(), share_seq=holder.instances.share_seq)
+            keepalive = replace(
+                keepalive, instances=holder.instances.states_for_keepalive(), share_seq=holder.instances.share_seq
+            )
         self._apply_effects(machine, holder, holder.self_renew(self.now))
         if machine.unreachable or not self.has_leader:
             return
         grant = self._grantor.on_keepalive(keepalive, self.now, self._leadership_proof(), self._assignments)
-        if self._grantor.pop_facts_changed():
+        if self._grantor.pop_guard_state_changed():
             self._next_reconcile = self.now
         if grant is not None and not machine.drops_incoming:
             self._apply_effects(machine, holder, holder.on_grant(grant, self.now))
@@ -400,7 +402,9 @@ class World:
         buckets = {}
         for machine in self.machines.values():
             held = (
-                machine.holder.holdings().get(instance_name(farm, machine.name)) if machine.holder is not None else None
+                machine.holder.held_groups().get(instance_name(farm, machine.name))
+                if machine.holder is not None
+                else None
             )
             if (
                 machine.holder is not None
@@ -458,7 +462,9 @@ class World:
         definition = event_catalog.get_reason(event.reason)
         assert event.actor, event
         assert event.cause or "{cause}" not in definition.template, f"no cause: {event}"
-        assert not definition.timed or (event.duration is not None and event.duration >= 0), f"no duration: {event}"
+        assert not definition.has_duration or (event.duration is not None and event.duration >= 0), (
+            f"no duration: {event}"
+        )
         if event.group in self.groups and not event.reason.startswith("Operation"):
             assert event.epoch == self.groups[event.group].assignment.epoch, event
 
@@ -484,7 +490,7 @@ class World:
                 machine.name
                 for machine in self.machines.values()
                 if machine.holder is not None
-                and (held := machine.holder.holdings().get(name)) is not None
+                and (held := machine.holder.held_groups().get(name)) is not None
                 and held.permitted_version is not None
                 and held.until > self.now
             ]

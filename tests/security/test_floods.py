@@ -59,10 +59,12 @@ async def test_many_idle_connections_do_not_lock_out_api_clients(api_cluster: Cl
 @proves("T23")
 async def test_many_idle_connections_do_not_stop_consensus(raft_cluster: raft.Cluster) -> None:
     port, engine = raft_cluster.members[0].raft_port, raft_cluster.running["n1"].engine
-    before, refused = resident_bytes(), engine.refusals
+    before, refused = resident_bytes(), engine.refused_connection_count
     flood = await open_connections("127.0.0.1", port, CONNECTION_COUNT)
     assert (await engine.propose(b"continues", timeout=5)).index
-    await raft_cluster.wait_until(lambda: engine.refusals - refused >= CONNECTION_COUNT - MAX_HANDSHAKES - 1)
+    await raft_cluster.wait_until(
+        lambda: engine.refused_connection_count - refused >= CONNECTION_COUNT - MAX_HANDSHAKES - 1
+    )
     assert resident_bytes() - before < CONNECTION_COUNT * MAX_BYTES_PER_CONNECTION
     for sock in flood:
         sock.close()

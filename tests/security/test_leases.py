@@ -41,7 +41,7 @@ def test_grant_recorded_before_reboot_permits_nothing_after_it() -> None:
     later.register_plan("web", 1, 7, 10.0)
     later.make_keepalive(10.0)  # This has the same sequence number as the recorded keepalive.
     assert later.on_grant(recorded, 10.1) == [GrantIgnored("unknown nonce")]
-    assert later.holdings() == make_holder("boot-3").holdings()
+    assert later.held_groups() == make_holder("boot-3").held_groups()
 
 
 @proves("T29")

@@ -198,9 +198,9 @@ class World:
         assert core is not None
         local = machine.to_local(self.now)
         core.advance(local)
-        for out in core.take_outgoing():
+        for out in core.take_outgoing_messages():
             self._transmit(machine.name, out)
-        if machine.job is None and (job := core.take_job(local)) is not None:
+        if machine.job is None and (job := core.take_disk_job(local)) is not None:
             machine.job = job
             incarnation = machine.incarnation
             self.at(self.rng.uniform(*machine.disk_delay), lambda: self._on_written(machine, job, incarnation))

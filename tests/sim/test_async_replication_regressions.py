@@ -95,7 +95,7 @@ def test_13_remote_replica_lag_does_not_grow_while_idle() -> None:
     assert primary is not None
     sender = primary.async_sender(REMOTE_NODE)
     assert sender is not None
-    assert sender.is_current()
+    assert sender.is_remote_up_to_date()
     assert sender.replicated_until
     assert world.time_ns() - world.nodes[REMOTE_NODE].metadata_dir.current.metadata.until < 10e9
 

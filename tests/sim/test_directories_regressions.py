@@ -250,7 +250,7 @@ def test_17_full_replica_is_dropped_without_an_application_error() -> None:
     world.create("g")
     assert world.history.branch.confirmed
     assert set(world.members()) == {"n1"}
-    assert world.app().primary.drop_reason("n2") == "no space left"
+    assert world.app().primary.replica_drop_reason("n2") == "no space left"
     world.nodes["n2"].disk.full = False
     world.wait_until_in_sync(60)
     assert world.compare_replicas()
@@ -391,12 +391,12 @@ def test_26_silent_corruption_is_detected_reported_and_repaired() -> None:
     world.history.acked.clear()  # The corruption breaks these guarantees, and no node knows yet.
     primary = world.nodes["n1"].primary
     assert primary is not None
-    primary.verify()
+    primary.start_verification()
     world.run(2)
     assert any(has_message(line, "directory_replica.mismatches", count=2, en_s="s") for line in world.log)
     world.wait_until_in_sync()
     assert world.compare_replicas()
-    world.nodes["n1"].primary.verify()  # type: ignore[union-attr]
+    world.nodes["n1"].primary.start_verification()  # type: ignore[union-attr]
     world.run(2)
     assert "compared: it is the same" in world.log[-1]
 

@@ -68,7 +68,7 @@ def _plant(world: ScriptedWorld, node: str, name: bytes, text: bytes) -> None:
 def _compare_until_found(world: ScriptedWorld) -> None:
     """Start a comparison, and stop the clock when the primary has seen the first difference."""
     primary = world.app().primary
-    primary.verify()
+    primary.start_verification()
     verifier = primary.peers["n2"].join
     assert isinstance(verifier, Verifier)
     deadline = world.clock.now + 5
@@ -208,7 +208,7 @@ def test_random_faults_back_up_nothing_when_log_explains_every_difference(
         world.clock.at(world.clock.now + 3, lambda: compare(world))
         for node in world.nodes.values():
             if node.primary is not None and not node.primary.stop_reason and node.process.alive and node.is_reachable():
-                node.primary.verify()
+                node.primary.start_verification()
 
     monkeypatch.setattr(ReceiverSession, "_decide_if_resync_preserves_all", record_retention)
     comparisons = 0

@@ -45,6 +45,6 @@ def test_replica_is_dropped_only_if_it_stalls_the_application_most_of_the_time(
 
 def test_pause_of_the_primary_is_not_counted_against_the_replica() -> None:
     meter = StallMeter()
-    meter.sample(7, 0.25)
-    meter.sample(7, 60.0)
+    meter.sample_oldest_request(7, 0.25)
+    meter.sample_oldest_request(7, 60.0)
     assert meter.seconds < 1

@@ -45,7 +45,7 @@ def maintenance_service(world: World, leader: str) -> MaintenanceService:
             on_members_change=lambda callback: None,
             is_membership_committed=core.changer.is_latest_change_committed,
             live_voters=core.live_voters,
-            check_removal=lambda name: core.check_removal(machine.to_local(world.now), name),
+            check_removal=lambda name: core.check_member_removable(machine.to_local(world.now), name),
             transfer_leadership=transfer_leadership,
         ),
     )
@@ -157,7 +157,7 @@ def test_leader_is_not_removed_when_its_followers_just_disconnected() -> None:
             "raft.would_lose_quorum", names=re.compile(".*n2, n3"), cause=english("raft.none_reachable"), count=2
         ),
     ):
-        core.check_removal(world.machines[core.name].to_local(world.now), core.name)
+        core.check_member_removable(world.machines[core.name].to_local(world.now), core.name)
 
 
 def test_leader_is_not_removed_before_transferring_leadership() -> None:

@@ -135,11 +135,11 @@ def test_voter_with_live_leader_refuses_pre_vote_and_vote() -> None:
     term = core.term
     pre_vote = pb.PreVote(attempt=1, last_index=10**6, last_term=10**6)
     core.receive(now, other, pb.Message(term=term, voting=True, pre_vote=pre_vote))
-    responses = [out.message.pre_vote_answer for out in core.take_outgoing()]
+    responses = [out.message.pre_vote_answer for out in core.take_outgoing_messages()]
     assert [a.granted for a in responses] == [False]
     request = pb.VoteRequest(last_index=10**6, last_term=10**6)
     core.receive(now, other, pb.Message(term=term + 1, voting=True, vote_request=request))
-    assert core.take_outgoing() == []
+    assert core.take_outgoing_messages() == []
     assert core.term == term
 
 

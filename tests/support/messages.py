@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from string import Formatter
 
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.util.i18n import PLACEHOLDER, korean_catalog
 
 

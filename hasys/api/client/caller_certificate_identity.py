@@ -17,7 +17,7 @@ from hasys.api.client.impersonation import ON_BEHALF_KEY, UserIdentity, decode_u
 from hasys.api.schema import string_formats
 from hasys.api.schema.errors import NO_ROLE, Denied, Invalid, NotAMember
 from hasys.model import compat
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.v1 import objects_pb2 as pb
 
 ADMIN, NODE, USER, MANAGER = "admin", "node", "person", "manager"

@@ -13,8 +13,8 @@ from grpc_health.v1 import health_pb2
 
 from hasys.api.client.caller_certificate_identity import LEADER_HEALTH_SERVICE
 from hasys.api.client.tls import CHANNEL_OPTIONS, TlsIdentity
+from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, NoMajority, Unknown
-from hasys.model.text import msg
 from hasys.util import cancellation
 
 CONNECT_TIMEOUT = 1.0

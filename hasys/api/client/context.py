@@ -11,8 +11,8 @@ import yaml
 
 from hasys.config import Member, NodeConfig
 from hasys.config.node_yaml_parser import read_yaml
+from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused
-from hasys.model.text import msg
 from hasys.util.files import check_private, read_text
 
 TIMEOUT = 5.0

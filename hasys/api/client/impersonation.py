@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from hasys.api.schema import string_formats
 from hasys.api.schema.errors import Invalid
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 
 ON_BEHALF_KEY = "hasys-on-behalf"
 """The metadata key whose value looks like ``{"person": "kim", "groups": ["operators"]}``.

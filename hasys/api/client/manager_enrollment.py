@@ -18,8 +18,8 @@ from hasys.api.join.client import JoinHandler, JoinOffer, fetch_files
 from hasys.api.join.token import parse_token
 from hasys.config.member_conversion import member_from_proto
 from hasys.config.node_yaml_parser import read_yaml
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused, TimedOut, Unreached
-from hasys.model.text import msg
 from hasys.util.files import PUBLIC_MODE, create_and_sync_file, read_text, replace_file, sync_directory
 
 if TYPE_CHECKING:

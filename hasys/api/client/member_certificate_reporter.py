@@ -10,7 +10,7 @@ from hasys.api.client import Client, from_node_config
 from hasys.api.schema.kinds import Ref
 from hasys.config import NodeConfig
 from hasys.model import event_catalog
-from hasys.model.text import encode_codes, msg
+from hasys.model.coded_messages import encode_codes, msg
 from hasys.v1 import objects_pb2 as pb
 
 

@@ -18,8 +18,8 @@ from hasys.api.client.retry import UNREACHABLE_TIMEOUT, Backoff, FirstResponseDe
 from hasys.api.client.tls import MAX_MESSAGE_BYTES, TlsIdentity
 from hasys.api.schema.errors import Older, Relist, TooLarge, from_status
 from hasys.api.schema.prose_fields import clear_codes
+from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError, NoMajority, NotFound, Refused, TimedOut, Unavailable, Unknown, Unreached
-from hasys.model.text import concat, msg
 from hasys.util import cancellation
 
 CONNECT_STAGGER_SECONDS = 0.15

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import grpc
 
+from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import ConfigRefused
-from hasys.model.text import concat, msg
 from hasys.util.files import signature
 
 log = logging.getLogger(__name__)

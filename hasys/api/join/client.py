@@ -21,8 +21,8 @@ from hasys.api.join.protocol import (
 )
 from hasys.api.join.token import JoinToken
 from hasys.config import endpoint
+from hasys.model.coded_messages import msg, restore_codes
 from hasys.model.errors import ConfigRefused, Refused, TimedOut, Unreached
-from hasys.model.text import msg, restore_codes
 
 CONNECT_TIMEOUT = 8.0
 """The connection timeout in seconds, which allows for three TCP attempts."""

@@ -15,7 +15,7 @@ import json
 from collections.abc import Mapping
 from typing import Any
 
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 
 VERSION = 1
 NONCE_BYTES = 32

@@ -12,8 +12,8 @@ import re
 import secrets
 from dataclasses import dataclass
 
+from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused
-from hasys.model.text import msg
 
 JOIN_PORT = 7410
 """The port of the join server, unless the token names another one."""

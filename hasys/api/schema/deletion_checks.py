@@ -6,7 +6,7 @@ from hasys.api.schema import farm_expansion, group_dependencies
 from hasys.api.schema.errors import Fault
 from hasys.api.schema.kinds import KINDS, Ref, unwrap_resource
 from hasys.api.schema.resource_claims import StateReader
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.v1 import objects_pb2 as pb
 
 

@@ -13,10 +13,10 @@ from google.protobuf.message import DecodeError
 
 from hasys.api.schema.kinds import Ref
 from hasys.model import compat
+from hasys.model.coded_messages import concat, encode_codes, join_texts, msg, restore_codes, transform_keeping_codes
 from hasys.model.errors import Conflict, HasysError, NoMajority, NotFound, Refused, TimedOut, Unavailable, Unknown
 from hasys.model.log_format import escape_to_one_line
 from hasys.model.message_codes import Code
-from hasys.model.text import concat, encode_codes, join_texts, msg, restore_codes, transform_keeping_codes
 from hasys.v1 import api_pb2
 
 FAULTS = "hasys-faults-bin"
@@ -32,7 +32,7 @@ REASON = "hasys-reason"
 """The trailing metadata key for the :class:`Code` of a refusal. A percent-encoded argument may follow after a slash."""
 
 CODES = "hasys-codes"
-"""The trailing metadata key for the codes of the status text (see :mod:`hasys.model.text`)."""
+"""The trailing metadata key for the codes of the status text (see :mod:`hasys.model.coded_messages`)."""
 
 _MAX_DETAILS_BYTES = 4_000
 """The size limit of the percent-encoded status text. gRPC clients limit the trailers to 8 KiB by default."""

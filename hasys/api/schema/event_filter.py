@@ -9,7 +9,7 @@ from typing import NamedTuple
 from hasys.api.schema.errors import Invalid
 from hasys.api.schema.kinds import group_of
 from hasys.api.schema.protobuf_time_conversion import nanoseconds
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
@@ -24,7 +24,7 @@ class EventCursor(NamedTuple):
     """The resource version, or 0 to compare by number alone."""
     number: int
 
-    def is_before(self, event: pb.Event) -> bool:
+    def is_before_event(self, event: pb.Event) -> bool:
         """Return whether the event is newer than this position."""
         number = int(event.metadata.name[1:])
         if not self.version:
@@ -73,9 +73,9 @@ def compile_filter(event_filter: api.EventFilter) -> Callable[[pb.Object], bool]
         if not obj.HasField("event"):
             return True
         event = obj.event
-        if event_filter.after and not after.is_before(event):
+        if event_filter.after and not after.is_before_event(event):
             return False
-        if event_filter.before and (before.is_before(event) or int(event.metadata.name[1:]) == before.number):
+        if event_filter.before and (before.is_before_event(event) or int(event.metadata.name[1:]) == before.number):
             return False
         if (types and event.type not in types) or (reasons and event.reason not in reasons):
             return False

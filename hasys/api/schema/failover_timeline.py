@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 
 from hasys.api.schema.protobuf_time_conversion import nanoseconds
-from hasys.model.text import concat, msg, restore_codes
+from hasys.model.coded_messages import concat, msg, restore_codes
 from hasys.v1 import objects_pb2 as pb
 
 START_REASONS = {
@@ -109,7 +109,7 @@ class Timeline:
     """The members whose clocks dated the marks. An empty name stands for the reporting node's own clock."""
 
     @property
-    def ended(self) -> float | None:
+    def ended_at(self) -> float | None:
         """The time at which the group was known to run or to have failed. None while the transition is in progress."""
         return next((mark.end for mark in self.marks if mark.reason in END_REASONS), None)
 

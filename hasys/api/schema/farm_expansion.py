@@ -12,9 +12,9 @@ from google.protobuf.message import Message
 from hasys.api.schema.field_rules import Problem, fields_of
 from hasys.api.schema.kinds import Ref, Resource, copy_object, ref_of, resource_kind, spec_of, unwrap, unwrap_resource
 from hasys.model.cluster_level import FARM_STICKY_CHANGES
+from hasys.model.coded_messages import msg
 from hasys.model.farm_names import MAX_INSTANCES_PER_NODE, farm_of, instance_name, is_instance
 from hasys.model.placement_records import Phase
-from hasys.model.text import msg
 from hasys.v1 import objects_pb2 as pb
 
 

@@ -14,7 +14,7 @@ from google.protobuf.message_factory import GetMessageClass
 
 from hasys.api.schema.protobuf_time_conversion import format_duration, nanoseconds, parse_duration
 from hasys.api.schema.string_formats import FORMAT_CHECKS
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.v1 import rules_pb2
 
 DEFAULT_MAX_CHARS = 16 * 1024

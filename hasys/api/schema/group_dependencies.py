@@ -8,7 +8,7 @@ from hasys.api.schema.cycle_detection import find_cycle
 from hasys.api.schema.errors import Fault
 from hasys.api.schema.kinds import Ref
 from hasys.api.schema.resource_claims import StateReader
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.v1 import objects_pb2 as pb
 
 

@@ -24,9 +24,9 @@ from hasys.api.schema.protobuf_time_conversion import parse_duration
 from hasys.api.schema.render import to_json, to_yaml
 from hasys.api.schema.validation import check_object
 from hasys.api.schema.yaml_tree import Scalar, YamlList, YamlMapping, YamlSyntaxError, YamlValue, scalar_type
+from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import Refused
 from hasys.model.log_format import escape_to_one_line
-from hasys.model.text import concat, join_texts, msg
 from hasys.v1 import objects_pb2 as pb
 
 __all__ = ["InvalidManifest", "ManifestFault", "Manifests", "load", "to_json", "to_yaml"]
@@ -224,11 +224,11 @@ class _Parser:
         for name in _OUTPUT_ONLY_METADATA:
             message.metadata.ClearField(name)  # type: ignore[attr-defined]
         obj, origin = wrap(message), _SourceLocation(self._file, value.line, self._lines)  # type: ignore[arg-type]
-        self._validate(obj, origin, has_parse_faults=bool(self._bad_paths))
+        self._check_schema_rules(obj, origin, has_parse_faults=bool(self._bad_paths))
         if len(self.faults) == fault_count:
             yield obj, origin
 
-    def _validate(self, obj: pb.Object, origin: _SourceLocation, *, has_parse_faults: bool) -> None:
+    def _check_schema_rules(self, obj: pb.Object, origin: _SourceLocation, *, has_parse_faults: bool) -> None:
         """Apply the schema rules, omitting faults that merely follow from a field that could not be parsed."""
         for fault in check_object(obj):
             if self._names_only and not fault.field.startswith("metadata"):

@@ -8,7 +8,7 @@ from collections.abc import Collection
 from difflib import get_close_matches
 
 from hasys.api.schema.yaml_tree import scalar_type
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 
 _SHELL_SYNTAX = re.compile(r"[|&;<>$`*?~()\n]")
 """Matches the characters that only a shell interprets."""

@@ -10,8 +10,8 @@ from collections.abc import Iterable
 
 from hasys.api.schema.kinds import KINDS
 from hasys.model.cluster_level import BASE_LEVEL, HIGHEST_FEATURE_LEVEL
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.model.text import msg
 
 LEVEL = max(HIGHEST_FEATURE_LEVEL, *(kind.level for kind in KINDS.values()))
 """The level that this version supports."""

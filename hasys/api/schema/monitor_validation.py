@@ -6,8 +6,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from urllib.parse import urlsplit
 
 from hasys.api.schema.field_rules import Problem, fields_of
+from hasys.model.coded_messages import msg
 from hasys.model.placement_records import Phase
-from hasys.model.text import msg
 from hasys.v1 import monitors_pb2 as mpb
 
 _FIRST_SETTING_FIELD = 30

@@ -9,7 +9,7 @@ from hasys.api.schema import field_rules, string_formats
 from hasys.api.schema.errors import Fault
 from hasys.api.schema.kinds import RESOURCE_KINDS, Ref
 from hasys.api.schema.resource_claims import StateReader
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.v1 import objects_pb2 as pb
 
 MAX_COMMAND_BYTES = 8 * 1024

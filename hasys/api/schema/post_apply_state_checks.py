@@ -14,8 +14,8 @@ from hasys.api.schema.resource_claims import (
     mount_point_of,
     mount_points_overlap,
 )
+from hasys.model.coded_messages import msg
 from hasys.model.farm_names import is_instance
-from hasys.model.text import msg
 from hasys.v1 import objects_pb2 as pb
 
 _MOUNTED_KINDS = tuple(kind.name for kind in RESOURCES.values() if kind.mount_point)
@@ -44,7 +44,7 @@ class PendingState:
         applied = {r: obj for r, obj in self._applied.items() if r.kind in kinds}
         return ((r, obj) for r, obj in sorted({**stored, **applied}.items()) if not self.is_going_away(r))
 
-    def resources(self, group: str) -> dict[Ref, Resource]:
+    def resources_of_group(self, group: str) -> dict[Ref, Resource]:
         """Return the resources that the group will have, with those of the input first."""
         members: dict[Ref, Resource] = {}
         for ref, obj in (*self._applied.items(), *self.stored.members_of(group).items()):
@@ -73,7 +73,7 @@ class PendingState:
             and (other in self._applied or not self.is_going_away(other))
         ]
 
-    def node_list(self) -> str:
+    def format_runnable_node_names(self) -> str:
         """Return the names of the nodes that can run groups, for a message."""
         nodes = (obj.node for obj in self.stored.list("Node"))
         names = [node.metadata.name for node in nodes if node.spec.role != pb.NodeSpec.Witness]

@@ -1,7 +1,7 @@
 """Read and write the protobuf fields that hold messages for users, together with their codes.
 
 Such a field has the option ``(prose)``. Its protobuf message has a field ``codes`` with the result of
-:func:`hasys.model.text.encode_codes` for all of its prose fields.
+:func:`hasys.model.coded_messages.encode_codes` for all of its prose fields.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import Any
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from google.protobuf.message import Message
 
-from hasys.model.text import encode_codes, restore_codes
+from hasys.model.coded_messages import encode_codes, restore_codes
 from hasys.v1 import rules_pb2
 
 CODES_FIELD = "codes"

@@ -16,7 +16,7 @@ from google.protobuf.duration_pb2 import Duration
 from google.protobuf.message import Message
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.model.timing import LEGACY_PROFILES, InvalidTiming, Timing, resolve_profile
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import rules_pb2
@@ -126,7 +126,7 @@ class EventClock:
         self._wall, self._monotonic = wall, monotonic
         self._offset = self._last = self._synced_at = -self.MAX_BURST_NS
 
-    def next(self) -> Timestamp:
+    def next_timestamp(self) -> Timestamp:
         now = self._monotonic()
         if now - self._last >= self.IDLE_NS or now - self._synced_at >= self.MAX_BURST_NS:
             self._offset, self._synced_at = self._wall() - now, now
@@ -139,7 +139,7 @@ _EVENT_CLOCK = EventClock()
 
 def event_time() -> Timestamp:
     """Return the timestamp for an event, from this process's :class:`EventClock`."""
-    return _EVENT_CLOCK.next()
+    return _EVENT_CLOCK.next_timestamp()
 
 
 def format_time(value: Timestamp) -> str:

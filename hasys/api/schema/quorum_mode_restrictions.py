@@ -8,7 +8,7 @@ from hasys.api.schema.errors import Fault
 from hasys.api.schema.kinds import ref_of
 from hasys.api.schema.protobuf_time_conversion import requested_timing
 from hasys.api.schema.resource_claims import StateReader
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.v1 import objects_pb2 as pb
 
 ETCD_ELECTION_SECONDS = 2.0

@@ -15,7 +15,7 @@ from hasys.api.schema.kinds import API_VERSION, copy_object, kind_of, spec_of, u
 from hasys.api.schema.prose_fields import CODES_FIELD, prose_fields
 from hasys.api.schema.protobuf_time_conversion import format_duration, format_time
 from hasys.api.schema.yaml_tree import scalar_type
-from hasys.model.text import CodedText
+from hasys.model.coded_messages import CodedText
 from hasys.v1 import objects_pb2 as pb
 
 _Dumper: Any = getattr(yaml, "CSafeDumper", yaml.SafeDumper)

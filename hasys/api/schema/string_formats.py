@@ -12,8 +12,8 @@ import signal
 from collections.abc import Callable, Mapping
 
 from hasys.model import cgroup_path_validation
+from hasys.model.coded_messages import msg
 from hasys.model.data_rate_and_size_units import parse_rate
-from hasys.model.text import msg
 from hasys.v1 import rules_pb2
 
 MAX_USER_NAME_CHARS = 256

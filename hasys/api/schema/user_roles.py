@@ -12,8 +12,8 @@ from enum import IntEnum
 from unicodedata import normalize
 
 from hasys.api.schema.field_rules import Problem
+from hasys.model.coded_messages import msg
 from hasys.model.farm_names import farm_of
-from hasys.model.text import msg
 from hasys.v1 import objects_pb2 as pb
 
 

@@ -30,7 +30,7 @@ from hasys.api.schema.protobuf_time_conversion import requested_timing
 from hasys.api.schema.resource_claims import (
     StateReader,
 )
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.model.timing import InvalidTiming
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
@@ -181,7 +181,7 @@ class _Validator:
             if kind.check_group is not None:
                 groups = {ref.group for ref, _ in self._state.objects(kind.name)}
                 for group in sorted(groups & {ref.group for ref, _ in valid}):
-                    yield from (Fault(*problem) for problem in kind.check_group(self._state.resources(group)))
+                    yield from (Fault(*problem) for problem in kind.check_group(self._state.resources_of_group(group)))
         changed = [ref.group for ref, obj in valid if self._changes_start_order(ref, obj)]
         for group in dict.fromkeys([*changed, *(ref.group for ref in self._removed)]):
             yield from self._check_start_order(group)
@@ -227,7 +227,7 @@ class _Validator:
                         "validation.unknown_node",
                         "node {node!r} does not exist: use {names}",
                         node=candidate.name,
-                        names=self._state.node_list(),
+                        names=self._state.format_runnable_node_names(),
                     ),
                 )
             elif node.spec.role == pb.NodeSpec.Witness:
@@ -294,7 +294,7 @@ class _Validator:
                 msg(
                     "validation.fencing_name",
                     "is not a node that runs groups: use one of {names}",
-                    names=self._state.node_list(),
+                    names=self._state.format_runnable_node_names(),
                 ),
             )
         for index, name in enumerate(fencing.spec.nodes):
@@ -326,7 +326,7 @@ class _Validator:
 
     def _check_monitor(self, ref: Ref, monitor: pb.Monitor) -> Iterator[Fault]:
         yield from self._check_group_member(ref)
-        resources = {member.name: member.kind for member in self._state.resources(ref.group)}
+        resources = {member.name: member.kind for member in self._state.resources_of_group(ref.group)}
         for field, message in monitor_validation.check_references(monitor.spec, resources):
             yield Fault(ref, field, message)
         for field, other in (("group.name", monitor.spec.group.name), ("copy.group", monitor.spec.copy.group)):
@@ -339,7 +339,9 @@ class _Validator:
 
     def _check_replica_monitor(self, ref: Ref, monitor: mpb.CopyMonitor) -> Iterator[Fault]:
         known = sorted(
-            member.name for member in self._state.resources(monitor.group) if RESOURCES[member.kind].has_replicas
+            member.name
+            for member in self._state.resources_of_group(monitor.group)
+            if RESOURCES[member.kind].has_replicas
         )
         if monitor.database not in known:
             message = msg(
@@ -407,7 +409,7 @@ class _Validator:
         return before is None or before.spec.after != member.spec.after
 
     def _check_start_order(self, group: str) -> Iterator[Fault]:
-        members = self._state.resources(group)
+        members = self._state.resources_of_group(group)
         dependencies = {ref.name: member.spec.after for ref, member in members.items()}
         for ref, member in members.items():
             for index, other in enumerate(member.spec.after):

@@ -12,7 +12,7 @@ from typing import TypeAlias
 
 import yaml
 
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 
 MAX_DEPTH = 24
 """The maximum nesting depth, which exceeds that of any hasys object."""

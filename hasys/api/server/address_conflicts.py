@@ -12,8 +12,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from hasys.api.schema.errors import Fault
 from hasys.api.schema.kinds import Ref, ref_of
 from hasys.model.addresses import strip_prefix_length
+from hasys.model.coded_messages import msg
 from hasys.model.placement_records import NodeState
-from hasys.model.text import msg
 from hasys.store.commit_and_node_metrics_cache import StoreMetrics
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb

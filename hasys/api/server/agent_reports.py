@@ -14,8 +14,8 @@ from hasys.api.schema.kinds import Ref, copy_object, executing_node_of, ref_of, 
 from hasys.api.schema.prose_fields import clear_codes, replace_prose, set_prose
 from hasys.api.schema.protobuf_time_conversion import event_time, seconds
 from hasys.api.server.call_context import MAX_LOG_COMMAND_BYTES
+from hasys.model.coded_messages import msg
 from hasys.model.log_format import escape_to_one_line
-from hasys.model.text import msg
 from hasys.store.limits import MAX_EVENT_BYTES, MAX_OBJECT_BYTES
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import api_pb2, store_pb2

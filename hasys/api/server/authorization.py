@@ -28,8 +28,8 @@ from hasys.api.server.node_diagnostics_service import requested_monitor
 from hasys.api.server.permissions import DRILL, FORCED, UNSTORED_MONITOR, PermissionRule, Scope, rule_of
 from hasys.api.server.response_permission_filter import ResponseFilter
 from hasys.model import cluster_level
+from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, NotFound
-from hasys.model.text import msg
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
@@ -49,7 +49,7 @@ class Authorizer:
         self._accesses = AccessIndex(machine)
         self._last_seen_writes: dict[str, asyncio.Task[None]] = {}
 
-    def wrap(self, method: RpcMethod) -> RpcMethod:
+    def wrap_with_authorization(self, method: RpcMethod) -> RpcMethod:
         """Return the RPC with authorization applied to its handler."""
         name = method.path.removeprefix("/hasys.v1.")
         serve, stream = method.serve, method.stream
@@ -75,12 +75,14 @@ class Authorizer:
             return (
                 stream(request, call)
                 if _bypasses_authorizer(call.caller)
-                else self._stream(name, stream, request, call)
+                else self._stream_while_authorized(name, stream, request, call)
             )
 
         return replace(method, serve=serve_authorized if serve else None, stream=stream_authorized if stream else None)
 
-    async def _stream(self, name: str, stream: Any, request: Any, call: CallContext) -> AsyncIterator[Any]:
+    async def _stream_while_authorized(
+        self, name: str, stream: Any, request: Any, call: CallContext
+    ) -> AsyncIterator[Any]:
         """Yield a stream's filtered responses until the caller loses access.
 
         If the caller's permissions change, an incremental watch must list again.
@@ -131,14 +133,14 @@ class Authorizer:
         That is necessary while the leader may be too old to know users and managers. Raise :class:`Denied` if the call
         needs more than the Viewer role.
         """
-        if _bypasses_authorizer(caller) or self._accesses.is_supported:
+        if _bypasses_authorizer(caller) or self._accesses.cluster_supports_roles:
             return False
         rule = rule_of(path.removeprefix("/hasys.v1."))
         if rule.role > Role.VIEWER:
             raise self._build_denied_error(rule, caller, "")
         return True
 
-    def denial_reason(self, operation: pb.Operation) -> str:
+    def operation_denial_reason(self, operation: pb.Operation) -> str:
         """Return why the operation's requester is no longer authorized for it, or "" if they still are."""
         try:
             request = api.CreateOperationRequest(spec=operation.spec)
@@ -183,7 +185,7 @@ class Authorizer:
         return ResponseFilter(caller, permissions, self._machine)
 
     def _build_denied_error(self, rule: PermissionRule, caller: Caller, group: str) -> Denied:
-        if not self._accesses.is_supported:
+        if not self._accesses.cluster_supports_roles:
             return Denied(
                 cluster_level.upgrade_required_message(
                     msg("feature.user_roles", "any access other than viewing"), KINDS["Access"].level
@@ -261,7 +263,7 @@ class Authorizer:
         check.
         """
         problems: list[Fault] = []
-        permission_labels = self._accesses.permission_labels()
+        permission_labels = self._accesses.role_granting_label_keys()
         for obj in request.objects:
             if kind_of(obj) is None:
                 continue
@@ -280,10 +282,10 @@ class Authorizer:
             return
         if abs(time.time() - obj.manager.status.seen.seconds) < LAST_SEEN_INTERVAL:
             return
-        task = self._last_seen_writes[name] = asyncio.ensure_future(self._write_last_seen(copy_object(obj)))
+        task = self._last_seen_writes[name] = asyncio.ensure_future(self._write_manager_last_seen(copy_object(obj)))
         task.add_done_callback(lambda _: self._last_seen_writes.pop(name))
 
-    async def _write_last_seen(self, obj: pb.Object) -> None:
+    async def _write_manager_last_seen(self, obj: pb.Object) -> None:
         obj.manager.status.seen.CopyFrom(now())
         call = CallContext(Caller(MANAGER, obj.manager.metadata.name), None)
         with contextlib.suppress(HasysError):  # the next call tries again

@@ -14,8 +14,8 @@ from google.protobuf.message_factory import GetMessageClass
 from hasys.api.client.caller_certificate_identity import Caller
 from hasys.api.schema.errors import Invalid, TooLarge
 from hasys.api.schema.protobuf_time_conversion import now
+from hasys.model.coded_messages import msg, restore_codes
 from hasys.model.errors import Conflict, HasysError, NotFound, Refused
-from hasys.model.text import msg, restore_codes
 from hasys.store.interfaces import ConsensusEngine
 from hasys.v1 import api_pb2, store_pb2
 

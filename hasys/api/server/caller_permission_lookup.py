@@ -10,7 +10,7 @@ from hasys.api.client.caller_certificate_identity import MANAGER, Caller
 from hasys.api.schema.errors import Denied
 from hasys.api.schema.kinds import KINDS, Ref, metadata, ref_of
 from hasys.api.schema.user_roles import Permissions, Role, access_applies_to_user, compute_permissions
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.store.state_machine import ClusterStateMachine, ObjectChange
 from hasys.v1 import objects_pb2 as pb
 
@@ -33,9 +33,9 @@ class AccessIndex:
         machine.subscribe(self._on_applied)
 
     @property
-    def is_supported(self) -> bool:
+    def cluster_supports_roles(self) -> bool:
         """Whether every member supports Access and Manager objects. Until then, users and managers are viewers."""
-        return self._machine.level >= KINDS["Access"].level
+        return self._machine.cluster_level >= KINDS["Access"].level
 
     def permissions_of(self, caller: Caller) -> Permissions:
         """Return the caller's permissions.
@@ -43,7 +43,7 @@ class AccessIndex:
         Raise :class:`Denied` for an unenrolled manager or a user without any role.
         """
         ceiling = self._manager_max_role(caller) if caller.role == MANAGER else Role.ADMINISTRATOR
-        if not self.is_supported or caller.user is None:
+        if not self.cluster_supports_roles or caller.user is None:
             return Permissions(Role.VIEWER)
         user = caller.user
         accesses = [
@@ -64,7 +64,7 @@ class AccessIndex:
 
     def _manager_max_role(self, caller: Caller) -> Role:
         """Return the highest role with which the manager may act."""
-        if not self.is_supported:
+        if not self.cluster_supports_roles:
             return Role.VIEWER
         hint = msg("authorization.enroll_hint", "run 'hasys manager invite' on a node to enroll it")
         obj = self._machine.get(Ref("Manager", "", caller.name))
@@ -91,7 +91,7 @@ class AccessIndex:
             )
         return min(Role(manager.spec.ceiling), Role.EDITOR)
 
-    def permission_labels(self) -> frozenset[str]:
+    def role_granting_label_keys(self) -> frozenset[str]:
         """Return the label keys through which any Access grants a role."""
         return frozenset(key for obj in self._machine.list("Access") for key in obj.access.spec.labels)
 

@@ -12,8 +12,8 @@ from hasys.api.schema.prose_fields import set_prose
 from hasys.api.schema.protobuf_time_conversion import event_time
 from hasys.api.schema.render import manifest_of
 from hasys.model import event_catalog
+from hasys.model.coded_messages import encode_codes, join_texts, msg
 from hasys.model.log_format import escape_to_one_line
-from hasys.model.text import encode_codes, join_texts, msg
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
 from hasys.v1 import store_pb2

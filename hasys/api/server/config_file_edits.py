@@ -6,8 +6,8 @@ The content can be changed by applying a manifest or by editing the file on the 
 from __future__ import annotations
 
 from hasys.api.schema.kinds import Ref, ref_of
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Conflict, NotFound, Refused
-from hasys.model.text import msg
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as pb

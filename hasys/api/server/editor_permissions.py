@@ -16,8 +16,8 @@ from hasys.api.schema.render import to_json
 from hasys.api.schema.user_roles import Permissions
 from hasys.api.server.config_audit_events import flatten
 from hasys.model import compat
+from hasys.model.coded_messages import msg
 from hasys.model.message_codes import Code
-from hasys.model.text import msg
 from hasys.v1 import objects_pb2 as pb
 
 EDITABLE_FIELDS: Mapping[str, tuple[str, ...]] = {

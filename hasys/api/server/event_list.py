@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 
 from hasys.api.schema.errors import Invalid
 from hasys.api.schema.event_filter import parse_cursor
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
@@ -54,7 +54,7 @@ def count_expired_after_cursor(events: Sequence[pb.Object], event_filter: api.Ev
                 newest=newest,
             ),
         )
-    if not after.is_before(oldest):
+    if not after.is_before_event(oldest):
         return 0
     number = int(oldest.metadata.name[1:])
     return number - 1 - (after.number if after.number < number else 0)

@@ -18,8 +18,8 @@ from hasys.api.client.tls import CHANNEL_OPTIONS, MAX_CALLS_PER_CONNECTION, TlsI
 from hasys.api.schema.errors import CODES, FAULTS, NO_MAJORITY, NOTHING_CHANGED, REASON, to_status
 from hasys.config import Member, NodeConfig, endpoint
 from hasys.model import compat
+from hasys.model.coded_messages import encode_codes, join_texts, msg
 from hasys.model.errors import NoMajority, Unavailable
-from hasys.model.text import encode_codes, join_texts, msg
 from hasys.store.interfaces import ConsensusEngine, site_recovery_hint
 from hasys.util import cancellation
 
@@ -62,7 +62,7 @@ class Forwarder:
         event.set()
         self._refresh_known_leader()
 
-    def prefer_last_address(self, enabled: bool) -> None:
+    def switch_to_last_leader_address(self, enabled: bool) -> None:
         """Switch to the leader's last address at once when the path to its first address is known to be down.
 
         Calls that were rerouted stay on the other path when the first one recovers.
@@ -121,11 +121,11 @@ class Forwarder:
         for channel in channels:
             await channel.close(None)
 
-    async def unary(self, method: str, request: bytes, caller: Caller, context: Any) -> bytes:
+    async def forward_unary(self, method: str, request: bytes, caller: Caller, context: Any) -> bytes:
         """Forward a unary RPC and relay its response or error. Raise ``Unavailable`` if there is no leader."""
         remaining = context.time_remaining()
         member = await self._find_leader(caller, remaining)
-        channel = self._get_channel(member)
+        channel = self._get_leader_channel(member)
         remaining = context.time_remaining()  # routing may have waited, and reports are dated by this
         request_id = get_request_id(context.invocation_metadata())
         call = channel.unary_unary(method, None, None)(
@@ -156,7 +156,7 @@ class Forwarder:
         await context.send_initial_metadata(((LEADER_KEY, ",".join(member.api_endpoints)),))
         if member.name != self._leader:
             raise Unavailable(msg("api.leader_changed", "the leader changed"))
-        channel = self._get_channel(member)
+        channel = self._get_leader_channel(member)
         call = channel.unary_stream(method, None, None)(
             request, timeout=remaining, metadata=caller.forwarding_metadata()
         )
@@ -204,7 +204,7 @@ class Forwarder:
             )
         return member
 
-    def _get_channel(self, leader: Member) -> grpc.aio.Channel:
+    def _get_leader_channel(self, leader: Member) -> grpc.aio.Channel:
         """Return a channel to the leader that has capacity for another call."""
         self._identity.reload()
         if self._identity_version != self._identity.version:

@@ -47,9 +47,9 @@ from hasys.api.server.status_service import StatusBuilder, StatusService
 from hasys.api.server.stream_limits import StreamLimiter
 from hasys.api.server.write_call_batching import WriteBatcher
 from hasys.config import Member, NodeConfig
+from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused, Unavailable
 from hasys.model.network_faults import LostTraffic, PathFault
-from hasys.model.text import msg
 from hasys.store.commit_and_node_metrics_cache import StoreMetrics
 from hasys.store.interfaces import ConsensusEngine
 from hasys.store.node_watches import NodeWatches
@@ -107,15 +107,17 @@ class ApiServer:
         services = {"Resources": resources, "Operations": OperationsService(machine, writer), "Status": self._status}
         served = [method for name, service in services.items() for method in service_methods(service, name)]
         self._authorizer = Authorizer(machine, writer, self.is_leader)
-        node_methods = map(self._authorizer.wrap, service_methods(NodesService(config, streams, machine), "Nodes"))
+        node_methods = map(
+            self._authorizer.wrap_with_authorization, service_methods(NodesService(config, streams, machine), "Nodes")
+        )
         self._nodes = NodesRouter(config, self.authenticate, self._forwarder, node_methods)
         self._router = _Router(
-            self, map(self._authorizer.wrap, (*served, *extra_methods(writer))), self._nodes.handlers
+            self, map(self._authorizer.wrap_with_authorization, (*served, *extra_methods(writer))), self._nodes.handlers
         )
         local_watch = RpcMethod(
             STATUS_WATCH, api_pb2.StatusRequest, api_pb2.StatusResponse, stream=self._status.watch_local
         )
-        self._local_status = self._authorizer.wrap(local_watch)
+        self._local_status = self._authorizer.wrap_with_authorization(local_watch)
         self._health = HealthService(
             SERVICES,
             lambda: not self._is_isolated(),
@@ -142,9 +144,9 @@ class ApiServer:
         if removed:  # a watch is authenticated only when it starts
             self._end_watches(msg("api.member_removed", "a member was removed: try again"))
 
-    def denial_reason(self, operation: pb.Operation) -> str:
+    def operation_denial_reason(self, operation: pb.Operation) -> str:
         """Return why the operation's requester is no longer authorized for it, or "" if they still are."""
-        return self._authorizer.denial_reason(operation)
+        return self._authorizer.operation_denial_reason(operation)
 
     def notify_status_change(self) -> None:
         """Notify status watchers immediately of a change outside the replicated state, such as a lease."""
@@ -214,7 +216,7 @@ class ApiServer:
     def _end_watches(self, reason: str) -> None:
         self._hub.end_all(reason)
         self._node_watches.end_all(reason)
-        self._status.end_all(reason)
+        self._status.end_all_streams(reason)
 
     def _on_applied(self, index: int, changes: Sequence[ObjectChange]) -> None:
         if not changes or any(change.ref.kind == "Node" for change in changes):
@@ -228,7 +230,9 @@ class ApiServer:
         """
         endpoints = (self._config.name, self._engine.status().leader or "")
         nodes = [self._machine.get(Ref("Node", "", name)) for name in endpoints]
-        self._forwarder.prefer_last_address(any(node is not None and _is_first_path_down(node.node) for node in nodes))
+        self._forwarder.switch_to_last_leader_address(
+            any(node is not None and _is_first_path_down(node.node) for node in nodes)
+        )
 
     def _is_isolated(self) -> bool:
         """Return whether there is no leader to forward to, so that this member serves its last known status."""
@@ -278,7 +282,7 @@ class ApiServer:
         caller = self.authenticate(context)
         return Caller(NODE, self._config.name) if self._authorizer.must_forward_as_member(path, caller) else caller
 
-    def unary_handler(self, method: RpcMethod) -> Callable[[Message, Any], Any]:
+    def leader_unary_handler(self, method: RpcMethod) -> Callable[[Message, Any], Any]:
         """Return the handler of a unary RPC on the leader."""
         serve, batched = method.serve, method.path in BATCHED_METHODS
         assert serve is not None
@@ -301,7 +305,7 @@ class ApiServer:
 
         return handle
 
-    def stream_handler(self, method: RpcMethod) -> Callable[[Message, Any], Any]:
+    def leader_stream_handler(self, method: RpcMethod) -> Callable[[Message, Any], Any]:
         """Return the handler of a streaming RPC on the leader."""
         stream = method.stream
         assert stream is not None
@@ -316,7 +320,7 @@ class ApiServer:
 
         return handle
 
-    def forward_unary(self, method: RpcMethod) -> Callable[[bytes, Any], Any]:
+    def follower_unary_handler(self, method: RpcMethod) -> Callable[[bytes, Any], Any]:
         """Return the handler of a unary RPC on a follower. Stale reads are served locally."""
         path, serve = method.path, method.serve
         assert serve is not None
@@ -332,14 +336,16 @@ class ApiServer:
                 if (stale := parse_stale_request(method, request)) is not None:
                     response = await serve(stale, CallContext(self.authenticate(context), context.time_remaining()))
                     return response.SerializeToString()
-                return await self._forwarder.unary(path, request, self._identity_for_forwarding(path, context), context)
+                return await self._forwarder.forward_unary(
+                    path, request, self._identity_for_forwarding(path, context), context
+                )
             except HasysError as e:
                 await context.abort(*to_status(e))
                 raise AssertionError("unreachable") from None
 
         return handle
 
-    def forward_stream(self, path: str) -> Callable[[bytes, Any], Any]:
+    def follower_stream_handler(self, path: str) -> Callable[[bytes, Any], Any]:
         """Return the handler of a streaming RPC on a follower."""
 
         async def handle(request: bytes, context: Any) -> AsyncIterator[bytes]:
@@ -407,15 +413,17 @@ class _Router(grpc.GenericRpcHandler):  # type: ignore[type-arg]  # generic only
             parse, serialize = method.request.FromString, method.response.SerializeToString
             if method.stream is None:
                 self._leader_handlers[method.path] = grpc.unary_unary_rpc_method_handler(
-                    server.unary_handler(method), parse, serialize
+                    server.leader_unary_handler(method), parse, serialize
                 )
-                self._follower_handlers[method.path] = grpc.unary_unary_rpc_method_handler(server.forward_unary(method))
+                self._follower_handlers[method.path] = grpc.unary_unary_rpc_method_handler(
+                    server.follower_unary_handler(method)
+                )
             else:
                 self._leader_handlers[method.path] = grpc.unary_stream_rpc_method_handler(
-                    server.stream_handler(method), parse, serialize
+                    server.leader_stream_handler(method), parse, serialize
                 )
                 self._follower_handlers[method.path] = grpc.unary_stream_rpc_method_handler(
-                    server.forward_stream(method.path)
+                    server.follower_stream_handler(method.path)
                 )
 
     def service(self, handler_call_details: Any) -> Any:

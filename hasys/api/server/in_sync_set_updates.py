@@ -12,9 +12,9 @@ from hasys.api.schema.kinds import Ref
 from hasys.api.schema.prose_fields import set_prose
 from hasys.api.schema.protobuf_time_conversion import now
 from hasys.config import TAKEOVER_POLICIES
+from hasys.model.coded_messages import msg
 from hasys.model.errors import NotFound, Refused
 from hasys.model.in_sync_set import Add, Begin, Change, Drop, GiveBack, Report, Settle, apply_change
-from hasys.model.text import msg
 from hasys.store.record_conversion import group_record, in_sync_set_of, write_record
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import api_pb2, store_pb2

@@ -17,9 +17,9 @@ from typing import Any
 
 from hasys.config import NodeConfig
 from hasys.guard import json_fields, protocol
+from hasys.model.coded_messages import encode_codes, msg
 from hasys.model.farm_names import farm_of, is_instance
 from hasys.model.placement_records import Phase
-from hasys.model.text import encode_codes, msg
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.util import group_state_files
 from hasys.v1 import api_pb2 as api

@@ -15,8 +15,8 @@ from hasys.config import API_PORT, DNS_LABEL, LEASE_PORT, MAX_MEMBERS, MAX_VOTER
 from hasys.config.member_conversion import member_from_proto, member_to_node_spec
 from hasys.model import cluster_level
 from hasys.model.cluster_view import ClusterView
+from hasys.model.coded_messages import encode_codes, msg
 from hasys.model.errors import NotFound, Refused, Unavailable
-from hasys.model.text import encode_codes, msg
 from hasys.store.interfaces import ReconfigurableEngine
 from hasys.store.member_list_resolution import MemberRegistry
 from hasys.store.sites import switchover
@@ -57,7 +57,7 @@ class MaintenanceService:
         member = self._validated_member(request)
         if self._directory.get(member.name) is None:
             self._check_no_two_node_policy()
-        if member.site and self._machine.level < cluster_level.SITES:
+        if member.site and self._machine.cluster_level < cluster_level.SITES:
             raise Refused(
                 cluster_level.upgrade_required_message(msg("feature.remote_site", "a remote site"), cluster_level.SITES)
             )
@@ -66,10 +66,10 @@ class MaintenanceService:
             call.committed = True
             self._directory.refresh()
         else:
-            await self._put_observer(member, call)
+            await self._store_observer_node(member, call)
         return self._member_change_response()
 
-    async def _put_observer(self, member: Member, call: CallContext) -> None:
+    async def _store_observer_node(self, member: Member, call: CallContext) -> None:
         stored = self._machine.node(member.name)
         spec = member_to_node_spec(member, drained=stored.spec.drained if stored is not None else False)
         node = pb.Node(metadata=pb.Metadata(name=member.name), spec=spec)
@@ -305,7 +305,7 @@ class MaintenanceService:
     async def yield_site(self, request: api_pb2.YieldSiteRequest, call: CallContext) -> api_pb2.YieldSiteResponse:
         """Make this site yield to another one. Raise ``Refused`` if no other site is serving."""
         call.caller.require_admin(msg("permission.yield_site", "yield to another site"))
-        if self._machine.level < cluster_level.SITE_TAKEOVER:
+        if self._machine.cluster_level < cluster_level.SITE_TAKEOVER:
             raise Refused(
                 cluster_level.upgrade_required_message(
                     msg("feature.site_yield", "yielding to another site"), cluster_level.SITE_TAKEOVER
@@ -316,13 +316,13 @@ class MaintenanceService:
     async def move_site(self, request: api_pb2.MoveSiteRequest, call: CallContext) -> api_pb2.MoveSiteResponse:
         """Switch over to the site of the given member. Raise ``Refused`` if the member cannot lead there."""
         call.caller.require_admin(msg("permission.move_site", "switch over to another site"))
-        if self._machine.level < cluster_level.SITE_SWITCHOVER:
+        if self._machine.cluster_level < cluster_level.SITE_SWITCHOVER:
             raise Refused(
                 cluster_level.upgrade_required_message(
                     msg("feature.site_switchover", "a site switchover"), cluster_level.SITE_SWITCHOVER
                 )
             )
-        if self._machine.successor == request.to and not request.check:
+        if self._machine.next_generation_starter == request.to and not request.check:
             return api_pb2.MoveSiteResponse()  # a retry after a lost response
         member, view = self._directory.get(request.to), self._view()
         if member is None:

@@ -24,8 +24,8 @@ from hasys.api.server.call_context import CallContext, RpcMethod
 from hasys.api.server.forwarding import Forwarder, grpc_target
 from hasys.api.server.stream_limits import StreamLimiter
 from hasys.config import Member, NodeConfig
+from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, NotFound, Refused, Unavailable, Unknown
-from hasys.model.text import msg
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
@@ -156,7 +156,7 @@ class NodesService:
         call.caller.require_admin(msg("permission.read_logs", "read node logs"))
         lines = str(min(request.lines or DEFAULT_LOG_LINES, MAX_LOG_LINES))
         follow = ["--follow"] if request.follow else []
-        with self._streams.track(call.caller):
+        with self._streams.hold_stream_slot(call.caller):
             async with self._run_diagnostics_helper("log", *follow, "--", str(self._config.path), lines) as child:
                 assert child.stdout is not None
                 partial_line = b""
@@ -217,11 +217,11 @@ class NodesRouter:
         async def handle(raw: bytes, context: Any) -> bytes:
             try:
                 request, caller = _parse_request(method, raw), self._authenticate(context)
-                if self._is_local(request.node):
+                if self._is_call_for_this_node(request.node):
                     response = await serve(request, CallContext(caller, context.time_remaining()))
                     return response.SerializeToString()
                 if not self._config.me.has_store:
-                    return await self._forwarder.unary(method.path, raw, caller, context)
+                    return await self._forwarder.forward_unary(method.path, raw, caller, context)
                 remaining = context.time_remaining()
                 async with self._open_channel_to_node(request.node) as channel:
                     forwarded: bytes = await channel.unary_unary(method.path, None, None)(
@@ -245,7 +245,7 @@ class NodesRouter:
         async def handle(raw: bytes, context: Any) -> AsyncIterator[bytes]:
             try:
                 request, caller = _parse_request(method, raw), self._authenticate(context)
-                if self._is_local(request.node):
+                if self._is_call_for_this_node(request.node):
                     async with contextlib.aclosing(
                         stream(request, CallContext(caller, context.time_remaining()))
                     ) as responses:  # type: ignore[type-var]
@@ -266,7 +266,7 @@ class NodesRouter:
 
         return handle
 
-    def _is_local(self, node: str) -> bool:
+    def _is_call_for_this_node(self, node: str) -> bool:
         """Return whether the call is for this node. Raise ``NotFound`` if the name is not a member's."""
         if node in ("", self._config.name):
             return True

@@ -11,8 +11,8 @@ from hasys.api.schema.operation_validation import check_operation
 from hasys.api.schema.protobuf_time_conversion import format_time, now
 from hasys.api.server.call_context import CallContext, CommandWriter
 from hasys.model import cluster_level
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Conflict, NotFound
-from hasys.model.text import msg
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import api_pb2, store_pb2
 from hasys.v1 import objects_pb2 as pb
@@ -88,10 +88,10 @@ class OperationsService:
         except Conflict:
             if self._machine.get(Ref("Operation", "", name)) is None:
                 raise
-        return self._find(name)
+        return self._require_operation(name)
 
     async def get(self, request: api_pb2.GetOperationRequest, call: CallContext) -> pb.Operation:
-        return self._find(request.name)
+        return self._require_operation(request.name)
 
     async def list(self, request: api_pb2.ListOperationsRequest, call: CallContext) -> api_pb2.ListOperationsResponse:
         """Return the latest operations, newest first, for one group or for all groups."""
@@ -119,7 +119,7 @@ class OperationsService:
                 ]
             )
 
-    def _find(self, name: str) -> pb.Operation:
+    def _require_operation(self, name: str) -> pb.Operation:
         obj = self._machine.get(Ref("Operation", "", name))
         if obj is None:
             raise NotFound(
@@ -150,7 +150,7 @@ def validate_operation(ref: Ref, spec: pb.OperationSpec, machine: ClusterStateMa
             )
         faults = (
             [Fault(ref, "spec.type", cluster_level.upgrade_required_message(kind, required_level))]
-            if required_level > machine.level
+            if required_level > machine.cluster_level
             else []
         )
     if faults:

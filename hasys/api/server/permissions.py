@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from enum import Enum
 
 from hasys.api.schema.user_roles import Role
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 
 
 class Scope(Enum):

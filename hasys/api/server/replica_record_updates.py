@@ -11,9 +11,9 @@ from dataclasses import replace
 
 from hasys.api.schema.kinds import KINDS, Ref
 from hasys.api.schema.protobuf_time_conversion import now
+from hasys.model.coded_messages import msg
 from hasys.model.database_replica_record import Begin, Change, Lead, Pair, ReplicaRecord, apply_change
 from hasys.model.errors import NotFound, Refused
-from hasys.model.text import msg
 from hasys.store.record_conversion import group_record, write_record
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import api_pb2, store_pb2
@@ -30,7 +30,7 @@ def plan_record_change(
     stored = machine.get(Ref("Group", "", request.group))
     database = machine.get(Ref("PostgreSQL", request.group, request.name))
     volume = machine.get(Ref("ReplicatedVolume", request.group, request.name))
-    if stored is None or (database is None and (volume is None or machine.level < KINDS["PostgreSQL"].level)):
+    if stored is None or (database is None and (volume is None or machine.cluster_level < KINDS["PostgreSQL"].level)):
         raise NotFound(
             msg(
                 "api.member_object_not_found",

@@ -29,7 +29,7 @@ class DelayEstimator:
         slice).
         """
 
-    def estimate(self, node: str, session: str, sent: float, spent: float) -> float:
+    def estimate_transit_seconds(self, node: str, session: str, sent: float, spent: float) -> float:
         """Return the number of seconds that a report from the node was in transit.
 
         ``sent`` is the send time on the sender's clock. ``spent`` is the part of the call's deadline that has been used

@@ -27,8 +27,8 @@ from hasys.api.server.replica_record_updates import plan_record_change
 from hasys.api.server.report_transit_time import DelayEstimator
 from hasys.api.server.stream_limits import MAX_AGENT_STREAMS, MAX_STREAMS_PER_AGENT, StreamLimiter
 from hasys.model import cluster_level, compat
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Conflict, HasysError, NotFound
-from hasys.model.text import msg
 from hasys.store.commit_and_node_metrics_cache import MAX_REPORTS_PER_SECOND, StoreMetrics
 from hasys.store.node_watches import NodeWatches
 from hasys.store.state_machine import ClusterStateMachine
@@ -74,7 +74,7 @@ class ResourcesService:
 
     # ------------------------------------------------------------ reads
     async def get(self, request: api_pb2.GetRequest, call: CallContext) -> pb.Object:
-        return self._find(Ref.of_key(request.key))
+        return self._require_object(Ref.of_key(request.key))
 
     async def list(self, request: api_pb2.ListRequest, call: CallContext) -> api_pb2.ListResponse:
         """Return the objects of a kind and group, and the version from which to watch."""
@@ -107,7 +107,7 @@ class ResourcesService:
         filtered = any(field.name != "after" for field, _ in request.events.ListFields())  # "after" only resumes
         if request.node and (request.group or request.labels or filtered):
             raise Invalid((), msg("api.agent_watch_filter", "a watch for a node's agent can filter only by kind"))
-        if request.node and self._node_watches.is_needed:
+        if request.node and self._node_watches.is_required_by_cluster_size:
             call.caller.require_node(request.node, msg("permission.watch", "watch objects"))
             if start:
                 raise Relist(
@@ -116,7 +116,7 @@ class ResourcesService:
                         "in a cluster of this size, a node receives only the changes that concern it: list again",
                     )
                 )
-            with self._agent_streams.track(call.caller):
+            with self._agent_streams.hold_stream_slot(call.caller):
                 async with aclosing(self._node_watches.watch(request.node, request.kinds)) as responses:
                     async for response in responses:
                         yield response
@@ -125,12 +125,12 @@ class ResourcesService:
         if request.HasField("events"):
             matches = compile_filter(request.events)
             missed_count = 0 if start else count_expired_after_cursor(self._machine.list("Event"), request.events)
-        with self._streams.track(call.caller):
+        with self._streams.hold_stream_slot(call.caller):
             async for response in self._hub.watch(request.kinds, request.group, start, matches, request.labels):
                 response.missed_events, missed_count = missed_count, 0
                 yield response
 
-    def _find(self, ref: Ref) -> pb.Object:
+    def _require_object(self, ref: Ref) -> pb.Object:
         if ref.kind not in KINDS:
             raise _unknown_kind(ref.kind)
         obj = self._machine.get(ref)
@@ -215,7 +215,7 @@ class ResourcesService:
             Fault(ref_of(obj), "kind", cluster_level.upgrade_required_message(feature, required_level))
             for obj in request.objects
             for feature, required_level in (_required_cluster_level(obj),)
-            if required_level > self._machine.level
+            if required_level > self._machine.cluster_level
         ]
         waiting = {} if faults or request.dry_run else find_blocking_resources(request.objects, self._machine, pruned)
         if waiting and not request.in_steps:
@@ -313,7 +313,7 @@ class ResourcesService:
         if (version := self._already_applied_version(call)) is not None:
             return api_pb2.DeleteResponse(resource_version=version)
         ref = Ref.of_key(request.key)
-        old = self._find(ref)
+        old = self._require_object(ref)
         if not KINDS[ref.kind].user_writable or ref.kind == "Cluster":
             raise Invalid(
                 (),
@@ -406,7 +406,9 @@ class ResourcesService:
         is_member = self._machine.node(request.node) is not None
         if is_member and request.session and call.time_left is not None:
             spent = min(seconds(request.patience), MAX_AGE_SECONDS) - call.time_left
-            delay = self._delays.estimate(request.node, request.session[:64], seconds(request.sent), spent)
+            delay = self._delays.estimate_transit_seconds(
+                request.node, request.session[:64], seconds(request.sent), spent
+            )
         return ReportContext(self._writer.name, delay)
 
 

@@ -19,8 +19,8 @@ from hasys.api.schema.errors import Denied, Invalid
 from hasys.api.schema.kinds import Ref, copy_object, group_of, ref_of
 from hasys.api.schema.prose_fields import get_prose, set_prose
 from hasys.api.schema.user_roles import Permissions, Role, access_applies_to_user
+from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, NotFound
-from hasys.model.text import msg
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
@@ -66,7 +66,7 @@ class ResponseFilter:
                 return True
             case "event" if obj.event.regarding.kind == "Node":  # searchable by text, so it must name no hidden group
                 event_text = f"{obj.event.message} {obj.event.cause}"
-                return self.redact(event_text) == event_text
+                return self.redact_text(event_text) == event_text
             case "operation" if obj.operation.spec.type in _ROOT_OPERATIONS:
                 return False
             case "operation" if obj.operation.spec.actor == self.caller.actor:
@@ -91,7 +91,7 @@ class ResponseFilter:
         return self.permissions.global_role >= Role.VIEWER
 
     # ------------------------------------------------------------ text
-    def redact(self, text: str) -> str:
+    def redact_text(self, text: str) -> str:
         """Return the text with the names of hidden groups and of their members replaced.
 
         A changed text loses its codes, because their checksum and lengths would reveal the names.
@@ -107,7 +107,7 @@ class ResponseFilter:
         The texts that were replaced lose their translation codes.
         """
         if not self._can_view_all_groups:
-            set_prose(message, **{field: self.redact(get_prose(message, field)) for field in fields})
+            set_prose(message, **{field: self.redact_text(get_prose(message, field)) for field in fields})
 
     @cached_property
     def _hidden_names(self) -> frozenset[str]:
@@ -125,8 +125,8 @@ class ResponseFilter:
         if self._can_view_all_groups:
             return error
         if isinstance(error, Invalid):
-            error.faults = tuple(replace(fault, message=self.redact(fault.message)) for fault in error.faults)
-        error.args = (self.redact(str(error)),)
+            error.faults = tuple(replace(fault, message=self.redact_text(fault.message)) for fault in error.faults)
+        error.args = (self.redact_text(str(error)),)
         return error
 
 
@@ -212,7 +212,7 @@ def _filter_metrics(response_filter: ResponseFilter, metrics: mpb.NodeFigures) -
 def _filter_what_if(response_filter: ResponseFilter, response: api.WhatIfResponse) -> api.WhatIfResponse:
     groups = [group for group in response.groups if response_filter.permissions.can_view(group.name)]
     filtered = api.WhatIfResponse(refused=response.refused, groups=groups)
-    set_prose(filtered, message=response_filter.redact(get_prose(response, "message")))
+    set_prose(filtered, message=response_filter.redact_text(get_prose(response, "message")))
     return filtered
 
 

@@ -10,9 +10,9 @@ from dataclasses import dataclass
 from hasys.api.server.call_context import CallContext
 from hasys.api.server.status_deltas import StatusDiffer, StatusSnapshot, requested_groups, select_groups
 from hasys.api.server.stream_limits import StreamLimiter
+from hasys.model.coded_messages import msg
 from hasys.model.errors import NotFound, Unavailable
 from hasys.model.farm_names import is_instance
-from hasys.model.text import msg
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import api_pb2
 
@@ -66,7 +66,7 @@ class StatusService:
         self._snapshot = StatusSnapshot()
         machine.subscribe(lambda index, changes: self.notify_change())
 
-    def end_all(self, reason: str) -> None:
+    def end_all_streams(self, reason: str) -> None:
         """End all open streams. New streams may start immediately."""
         self._generation += 1
         self._end_reason = reason
@@ -83,7 +83,7 @@ class StatusService:
 
         With ``changes_only``, send differences.
         """
-        with self._streams.track(call.caller):
+        with self._streams.hold_stream_slot(call.caller):
             generation, differ = self._generation, StatusDiffer(request)
             while True:
                 sample = await self._cached_or_fresh_sample()

@@ -8,7 +8,7 @@ from contextlib import contextmanager
 
 from hasys.api.client.caller_certificate_identity import Caller
 from hasys.api.schema.errors import TooLarge
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 
 MAX_STREAMS = 1_500
 """The limit for object and status watches together. It is below the server's call limit, so that writes always fit."""
@@ -27,7 +27,7 @@ class StreamLimiter:
         self._open: Counter[tuple[str, str]] = Counter()
 
     @contextmanager
-    def track(self, caller: Caller) -> Iterator[None]:
+    def hold_stream_slot(self, caller: Caller) -> Iterator[None]:
         """Count one stream for the duration of the context. Raise ``TooLarge`` if a limit has been reached."""
         key = caller.role, caller.name
         if self._open.total() >= self._total:

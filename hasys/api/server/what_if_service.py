@@ -14,9 +14,9 @@ from hasys.api.schema.protobuf_time_conversion import duration, seconds
 from hasys.api.server.call_context import CallContext
 from hasys.api.server.operations_service import validate_operation
 from hasys.model.cluster_view import ClusterView, Group
+from hasys.model.coded_messages import msg
 from hasys.model.errors import NotFound, Unavailable
 from hasys.model.placement_records import OperationState
-from hasys.model.text import msg
 from hasys.placement import node_selection, pre_switchover_sync, what_if
 from hasys.store.leader.cluster_status_builder import StatusBuilder
 from hasys.store.leader.placement_input_conversion import operation_of
@@ -39,7 +39,7 @@ class WhatIfService:
         self._clock = clock
         self._lock = asyncio.Lock()
 
-    async def ask(self, request: api.WhatIfRequest, call: CallContext) -> api.WhatIfResponse:
+    async def predict_outcome(self, request: api.WhatIfRequest, call: CallContext) -> api.WhatIfResponse:
         """Predict the effect of an operation or a failure, such as the loss of a node, without changing anything.
 
         A new leader first waits briefly until every node has contacted it.

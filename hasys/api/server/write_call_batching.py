@@ -60,19 +60,23 @@ class WriteBatcher:
             self._release_batch()
             await asyncio.sleep(0)  # run after the other calls of the batch
         elif self._poll_timer is None:
-            self._poll_timer = loop.call_later(POLL_SECONDS, self._poll, loop.time() + MAX_WAIT_SECONDS, 1, 0)
+            self._poll_timer = loop.call_later(
+                POLL_SECONDS, self._release_batch_when_due, loop.time() + MAX_WAIT_SECONDS, 1, 0
+            )
         await started
         while loop.time() > self._slice_end:
             self._schedule_time_slice()
             await asyncio.sleep(0)
 
-    def _poll(self, deadline: float, last_count: int, idle_polls: int) -> None:
+    def _release_batch_when_due(self, deadline: float, last_count: int, idle_polls: int) -> None:
         loop, waiting = asyncio.get_running_loop(), len(self._waiting)
         idle_polls = idle_polls + 1 if waiting == last_count else 0
         if idle_polls >= MAX_IDLE_POLLS or loop.time() >= deadline:
             self._release_batch()
         else:
-            self._poll_timer = loop.call_later(POLL_SECONDS, self._poll, deadline, waiting, idle_polls)
+            self._poll_timer = loop.call_later(
+                POLL_SECONDS, self._release_batch_when_due, deadline, waiting, idle_polls
+            )
 
     def _release_batch(self) -> None:
         if self._poll_timer is not None:

@@ -19,8 +19,8 @@ from hasys.cli.name_completion import group_option
 from hasys.cli.object_selection import Selection, complete_selection, parse_targets, raise_if_not_found
 from hasys.cli.output.printing import output_option, print_json
 from hasys.cli.output_translation import warn
+from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import NotFound
-from hasys.model.text import join_texts, msg
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.apply import apply_manifests, delete_objects, fetch_stored_objects
 from hasys.workflows.manifest_warnings import find_warnings
@@ -89,7 +89,7 @@ def delete(
     request = DeleteRequest(gone_is_fine, dry_run, timeout=timeout if wait else 0.0, output=output)
     if names:
         refs = [ref_of(obj) for obj in load(read_manifest_files(names), names_only=True).objects]
-        run_with_client(lambda cluster: request.delete_refs(cluster, refs))
+        run_with_client(lambda cluster: request.delete_objects_by_ref(cluster, refs))
         return
     selection = Selection(parse_targets(what), group)
     if not selection.has_names:
@@ -206,11 +206,11 @@ class DeleteRequest:
         """Delete the objects that are named on the command line."""
         objects, not_found = await selection.fetch_named(cluster)
         if objects or self.output == "json":
-            await self.delete_refs(cluster, [ref_of(obj) for obj in objects])
+            await self.delete_objects_by_ref(cluster, [ref_of(obj) for obj in objects])
         if not self.ignore_not_found:
             raise_if_not_found(not_found)
 
-    async def delete_refs(self, cluster: ClusterClient, refs: Sequence[Ref]) -> None:
+    async def delete_objects_by_ref(self, cluster: ClusterClient, refs: Sequence[Ref]) -> None:
         """Delete the objects. An object that is already gone is reported and does not stop the others."""
         before = (
             await fetch_stored_objects(cluster, refs)

@@ -13,8 +13,8 @@ from hasys.cli import cluster_connection
 from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.output_translation import echo
 from hasys.config.node_yaml_parser import load
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.model.text import msg
 from hasys.util.files import replace_file
 from hasys.v1.api_pb2 import BackupHeader
 

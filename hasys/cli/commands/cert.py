@@ -18,8 +18,8 @@ from hasys.cli.output.printing import output_option, print_json, print_table, st
 from hasys.cli.output_translation import echo
 from hasys.config import DNS_LABEL
 from hasys.config.node_yaml_parser import load, read_yaml
+from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused, Refused
-from hasys.model.text import msg
 from hasys.node.certificate_renewal import renew_and_report
 from hasys.node.cluster_config_directory_writer import write_client_dir
 from hasys.node.pki import (

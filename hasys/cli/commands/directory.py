@@ -20,9 +20,9 @@ from hasys.cli.output.printing import (
     print_message,
     print_table,
 )
+from hasys.model.coded_messages import join_texts, msg
 from hasys.model.data_rate_and_size_units import format_bytes
 from hasys.model.errors import NotFound, Refused
-from hasys.model.text import join_texts, msg
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 

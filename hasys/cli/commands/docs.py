@@ -9,8 +9,8 @@ from shutil import get_terminal_size
 import click
 
 from hasys.cli.output.markdown import reflow_markdown
+from hasys.model.coded_messages import msg
 from hasys.model.errors import NotFound
-from hasys.model.text import msg
 
 PACKAGE_DIR = Path(__file__).parents[2]
 _DIRECTORIES = {"": PACKAGE_DIR / "pages", "examples/": PACKAGE_DIR / "examples"}

@@ -16,8 +16,8 @@ from hasys.config import NodeConfig
 from hasys.config.node_yaml_parser import load
 from hasys.guard.arbiter_disk import slot_from_config
 from hasys.lease.group_hold_rules import LOCK_LIFETIME_TTLS
+from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused, Refused
-from hasys.model.text import msg
 from hasys.node import paths as node_paths
 from hasys.node.doctor import host_checks
 from hasys.node.doctor.async_replica_free_space import check_batch_space
@@ -180,7 +180,7 @@ def has_directory_replica(config: NodeConfig) -> bool:
 
 
 def _check_quarantine(config: NodeConfig) -> Iterable[Finding]:
-    if entries := Quarantine(config.quarantine_index).entries():
+    if entries := Quarantine(config.quarantine_index_dir).entries():
         detail = msg(
             "cli_doctor.quarantine_entries",
             "entries: {count}; disk space in use until they are deleted",

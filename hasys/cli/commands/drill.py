@@ -14,8 +14,8 @@ from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.name_completion import GROUP, NODE
 from hasys.cli.output.printing import output_option, print_json, print_message, print_table
 from hasys.cli.terminal_encoding import decode_argument
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.model.text import msg
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.drill import run_drill
 

@@ -44,8 +44,8 @@ from hasys.cli.output.printing import (
 )
 from hasys.cli.output_translation import translate, warn
 from hasys.cli.time_arguments import TimeParam, to_timestamp
+from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import NotFound
-from hasys.model.text import join_texts, msg
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
@@ -184,7 +184,7 @@ class _EventQuery:
     def matches(self, event: pb.Event) -> bool:
         return (self.selection is None or self.selection.matches_event(event)) and self._predicate(wrap(event))
 
-    async def fetch_initial(self, cluster: ClusterClient, limit: int) -> tuple[list[pb.Event], int]:
+    async def fetch_existing_events(self, cluster: ClusterClient, limit: int) -> tuple[list[pb.Event], int]:
         """Return the matching events, oldest first, and the resource version at which they were read.
 
         Raises ``NotFound`` if the query names an object that does not exist and has no events.
@@ -214,7 +214,7 @@ async def _show_events(
 ) -> None:
     if query.group and query.selection is None and await _is_node_name(cluster, query.group):
         query = _EventQuery(selection=Selection((Target(("Node",), query.group),)), event_filter=query.event_filter)
-    initial, version = await query.fetch_initial(cluster, limit)
+    initial, version = await query.fetch_existing_events(cluster, limit)
     if output == "json" and not follow:
         print_json([event_json(event) for event in initial])
     elif output == "json":

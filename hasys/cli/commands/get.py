@@ -42,7 +42,7 @@ from hasys.cli.output.printing import (
     print_wrapped,
 )
 from hasys.cli.output_translation import translate, warn
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 

@@ -13,8 +13,8 @@ from hasys.cli.manifest_sources import read_manifest_files
 from hasys.cli.output_translation import translate, warn
 from hasys.importing import hasys_v5, keepalived
 from hasys.importing.result import MAX_INPUT_CHARS, ImportResult, node_argument_error, to_comment_text
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.model.text import msg
 
 _SAMPLE_LINES = 10
 """The number of untranslated lines that are shown for a file from which nothing could be imported."""

@@ -16,7 +16,7 @@ from hasys.api.join.token import JOIN_PORT
 from hasys.cli.join_token_output import JOIN_PORT_OPTION, print_tokens
 from hasys.cli.output_translation import echo, translate, warn
 from hasys.config import ALONE_ALLOWED, ARBITER, POLICIES, SAFE
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.model.timing import PROFILES
 from hasys.node import paths as node_paths
 from hasys.node import systemd

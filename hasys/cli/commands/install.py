@@ -13,7 +13,7 @@ import click
 from hasys.cli.cluster_context_selection import context_option, context_path
 from hasys.cli.output_translation import echo, warn
 from hasys.config.node_yaml_parser import load
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.node.systemd_unit_installer import (
     UNIT_DIR,
     CommandFileWatchConfig,

@@ -10,8 +10,8 @@ import click
 from hasys.api.join.token import parse_token
 from hasys.cli.output_translation import echo, warn
 from hasys.config import NodeConfig
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.model.text import msg
 from hasys.node import systemd
 from hasys.node.join import (
     JoinAttempt,

@@ -7,7 +7,7 @@ from pathlib import Path
 import click
 
 from hasys.cli.output_translation import echo, translate
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.node.config_discovery import load_local_config
 from hasys.node.leave import check_quarantine_empty, leave_cluster
 

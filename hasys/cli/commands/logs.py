@@ -10,8 +10,8 @@ from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.name_completion import NODE
 from hasys.cli.output_translation import warn
+from hasys.model.coded_messages import msg
 from hasys.model.farm_names import node_of
-from hasys.model.text import msg
 
 
 @click.command()

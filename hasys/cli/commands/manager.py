@@ -10,8 +10,8 @@ import click
 from hasys.cli.commands import manager_enrollment, manager_install_and_link, notifier
 from hasys.cli.optional_dependencies import requires_extra
 from hasys.cli.output_translation import echo
+from hasys.model.coded_messages import msg
 from hasys.model.log_format import log_to_stderr
-from hasys.model.text import msg
 
 
 @click.group()

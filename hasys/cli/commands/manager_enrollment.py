@@ -21,8 +21,8 @@ from hasys.cli.output.printing import output_option, print_json, print_table
 from hasys.cli.output_translation import echo
 from hasys.config import DNS_LABEL
 from hasys.config.member_conversion import member_from_proto
+from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused, NotFound
-from hasys.model.text import msg
 from hasys.node.cluster_config_directory_writer import write_client_dir
 from hasys.node.init_validation import api_endpoints
 from hasys.node.invitations import MANAGER_SUFFIX
@@ -201,6 +201,6 @@ def _default_settings_dir(cluster: str) -> Path:
     """Return an unused directory for a cluster's settings, in the place that ``hasys manager run`` reads at startup."""
     from hasys.manager.data_directory import DataDirectory, default_data_directory
 
-    clusters = DataDirectory(default_data_directory()).clusters
+    clusters = DataDirectory(default_data_directory()).clusters_dir
     names = (cluster, *(f"{cluster}-{number}" for number in range(2, 1000)))
     return next(clusters / name for name in names if not (clusters / name).exists())

@@ -9,7 +9,7 @@ import click
 
 from hasys.cli.optional_dependencies import requires_extra
 from hasys.cli.output_translation import echo, warn
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.node.manager_systemd_units import SandboxedService
 
 MANAGER_SERVICE = SandboxedService("hasys-manager", "manager: web interface")

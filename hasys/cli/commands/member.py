@@ -21,8 +21,8 @@ from hasys.cli.output.printing import format_role_and_site, output_option, print
 from hasys.cli.output_translation import echo, warn
 from hasys.config import Member, endpoint
 from hasys.config.member_conversion import member_from_proto
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused, Unavailable
-from hasys.model.text import msg
 from hasys.node import paths as node_paths
 from hasys.node.cluster_config_directory_writer import start_command_without_systemd
 from hasys.node.init_validation import check_dns_label, parse_member

@@ -16,8 +16,8 @@ from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.output.printing import exact_times_option, make_time_formatter, output_option, print_json, print_table
 from hasys.cli.output_translation import translate
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.model.text import msg
 from hasys.v1 import api_pb2 as api
 
 VOTING_ROLES = ("Voter", "Witness")

@@ -12,7 +12,7 @@ from hasys.api.schema.prose_fields import get_prose
 from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.output.printing import print_json, print_renderables, print_table
 from hasys.cli.output_translation import translate, warn
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.v1 import api_pb2 as api
 
 

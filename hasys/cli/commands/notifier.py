@@ -12,9 +12,9 @@ import click
 from hasys.cli.optional_dependencies import requires_extra
 from hasys.cli.output.printing import output_option, print_json, print_table
 from hasys.cli.output_translation import echo, translate, warn
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.log_format import log_to_stderr
-from hasys.model.text import msg
 from hasys.node.manager_systemd_units import SandboxedService
 
 NOTIFIER_DIR = Path("/var/lib/hasys-notifier")
@@ -100,7 +100,7 @@ def list_(output: str, data: Path | None) -> None:
     )
     for entry in registry.entries():
         if not entry.revoked:
-            seen = registry.last_contact(entry)
+            seen = registry.last_seen_at(entry)
             seen_text = "" if seen is None else f"{datetime.fromtimestamp(seen, UTC):%Y-%m-%dT%H:%M:%SZ}"
             rows.append({"name": entry.name, "cluster": entry.cluster, "seen": seen_text})
     if output == "json":

@@ -22,8 +22,8 @@ from hasys.cli.output_translation import translate
 from hasys.cli.terminal_encoding import decode_argument
 from hasys.cli.time_arguments import TimeParam, to_timestamp
 from hasys.model import compat
+from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import HasysError, NoMajority, Refused, Unavailable, Unreached
-from hasys.model.text import concat, join_texts, msg
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.operations import (

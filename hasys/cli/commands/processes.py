@@ -12,8 +12,8 @@ import click
 from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.terminal_encoding import decode_argument
 from hasys.config.node_yaml_parser import load
+from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused
-from hasys.model.text import msg
 from hasys.node.process_entry import run_guard, run_role
 from hasys.node.supervised_process_specs import supervise
 

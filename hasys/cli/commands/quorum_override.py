@@ -19,8 +19,8 @@ from hasys.cli.cluster_context_selection import context_path
 from hasys.cli.output_translation import echo, translate, warn
 from hasys.config import NodeConfig
 from hasys.model import compat
+from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused, Unreached
-from hasys.model.text import msg
 from hasys.node.quorum_override import OverrideRequest, guard_socket_path, load_guard_config, send_override_request
 
 

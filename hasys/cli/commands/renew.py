@@ -10,7 +10,7 @@ import click
 
 from hasys.cli.output.printing import output_option, print_json
 from hasys.cli.output_translation import echo, warn
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.node import post_upgrade_process_restarter
 from hasys.node.systemd_unit_installer import UNIT_DIR
 

@@ -10,8 +10,8 @@ from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.name_completion import NODE
 from hasys.cli.terminal_encoding import decode_argument
+from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Refused
-from hasys.model.text import concat, msg
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.operations import TIMEOUT_MARGIN_SECONDS, run_operation
 

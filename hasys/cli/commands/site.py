@@ -15,7 +15,7 @@ from hasys.cli.commands.site_checklist import checklist
 from hasys.cli.commands.site_move import move
 from hasys.cli.output_translation import echo, translate
 from hasys.config import NodeConfig
-from hasys.model.text import concat, msg
+from hasys.model.coded_messages import concat, msg
 from hasys.node.site_takeover import execute_takeover, load_recovering_member, plan_takeover
 from hasys.v1 import api_pb2 as api
 from hasys.workflows.site_recovery import (
@@ -75,7 +75,7 @@ def recover(path: Path | None, others_are_off: bool, yes: bool, timeout: float) 
     plan = plan_takeover(context_path, config, others_are_off=others_are_off)
     site_name = config.me.site or msg("cli_site.this_site", "this site")
     group_forecasts = forecast_takeover(plan.state, config)
-    for line in _takeover_warning(plan.status, plan.state.successor, config, plan.unreachable_seconds):
+    for line in _takeover_warning(plan.status, plan.state.next_generation_starter, config, plan.unreachable_seconds):
         echo(line, err=True)
     if plan.others_have_quorum:
         echo(_KEEP_OFF_WARNING, err=True)

@@ -13,8 +13,8 @@ from hasys.api.schema.virtual_ip_interfaces import applies_to_node
 from hasys.cli.cluster_connection import ClusterClient, run_with_client
 from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.output_translation import translate
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.model.text import msg
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.site_switchover import FIRST_SITE_LABEL

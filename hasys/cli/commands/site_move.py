@@ -9,7 +9,7 @@ import click
 from hasys.cli.cluster_connection import DurationParam, run_with_client, timeout_option
 from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.output_translation import echo, translate
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.model.timing import format_seconds
 from hasys.workflows.site_switchover import (
     FIRST_SITE_LABEL,

@@ -19,8 +19,8 @@ from hasys.cli.name_completion import GROUP, group_option, name_from_argument_or
 from hasys.cli.output.cluster_status_tables import render_status
 from hasys.cli.output.printing import make_time_formatter, output_option, print_json, print_renderables, stdout_console
 from hasys.cli.output_translation import translate, warn
+from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, NotFound
-from hasys.model.text import msg
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 

@@ -12,8 +12,8 @@ from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.commands.node_inventory_output import format_size
 from hasys.cli.output.printing import print_message
 from hasys.cli.output_translation import warn
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.model.text import msg
 from hasys.node.support_bundle import (
     collect_files,
     pack_archive,

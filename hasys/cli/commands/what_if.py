@@ -16,8 +16,8 @@ from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.name_completion import NODE
 from hasys.cli.output.printing import output_option, print_json, print_message, print_table
 from hasys.cli.output_translation import translate
+from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import Refused
-from hasys.model.text import concat, join_texts, msg
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.site_switchover import FIRST_SITE_LABEL

@@ -16,7 +16,7 @@ from hasys.cli.output.drill_report import DRILL_OVERDUE_MESSAGE, format_drill_su
 from hasys.cli.output.printing import TimeFormatter, format_role_and_site, make_table, styled_state
 from hasys.cli.output.tables import SummaryLine
 from hasys.cli.output_translation import translate
-from hasys.model.text import concat, join_texts, msg
+from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb

@@ -13,7 +13,7 @@ from hasys.api.schema.monitor_validation import monitor_type
 from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import format_duration, format_elapsed, format_time
 from hasys.cli.output.printing import TimeFormatter
-from hasys.model.text import concat, join_texts, msg
+from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
 

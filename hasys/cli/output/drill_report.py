@@ -5,7 +5,7 @@ from __future__ import annotations
 from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import format_elapsed
 from hasys.cli.output.printing import TimeFormatter
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.v1 import objects_pb2 as pb
 
 DRILL_OVERDUE_MESSAGE = msg("drill_summary.overdue", "the last drill is too old; run 'hasys drill' for details")

@@ -12,8 +12,8 @@ from rich.text import Text
 from hasys.api.schema.failover_timeline import Timeline, TimelineMark
 from hasys.api.schema.protobuf_time_conversion import duration, format_duration, format_time
 from hasys.cli.output_translation import translate
+from hasys.model.coded_messages import join_texts, msg
 from hasys.model.log_format import escape_to_one_line
-from hasys.model.text import join_texts, msg
 
 TIMELINE_COLUMNS = ("  OFFSET", "DURATION", "NODE", "EVENT")
 _KIND_NAMES = {
@@ -34,12 +34,12 @@ def timeline_title(timeline: Timeline, time_formatter: Callable[[Timestamp], str
     )
     outcome = (
         msg("timeline_view.not_finished", "not finished")
-        if timeline.ended is None
+        if timeline.ended_at is None
         else (
-            msg("timeline_view.done", "done after {duration}", duration=_format_seconds(timeline.ended))
+            msg("timeline_view.done", "done after {duration}", duration=_format_seconds(timeline.ended_at))
             if timeline.succeeded
             else msg(
-                "timeline_view.not_serving", "not serving after {duration}", duration=_format_seconds(timeline.ended)
+                "timeline_view.not_serving", "not serving after {duration}", duration=_format_seconds(timeline.ended_at)
             )
         )
     )
@@ -89,7 +89,7 @@ def timeline_json(timeline: Timeline) -> dict[str, Any]:
         "actor": timeline.actor,
         "begun": format_time(_start_time(timeline)),
         "decided": _format_seconds(timeline.decided),
-        "ended": "" if timeline.ended is None else _format_seconds(timeline.ended),
+        "ended": "" if timeline.ended_at is None else _format_seconds(timeline.ended_at),
         "served": timeline.succeeded,
         "clocks": list(timeline.clocks),
         "marks": [
@@ -164,7 +164,7 @@ def render_svg(timelines: Sequence[Timeline]) -> str:
 
 
 def _svg_timeline(timeline: Timeline, height: int) -> str:
-    cutoff = OUTLIER_FACTOR * (timeline.ended or timeline.marks[-1].end)
+    cutoff = OUTLIER_FACTOR * (timeline.ended_at or timeline.marks[-1].end)
     longest = max(mark.end for mark in timeline.marks if mark.end <= cutoff) or 0.001
     scale = (IMAGE_WIDTH - LEFT_MARGIN - RIGHT_MARGIN) / longest
     parts = [_svg_text(12, ROW_HEIGHT - 4, "ink head", timeline_title(timeline), 130)]

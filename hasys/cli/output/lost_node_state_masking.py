@@ -8,8 +8,8 @@ from typing import Any
 from hasys.api.schema.kinds import copy_object, unwrap
 from hasys.api.schema.prose_fields import get_prose, set_prose
 from hasys.cli.cluster_connection import ClusterClient
+from hasys.model.coded_messages import msg
 from hasys.model.placement_records import NodeState
-from hasys.model.text import msg
 from hasys.v1 import objects_pb2 as pb
 
 _INACTIVE_STATES = ("", "Stopped", "Unknown", "Idle")

@@ -13,8 +13,8 @@ from hasys.api.schema.render import dump_yaml
 from hasys.cli.cluster_connection import ClusterClient
 from hasys.cli.object_selection import Selection, Target
 from hasys.cli.output.printing import print_json
+from hasys.model.coded_messages import msg
 from hasys.model.errors import NotFound, Refused
-from hasys.model.text import msg
 from hasys.v1 import objects_pb2 as pb
 
 

@@ -19,7 +19,7 @@ from hasys.api.schema.protobuf_time_conversion import format_time
 from hasys.cli.cluster_context_selection import CommandFunction
 from hasys.cli.output.tables import MESSAGE_INDENT, Table, TableLayout, wrap_text
 from hasys.cli.output_translation import translate
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.v1.api_pb2 import MemberView, NodeView
 
 TimeFormatter: TypeAlias = Callable[[Timestamp], str]
@@ -127,7 +127,7 @@ class RowPrinter:
         """
         self._layout, self._has_headings, self._english = _make_layout(columns, optional, english), False, english
         for row in rows:
-            self._layout.add_row(_make_cells(row, english))
+            self._layout.record_cell_widths(_make_cells(row, english))
             self._has_headings = True
 
     def print(self, row: Sequence[str | Text]) -> None:

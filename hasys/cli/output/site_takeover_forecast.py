@@ -13,8 +13,8 @@ from hasys.api.schema.kinds import Ref
 from hasys.config import NodeConfig
 from hasys.directories.storage.local_replica import read_lag
 from hasys.model.cluster_view import Group
+from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
-from hasys.model.text import msg
 from hasys.resources.postgresql.last_replayed_commit_time import is_consistent_replica, recovery_point
 from hasys.resources.postgresql.local_instance_discovery import find_cluster
 from hasys.store.leader.placement_input_conversion import group_of
@@ -56,7 +56,9 @@ def forecast_takeover(state: ClusterStateMachine, config: NodeConfig) -> list[Ta
         group = group_of(obj.group, state.members_of(name))
         if group.owner or not any(candidate.node in site_nodes for candidate in group.candidates):
             continue
-        replicas = _inspect_local_replicas(group, state, config) if group.candidate(config.name) is not None else []
+        replicas = (
+            _inspect_local_replicas(group, state, config) if group.find_candidate(config.name) is not None else []
+        )
         usable = not any(replica.fault for replica in replicas)
         if state.primary_site == config.me.site:  # It had handed over, so complete replicas are still complete.
             forecasts.append(TakeoverForecast(name, STARTS_HERE, usable))

@@ -63,7 +63,7 @@ class TableLayout:
         """For each column, the width of its widest cell that has several words."""
         self._placements: dict[int, _ColumnPositions] = {}
 
-    def add_row(self, row: Row) -> None:
+    def record_cell_widths(self, row: Row) -> None:
         """Record the cell widths of a row that has been or will be printed."""
         self._placements.clear()
         for index, cell in enumerate(row):
@@ -164,7 +164,7 @@ class Table:
     def __init__(self, layout: TableLayout, rows: Sequence[Row], *, headings: bool = True) -> None:
         self._layout, self._rows, self._headings = layout, rows, headings
         for row in rows:
-            layout.add_row(row)
+            layout.record_cell_widths(row)
 
     def __rich_console__(self, console: Console, options: ConsoleOptions) -> RenderResult:
         for line in self._render_lines(options.max_width):

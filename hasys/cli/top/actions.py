@@ -9,7 +9,7 @@ from google.protobuf.duration_pb2 import Duration
 
 from hasys.cli.output_translation import translate
 from hasys.cli.top.cluster_state import ClusterSnapshot, Subject
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.operations import operation_name
 

@@ -20,8 +20,8 @@ from hasys.cli.top.cluster_state import COLUMNS, Row, Subject, build_rows, forma
 from hasys.cli.top.details import render_details
 from hasys.cli.top.screens import ConfirmationScreen, DetailScreen
 from hasys.cli.top.status_feed import SnapshotFeed
+from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
-from hasys.model.text import msg
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.operations import describe_operation, run_operation
 

@@ -12,7 +12,7 @@ from hasys.api.schema.prose_fields import get_prose
 from hasys.cli.output.cluster_status_tables import NOT_REDUNDANT, format_named_state, format_no_quorum
 from hasys.cli.output.printing import TimeFormatter, format_short_time
 from hasys.cli.output_translation import translate
-from hasys.model.text import concat, join_texts, msg
+from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 

@@ -13,7 +13,7 @@ from hasys.cli.output.cluster_status_tables import PROCESS_COLUMNS, format_named
 from hasys.cli.output.printing import format_role_and_site
 from hasys.cli.output_translation import translate
 from hasys.cli.top.cluster_state import ClusterSnapshot, Subject
-from hasys.model.text import concat, join_texts, msg
+from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.placement import start_order
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb

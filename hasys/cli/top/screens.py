@@ -13,7 +13,7 @@ from textual.widgets import Footer, Input, OptionList, Static
 from hasys.cli.output.printing import wrap_lines
 from hasys.cli.output_translation import translate
 from hasys.cli.top.actions import ActionPrompt
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.v1 import objects_pb2 as pb
 
 

@@ -59,7 +59,7 @@ class AttributeHandlers:
         touched = self._context.attribute_write_intents(node, before.st_nlink if node.kind == FILE else 1)
         if valid & SetattrFlag.SIZE:
             first, last = sorted((before.st_size, size))
-            touched += (TouchedRange(self._tree.identify(node), first, last - first),)
+            touched += (TouchedRange(self._tree.get_or_assign_id(node), first, last - first),)
 
         def apply() -> ChangeResult:
             target = self._tree.fd_or_path(node)
@@ -70,7 +70,7 @@ class AttributeHandlers:
             if valid & SetattrFlag.SIZE:
                 os.truncate(target, size)
                 if valid & SetattrFlag.KILL_SUIDGID and isinstance(target, int):
-                    clear_setid_bits(target, self._tree.identify(node), before)
+                    clear_setid_bits(target, self._tree.get_or_assign_id(node), before)
             atime = _setattr_time_ns(valid, SetattrFlag.ATIME, SetattrFlag.ATIME_NOW, atime_sec, atime_nsec)
             mtime = _setattr_time_ns(valid, SetattrFlag.MTIME, SetattrFlag.MTIME_NOW, mtime_sec, mtime_nsec)
             if atime is not None or mtime is not None:
@@ -84,7 +84,9 @@ class AttributeHandlers:
                 fs_syscalls.clamp_time(after.st_atime_ns) if valid & SetattrFlag.ATIME else None,
                 fs_syscalls.clamp_time(after.st_mtime_ns),
             )
-            return (AttributesChanged(self._tree.identify(node), attributes),), self._context.attr_reply(node, after)
+            return (AttributesChanged(self._tree.get_or_assign_id(node), attributes),), self._context.attr_reply(
+                node, after
+            )
 
         self._context.log_apply_and_replicate(unique, self._context.replicator_for_object(node), touched, apply, node)
 
@@ -153,7 +155,7 @@ class AttributeHandlers:
                 os.removexattr(target, name)
             else:
                 os.setxattr(target, name, value, flags)
-            id = self._tree.identify(node)
+            id = self._tree.get_or_assign_id(node)
             changes: tuple[Change, ...] = (XattrChanged(id, name, value),)
             if clear_setgid:
                 mode = modes.S_IMODE(self._tree.stat(node).st_mode) & ~modes.S_ISGID

@@ -9,7 +9,7 @@ from contextlib import suppress
 from hasys.directories.fs import syscalls as fs_syscalls
 from hasys.directories.fs.tree import DIRECTORY, Node, Tree
 from hasys.directories.protocol.storage_interfaces import ApplyError
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 
 
 def create(directory: int, name: bytes, mode: int, device: int, target: bytes) -> None:

@@ -214,7 +214,7 @@ class NamespaceHandlers:
         """Create an object of any type with the caller's identity, give it an ID, and replicate it."""
         parent = self._context.node(node_id)
         replicator = self._context.replicator_for_entries(parent)
-        parent_id = self._tree.identify(parent)
+        parent_id = self._tree.get_or_assign_id(parent)
         self._refuse_reserved_name(parent, name)
 
         def apply() -> ChangeResult:
@@ -268,10 +268,10 @@ class NamespaceHandlers:
         self._refuse_reserved_name(parent, name)
         if self._context.replicator_for_object(node) is not self._context.replicator_for_entries(parent):
             raise OSError(errno.EXDEV, "excluded")
-        id, parent_id = self._tree.identify(node), self._tree.identify(parent)
+        id, parent_id = self._tree.get_or_assign_id(node), self._tree.get_or_assign_id(parent)
         touched: tuple[Touched, ...] = (TouchedDirectory(parent_id),)
         if node.parent is not None:
-            touched += (TouchedDirectory(self._tree.identify(node.parent)),)
+            touched += (TouchedDirectory(self._tree.get_or_assign_id(node.parent)),)
 
         def apply() -> ChangeResult:
             path = b"/proc/self/fd/%d" % self._tree.open(node)
@@ -289,13 +289,13 @@ class NamespaceHandlers:
     def remove(self, unique: int, node_id: int, body: memoryview, _uid: int, _gid: int) -> None:
         """Handle UNLINK and RMDIR. Removing the last name deletes the object."""
         parent, name = self._context.node(node_id), bytes(body[:-1])
-        parent_id = self._tree.identify(parent)
+        parent_id = self._tree.get_or_assign_id(parent)
         if isinstance(parent.inner, dict) and name in parent.inner and not isinstance(parent.inner[name], dict):
             raise OSError(errno.EBUSY, "excluded")
 
         def apply() -> ChangeResult:
             node, stat = self._tree.lookup(parent, name)
-            id = self._tree.identify(node)
+            id = self._tree.get_or_assign_id(node)
             create_remove_rename.remove(self._tree, parent, name, node, stat)
             return (Removed(parent_id, name, id), self._context.mtime_change(parent)), b""
 
@@ -324,14 +324,14 @@ class NamespaceHandlers:
             or _is_or_contains_excluded(new_parent, new_name)
         ):
             raise OSError(errno.EXDEV, "excluded")
-        parent_id, new_parent_id = self._tree.identify(parent), self._tree.identify(new_parent)
+        parent_id, new_parent_id = self._tree.get_or_assign_id(parent), self._tree.get_or_assign_id(new_parent)
 
         def apply() -> ChangeResult:
             node, _ = self._tree.lookup(parent, name)
-            id, replaced_id = self._tree.identify(node), b""
+            id, replaced_id = self._tree.get_or_assign_id(node), b""
             try:
                 existing = self._tree.lookup(new_parent, new_name)
-                replaced_id = self._tree.identify(existing[0])
+                replaced_id = self._tree.get_or_assign_id(existing[0])
             except FileNotFoundError:
                 existing = None
             create_remove_rename.rename(self._tree, (parent, name, node), (new_parent, new_name, existing), flags)

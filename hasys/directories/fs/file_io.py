@@ -86,7 +86,7 @@ class FileHandlers:
         """Handle FALLOCATE: reserve space, punch a hole or zero a range."""
         _, offset, length, mode, _ = FALLOCATE_IN.unpack_from(body)
         node = self._context.node(node_id)
-        id = self._tree.identify(node)
+        id = self._tree.get_or_assign_id(node)
 
         def apply() -> ChangeResult:
             fd = self._tree.open(node)
@@ -116,7 +116,7 @@ class FileHandlers:
         """Handle FSYNC and FSYNCDIR on all required replicas."""
         _, flags, _ = FSYNC_IN.unpack_from(body)
         node = self._context.node(node_id)
-        id = self._tree.identify(node)
+        id = self._tree.get_or_assign_id(node)
         replicator = self._context.replicator_for_object(node)
         replicator.flush(id, bool(flags & FSYNC_DATA_ONLY), partial(self._on_synced, unique))
 

@@ -66,7 +66,7 @@ class FuseFileSystem:
             ready = native.extension.Requests(
                 self.connection,
                 inode_numbers.nodes,
-                disk.written,
+                disk.unsynced_files,
                 replicator,
                 replicator.stream,
                 replicator.pending,

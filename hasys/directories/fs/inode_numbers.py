@@ -76,7 +76,9 @@ class StableInodeNumbers(LocalInodeNumbers):
         if node is self._tree.root:
             return ROOT_NODE
         number = (
-            node.inode | _EXCLUDED_BIT if node.inner is EXCLUDED else stable_inode_number(self._tree.identify(node))
+            node.inode | _EXCLUDED_BIT
+            if node.inner is EXCLUDED
+            else stable_inode_number(self._tree.get_or_assign_id(node))
         )
         self.nodes[number] = node
         return number
@@ -97,7 +99,7 @@ class StableInodeNumbers(LocalInodeNumbers):
         self._waiting = []
         root = self._tree.root
         assert root.file is not None
-        root_fd, id_suffix = os.dup(root.file), self._tree.id_suffix
+        root_fd, id_suffix = os.dup(root.file), self._tree.inode_binding_suffix
 
         def scan() -> tuple[dict[int, bytearray], dict[int, tuple[int, bytes]]]:
             index: dict[int, bytearray] = {}
@@ -130,10 +132,10 @@ class StableInodeNumbers(LocalInodeNumbers):
             indexed, inode, directory = _INDEX_ENTRY.unpack_from(bucket, offset)
             if indexed == number:
                 with suppress(OSError, KeyError):
-                    return self._resolve(number, inode, directory)
+                    return self._lookup_via_indexed_parents(number, inode, directory)
         return None
 
-    def _resolve(self, number: int, inode: int, directory: int) -> Node | None:
+    def _lookup_via_indexed_parents(self, number: int, inode: int, directory: int) -> Node | None:
         names = []
         while directory != self._tree.root.inode:
             directory, name = self._parents[directory]

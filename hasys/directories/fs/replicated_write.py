@@ -27,7 +27,7 @@ class ReplicatedWrite:
     1. :meth:`start` has the range recorded in the write-intent log.
     2. :meth:`_on_intent_logged` continues once that record is on disk, which is usually at once.
     3. :meth:`_write_locally` writes the data to the underlying file.
-    4. :meth:`_replicate` sends the change to the other replicas.
+    4. :meth:`_send_changes_to_replicas` sends the change to the other replicas.
     5. :meth:`_on_acknowledged` replies to the kernel once every required replica has the change. For an ``O_DSYNC``
        write, :meth:`_on_synced` replies instead, once the change is also on their disks.
 
@@ -68,7 +68,7 @@ class ReplicatedWrite:
         self._context = context
         self._unique = unique
         self._node = node
-        self._id = node.id or context.tree.identify(node)
+        self._id = node.id or context.tree.get_or_assign_id(node)
         self._offset = offset
         self._size = size
         self._flags = flags
@@ -92,7 +92,7 @@ class ReplicatedWrite:
         except OSError as error:
             self._context.refuse(self._unique, error, replicator, self._node, self._offset, self._size)
         else:
-            self._replicate(replicator, changes)
+            self._send_changes_to_replicas(replicator, changes)
 
     def _write_locally(self, data: memoryview) -> tuple[Change, ...]:
         """Write to the underlying file, and return the changes that were made. Raises ``OSError``."""
@@ -105,10 +105,10 @@ class ReplicatedWrite:
         self._context.disk.record_write(node)
         changes: tuple[Change, ...] = (Written(self._id, offset, data[: self._count], stat.st_mtime_ns),)
         if self._flags & WRITE_KILL_SUIDGID and stat.st_mode & (modes.S_ISUID | modes.S_ISGID):
-            changes += clear_setid_bits(tree.open(node), tree.identify(node), stat)
+            changes += clear_setid_bits(tree.open(node), tree.get_or_assign_id(node), stat)
         return changes
 
-    def _replicate(self, replicator: Replicator, changes: tuple[Change, ...]) -> None:
+    def _send_changes_to_replicas(self, replicator: Replicator, changes: tuple[Change, ...]) -> None:
         """Send the changes, followed by an fsync if the file was opened with ``O_DSYNC`` or ``O_SYNC``."""
         if self._open_flags & os.O_DSYNC:
             replicator.after_change(changes, lambda: None)  # the reply waits for the fsync instead

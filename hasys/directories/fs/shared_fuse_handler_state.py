@@ -163,19 +163,21 @@ class RequestContext:
         if node is None or replicator is self._null_replicator:
             self.connection.refuse(unique, code)
             return
-        id = self.tree.identify(node)
+        id = self.tree.get_or_assign_id(node)
         replicator.resend_range(id, offset, length, lambda: self.connection.refuse(unique, code))
 
     def attribute_write_intents(self, node: Node, links: int) -> tuple[Touched, ...]:
         """Return the directories and file ranges to record in the write-intent log before attributes change."""
         if node.parent is None:
-            id = self.tree.identify(node)
+            id = self.tree.get_or_assign_id(node)
             return (TouchedDirectory(id) if node is self.tree.root else TouchedRange(id, 0, 0),)
-        parent_entries = TouchedDirectory(self.tree.identify(node.parent))
-        return (parent_entries, TouchedRange(self.tree.identify(node), 0, 0)) if links > 1 else (parent_entries,)
+        parent_entries = TouchedDirectory(self.tree.get_or_assign_id(node.parent))
+        return (
+            (parent_entries, TouchedRange(self.tree.get_or_assign_id(node), 0, 0)) if links > 1 else (parent_entries,)
+        )
 
     def mtime_change(self, directory: Node) -> AttributesChanged:
         """Return the change that replicates a directory's modification time after its entries have changed."""
         return AttributesChanged(
-            self.tree.identify(directory), Attributes(mtime=clamp_time(self.tree.stat(directory).st_mtime_ns))
+            self.tree.get_or_assign_id(directory), Attributes(mtime=clamp_time(self.tree.stat(directory).st_mtime_ns))
         )

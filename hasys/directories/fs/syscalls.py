@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from struct import Struct
 
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 
 _OPENAT2 = 437
 """The system call number, which is the same on every architecture."""

@@ -161,7 +161,7 @@ class Tree:
         fd = self.open(node)
         return fd if node.kind in _OPEN_FLAGS else b"/proc/self/fd/%d" % fd
 
-    def identify(self, node: Node) -> ObjectId:
+    def get_or_assign_id(self, node: Node) -> ObjectId:
         """Return the ID of an object, and assign one first if it has none."""
         if node.id is not None:
             return node.id
@@ -176,7 +176,7 @@ class Tree:
                 raise
             id = b""
         id, suffix = id[: len(ROOT)], id[len(ROOT) :]
-        if suffix != self.id_suffix(node.inode) or self.ids.get(id, node) is not node:
+        if suffix != self.inode_binding_suffix(node.inode) or self.ids.get(id, node) is not node:
             id = preexisting_id(os.urandom(11))
             fs_syscalls.set_private_xattr(path, ID_XATTR, self.id_xattr_value(node, id), follow)
         node.id = id
@@ -188,9 +188,9 @@ class Tree:
 
         ``cp -a`` and backups copy the attribute to other objects, where its suffix makes it invalid.
         """
-        return id + self.id_suffix(node.inode)
+        return id + self.inode_binding_suffix(node.inode)
 
-    def id_suffix(self, inode: int) -> bytes:
+    def inode_binding_suffix(self, inode: int) -> bytes:
         """Return the suffix that ties a stored ID to one inode of this replica."""
         return (inode ^ self.birth_time).to_bytes(8, "big")
 
@@ -255,7 +255,7 @@ class Tree:
             node.parent, node.name = new_parent, new_name
         self.unref(parent)
 
-    def detach(self, top: Node) -> None:
+    def record_subtree_removed(self, top: Node) -> None:
         """Treat every known name below a directory as removed, because the directory is about to leave the tree.
 
         Objects that are still in use stay open. Their inode numbers therefore cannot be reused for other objects when
@@ -290,7 +290,7 @@ class Tree:
             if node.id is not None:
                 self.ids.pop(node.id, None)
             self._opened.pop(node, None)
-            self._close(node)
+            self._close_node_descriptor(node)
             for parent, name in self._hard_links.pop(node, ()):
                 if parent is not node.parent or name != node.name:
                     self.unref(parent)
@@ -305,9 +305,9 @@ class Tree:
             candidate for candidate in list(self._opened)[: self._max_open // 2] if candidate not in self._recent
         ]:
             del self._opened[node]
-            self._close(node)
+            self._close_node_descriptor(node)
 
-    def _close(self, node: Node) -> None:
+    def _close_node_descriptor(self, node: Node) -> None:
         if node.file is not None:
             if not self.on_close(node, node.file):
                 os.close(node.file)

@@ -26,7 +26,7 @@ from hasys.directories.protocol.changes import (
 from hasys.directories.protocol.object_diff import digest
 from hasys.directories.protocol.storage_interfaces import ApplyError, DigestDepth, DirEntry, Location, ObjectState
 from hasys.directories.storage.file_access_by_id import DiskStore
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 
 _DIRECTORY_MODE = stat.S_IFDIR | 0o755
 
@@ -52,7 +52,7 @@ class VirtualRoot:
         self._disks = tuple(disks.values())
         self._roots = {root_id(name): (name.encode(), disk) for name, disk in disks.items()}
 
-    def set_visible(self, names: Iterable[str]) -> None:
+    def set_configured_directories(self, names: Iterable[str]) -> None:
         """Set the directories that the manifest has. The others are left out of every later resync."""
         self._hidden = self._roots.keys() - {root_id(name) for name in names}
 

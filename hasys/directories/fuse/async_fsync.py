@@ -31,7 +31,7 @@ class AsyncFsync:
         self._syscall = ctypes.PyDLL(None, use_errno=True).syscall  # keeps the GIL: none of these calls blocks
         self._syscall.restype = ctypes.c_long
         context = ctypes.c_ulong(0)
-        self._invoke(setup, _MAX_IN_FLIGHT, ctypes.byref(context))
+        self._invoke_syscall(setup, _MAX_IN_FLIGHT, ctypes.byref(context))
         self._context = context
         self._request = ctypes.create_string_buffer(_IOCB.size)
         self._requests = (ctypes.c_void_p * 1)(ctypes.addressof(self._request))
@@ -52,17 +52,17 @@ class AsyncFsync:
         self._last_id += 1
         command = _FDSYNC if data_only else _FSYNC
         _IOCB.pack_into(self._request, 0, self._last_id, 0, 0, command, 0, fd, 0, 0, 0, 0, _IOCB_FLAG_RESFD, self.fd)
-        self._invoke(self._submit, self._context, 1, self._requests)
+        self._invoke_syscall(self._submit, self._context, 1, self._requests)
         self._callbacks[self._last_id] = on_done
 
     def done(self) -> None:
         """Invoke the callbacks of the fsyncs that have completed."""
-        count = self._invoke(self._getevents, self._context, 0, _MAX_IN_FLIGHT, self._events, None)
+        count = self._invoke_syscall(self._getevents, self._context, 0, _MAX_IN_FLIGHT, self._events, None)
         for index in range(count):
             request_id, _, result, _ = _IO_EVENT.unpack_from(self._events, index * _IO_EVENT.size)
             self._callbacks.pop(request_id)(os.strerror(-result) if result < 0 else "")
 
-    def _invoke(self, number: int, *arguments: object) -> int:
+    def _invoke_syscall(self, number: int, *arguments: object) -> int:
         result: int = self._syscall(ctypes.c_long(number), *arguments)
         if result < 0:
             raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))

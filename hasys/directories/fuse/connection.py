@@ -76,7 +76,7 @@ class FuseConnection:
         handler = self.handlers.get(operation)
         if handler is None:
             if operation == Op.INIT:
-                self._init(unique, request[IN_HEADER.size :])
+                self._handle_init_request(unique, request[IN_HEADER.size :])
             elif operation not in _NO_REPLY_OPS:
                 self.refuse(unique, errno.ENOSYS)
             return True
@@ -110,7 +110,7 @@ class FuseConnection:
             if error.errno not in (errno.ENOENT, errno.EBADF):  # the request no longer waits for a reply
                 raise
 
-    def _init(self, unique: int, body: memoryview) -> None:
+    def _handle_init_request(self, unique: int, body: memoryview) -> None:
         major, _, readahead, offered = INIT_IN.unpack_from(body)
         if major != MAJOR:
             self.refuse(unique, errno.EPROTO)

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from hasys.directories.fuse.protocol import MAX_IO_BYTES
 from hasys.model import mount_table as model_mount_table
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 
 _NOSUID, _NODEV, _NOEXEC = 2, 4, 8
 _FORCE, _DETACH, _NOFOLLOW = 1, 2, 8

@@ -17,7 +17,7 @@ from hasys.directories.protocol.environment_interfaces import Callback, LocalRep
 from hasys.directories.protocol.messages import CommitBatch, Located, ToReceiver
 from hasys.directories.protocol.resync_receiver import LocatedObjects, ResyncReceiver
 from hasys.directories.protocol.storage_interfaces import ApplyError, ObjectMissingError
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 
 MAX_APPLY_ATTEMPTS = 10
 """The number of attempts after which a batch that refers to missing files is abandoned."""
@@ -153,7 +153,7 @@ class AsyncReceiver:
             )
         self._applier = BatchApplier(self._replica.objects, self._located, resync, self._spool)
 
-    def work(self) -> bool:
+    def run_batch_step(self) -> bool:
         """Do a small amount of work. Return False if there is nothing to do until the next message arrives."""
         if self._applier is None:
             return False
@@ -167,7 +167,7 @@ class AsyncReceiver:
         self._replica.objects.sync(self._on_applied)
         return False
 
-    def retry(self) -> None:
+    def retry_failed_batch(self) -> None:
         """Retry a batch that failed, because disk space may have been freed.
 
         If files that should exist stay missing, the batch is abandoned and the replica needs a new resync.
@@ -193,7 +193,7 @@ class AsyncReceiver:
             return self._on_failed(error)
         self._located.clear()
         try:
-            backups = self._resync.finish(self._replica.metadata_store.metadata.line)
+            backups = self._resync.finish_and_empty_staging(self._replica.metadata_store.metadata.line)
         except ApplyError as e:
             self.apply_error, self._is_object_missing = str(e), isinstance(e, ObjectMissingError)
             return None

@@ -33,7 +33,7 @@ from hasys.directories.protocol.messages import (
 from hasys.directories.protocol.page_digest_diff import BlockFilter
 from hasys.directories.protocol.resync_queue import ALL_EXTENTS
 from hasys.directories.protocol.wire import pack
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 
 FINAL_PASS_BYTES = 8 << 20
 """The data that the final pass may read while the application waits. The limit grows by this much with every pass."""
@@ -150,7 +150,7 @@ class AsyncSender:
 
     # ---- the remote replica
 
-    def is_current(self) -> bool:
+    def is_remote_up_to_date(self) -> bool:
         """Return whether the remote replica is connected and nothing has changed since its last consistent state."""
         idle = self.phase == BatchPhase.IDLE and self._recovery is None
         return (
@@ -184,7 +184,7 @@ class AsyncSender:
         if self._commit is not None and common.name == self._commit.checkpoint.name:
             self._complete_batch(self._commit)
         elif self._base is None or common == UNKNOWN_CHECKPOINT or common.name != self._base.name:
-            self.reset()
+            self.forget_remote_state()
             self._base, self._max_id = common, common.max_id
         self._peer = peer
         if self._commit is not None:
@@ -204,14 +204,14 @@ class AsyncSender:
             self._dirty.close()
         self._dirty = self._recovery = self._filter = None
 
-    def reset(self) -> None:
+    def forget_remote_state(self) -> None:
         """Discard everything that is known about the remote replica."""
         self._abort_batch("")
         self._drop_dirty_set()
         self._base = self._peer = self._batch_started_at = None
         self.replicated_until = self._clean_at = 0
 
-    def on_durable(self, name: bytes) -> None:
+    def on_checkpoint_durable(self, name: bytes) -> None:
         """Complete the current batch if the named checkpoint belongs to it."""
         if self._commit is not None and self._commit.checkpoint.name == name:
             self._complete_batch(self._commit)
@@ -326,7 +326,7 @@ class AsyncSender:
         return None
 
     def _can_send(self, limits: ReplicationLimits) -> bool:
-        return self._peer is not None and self._progress_known and self._peer.can_send(limits)
+        return self._peer is not None and self._progress_known and self._peer.can_send_resync_data(limits)
 
     def _run_block_filter_step(self, block_filter: BlockFilter, limits: ReplicationLimits) -> int | None:
         if not self._can_send(limits):
@@ -397,7 +397,7 @@ class AsyncSender:
 
     # ---- sending ----
 
-    def on_progress(self, message: BatchProgress) -> None:
+    def on_received_count(self, message: BatchProgress) -> None:
         """Resume sending from the number of messages that the remote replica reports."""
         if message.name != self._batch_name or self._progress_known:
             return

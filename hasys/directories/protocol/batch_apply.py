@@ -151,7 +151,9 @@ class BatchApplier:
         if put is None:  # only listed as the ancestor of a changed object
             return in_place or self._resync.place_existing_object(id, directory, name)
         try:
-            self._resync.put_object(PutObject(directory, name, put.state, may_create and id in self._creatable))
+            self._resync.apply_object_state_and_name(
+                PutObject(directory, name, put.state, may_create and id in self._creatable)
+            )
         except ApplyError as e:
             self._last_error = "" if isinstance(e, ObjectMissingError) else str(e)
             return False

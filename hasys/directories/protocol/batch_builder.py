@@ -100,7 +100,7 @@ class BatchBuilder:
         The attributes either match the last data that was read, or the file is dirty again and the next pass repeats
         them.
         """
-        if not self._ensure_located(id):
+        if not self._ensure_location_emitted(id):
             return
         for change in file.layout_changes:
             self._emit(change)
@@ -108,27 +108,27 @@ class BatchBuilder:
             yield self._emit_data(id, start, end)
         for start, end in file.ranges:
             yield from self._emit_range(id, start, end)
-        if self._ensure_located(id):
+        if self._ensure_location_emitted(id):
             location = self._objects.location(id)
             assert location is not None
             self._emit_object_state(id, location.parent, location.name)
             yield 128
 
-    def _ensure_located(self, id: ObjectId) -> bool:
+    def _ensure_location_emitted(self, id: ObjectId) -> bool:
         try:
             return id != ROOT and self._emit_location(id) and self._objects.location(id) is not None
         except ApplyError:
             return False
 
     def _emit_data(self, id: ObjectId, start: int, end: int) -> int:
-        data = self._objects.read(id, start, end - start) if self._ensure_located(id) else b""
+        data = self._objects.read(id, start, end - start) if self._ensure_location_emitted(id) else b""
         for change in split_at_holes(self._objects, id, start, data):
             self._emit(change)
         return len(data) or 1
 
     def _emit_range(self, id: ObjectId, start: int, end: int) -> Iterator[int]:
         """Emit a large range block by block. Holes are sent as holes."""
-        while start < end and self._ensure_located(id) and S_ISREG(self._objects.get_state(id).mode):
+        while start < end and self._ensure_location_emitted(id) and S_ISREG(self._objects.get_state(id).mode):
             size = self._objects.get_state(id).attributes.size or 0
             end, data_start = min(end, size), self._objects.seek_data(id, start)
             if data_start - start >= BLOCK_BYTES or data_start >= end:

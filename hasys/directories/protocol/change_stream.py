@@ -50,7 +50,7 @@ class ChangeStream:
             for peer in self.receivers:
                 peer.link.send(frame)
 
-    def send_to(self, peer: Peer, message: ToReceiver) -> None:
+    def send_to_receiver(self, peer: Peer, message: ToReceiver) -> None:
         """Send a message to one receiver, in order with the rest of the stream."""
         peer.link.send(pack(message, self.number))
 
@@ -77,7 +77,7 @@ class ChangeStream:
         for peer in receivers:
             if peer.async_sender is not None and type(change) is Written:
                 peer.async_sender.defer_write(change)
-            elif peer.join is not None and type(change) is Written and peer.is_lagging():
+            elif peer.join is not None and type(change) is Written and peer.is_resync_backlog_full():
                 peer.join.defer_write(change)
             else:
                 peer.link.send(frame)
@@ -114,5 +114,5 @@ class ChangeStream:
         if self.receivers:
             frame = pack(Forgotten(id), self.number)
             for peer in self.receivers:
-                if peer.join is None or not peer.join.is_holding(id):
+                if peer.join is None or not peer.join.needs_object_addressable(id):
                     peer.link.send(frame)

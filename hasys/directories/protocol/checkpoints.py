@@ -135,7 +135,7 @@ class CheckpointManager:
         last = self._segment_names[-1] if self._segment_names else b""
         return not self.dirty and all(self._durable_by_node.get(node) == last for node in nodes)
 
-    def is_due(self, now: float, number: int, limits: ReplicationLimits) -> bool:
+    def start_next_interval_if_due(self, now: float, number: int, limits: ReplicationLimits) -> bool:
         """Return whether the next checkpoint is due, and restart the interval if it is.
 
         ``number`` is the sequence number of the latest change.

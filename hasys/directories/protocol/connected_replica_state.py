@@ -119,11 +119,11 @@ class Peer:
             self.async_sender is None and self.join is not None and self.join.clean_passes > MAX_UNTHROTTLED_PASSES
         )
 
-    def loss_timeout(self, limits: ReplicationLimits) -> float:
+    def unreachable_timeout(self, limits: ReplicationLimits) -> float:
         """Return for how many seconds the replica may be unreachable."""
         return limits.loss_timeout * (1 if self.async_sender is None else REMOTE_TIMEOUT_FACTOR)
 
-    def differences(self, log: WriteIntentLog) -> tuple[Checkpoint | None, list[IntentRecord]]:
+    def records_since_common_checkpoint(self, log: WriteIntentLog) -> tuple[Checkpoint | None, list[IntentRecord]]:
         """Return the newest checkpoint that is durable on both replicas, and the records of both sides since then."""
         common = next(
             (checkpoint for checkpoint in log.durable_checkpoints() if checkpoint.name == self.common_checkpoint), None
@@ -136,13 +136,13 @@ class Peer:
             self.join.advance_time(seconds)
         self.byte_budget = min(self.byte_budget + limits.max_rate * seconds, limits.max_rate)
 
-    def is_lagging(self) -> bool:
+    def is_resync_backlog_full(self) -> bool:
         """Return whether the replica is resyncing and its backlog is so large that writes must be skipped to save
         memory.
         """
         return self.state == PeerState.RESYNCING and self.link.backlog() > MAX_RESYNC_BACKLOG_BYTES
 
-    def can_send(self, limits: ReplicationLimits) -> bool:
+    def can_send_resync_data(self, limits: ReplicationLimits) -> bool:
         """Return whether the backoff, the rate limit and the backlog allow more resync data to be sent."""
         ready = self.join is None or self.join.backoff <= 0
         return ready and (not limits.max_rate or self.byte_budget > 0) and self.link.backlog() < limits.max_backlog

@@ -75,7 +75,7 @@ class DirtySet:
         """Mark the pages that a write has touched."""
         file = self.files.get(id)
         if file is None:
-            file = self.mark_object(id)
+            file = self.mark_attributes_dirty(id)
         if not size:
             return
         first, last = offset // DIRTY_PAGE_BYTES, (offset + size - 1) // DIRTY_PAGE_BYTES
@@ -95,29 +95,31 @@ class DirtySet:
                 self.record_write(id, offset, len(data))
             case Created(parent, name, id):
                 self.created.add(id)
-                self.mark_name(parent, name)
+                self.mark_name_dirty(parent, name)
             case Linked(id, parent, name):
-                self.mark_name(parent, name)
+                self.mark_name_dirty(parent, name)
                 if (location := self._objects.location(id)) is not None:
-                    self.mark_name(location.parent, location.name)  # the other replica finds the object by this name
+                    self.mark_name_dirty(
+                        location.parent, location.name
+                    )  # the other replica finds the object by this name
             case Removed(parent, name, id):
-                self.mark_name(parent, name)
+                self.mark_name_dirty(parent, name)
                 self._release_if_unlinked(id)
             case Renamed(parent, name, to, new, _, replaced):
-                self.mark_name(parent, name)
-                self.mark_name(to, new)
+                self.mark_name_dirty(parent, name)
+                self.mark_name_dirty(to, new)
                 if replaced:
                     self._release_if_unlinked(replaced)
             case Allocated(id, mode):
-                file = self.mark_object(id)
+                file = self.mark_attributes_dirty(id)
                 if mode & ~FALLOC_FL_KEEP_SIZE:
                     file.layout_changes.append(change)
             case AttributesChanged(id, attributes):
-                file = self.mark_object(id)
+                file = self.mark_attributes_dirty(id)
                 if attributes.size is not None:
                     file.layout_changes.append(change)
             case XattrChanged(id):
-                self.mark_object(id)
+                self.mark_attributes_dirty(id)
 
     def _release_if_unlinked(self, id: ObjectId) -> None:
         """Drop an object that has lost its last name, because the other replica no longer needs it."""
@@ -128,32 +130,32 @@ class DirtySet:
 
     # ---- marking
 
-    def mark_name(self, directory: ObjectId, name: bytes) -> None:
+    def mark_name_dirty(self, directory: ObjectId, name: bytes) -> None:
         """Mark a name that was added, removed or given to another object."""
         names = self.names.get(directory)
         if names is None:
-            self.pin(directory)
+            self.keep_addressable_by_id(directory)
             names = self.names[directory] = {}
         if name not in names:
             names[name] = None
             self.size += ENTRY_BYTES
 
-    def mark_object(self, id: ObjectId) -> DirtyFile:
+    def mark_attributes_dirty(self, id: ObjectId) -> DirtyFile:
         """Mark the attributes of an object, and return its entry."""
         file = self.files.get(id)
         if file is None:
-            self.pin(id)
+            self.keep_addressable_by_id(id)
             file = self.files[id] = DirtyFile()
             self.size += ENTRY_BYTES
         return file
 
-    def mark_range(self, id: ObjectId, start: int, end: int) -> None:
+    def mark_range_dirty(self, id: ObjectId, start: int, end: int) -> None:
         """Mark a large range of a file."""
         if start < end:
-            self.mark_object(id).ranges.append((start, end))
+            self.mark_attributes_dirty(id).ranges.append((start, end))
             self.size += end - start
 
-    def pin(self, id: ObjectId) -> None:
+    def keep_addressable_by_id(self, id: ObjectId) -> None:
         """Keep a file or directory addressable by its ID, even if it is renamed, until this set is closed."""
         if id == ROOT or id in self._pinned:
             return
@@ -173,12 +175,12 @@ class DirtySet:
         """Merge in an older set that could not be sent, and close it."""
         for directory, names in other.names.items():
             for name in names:
-                self.mark_name(directory, name)
+                self.mark_name_dirty(directory, name)
         self.fully_listed |= other.fully_listed
         self.created |= other.created
         for id, old in other.files.items():
             if id in other._pinned or id in self.files:
-                new = self.mark_object(id)
+                new = self.mark_attributes_dirty(id)
                 self.size += DIRTY_PAGE_BYTES * len(old.pages - new.pages) + sum(
                     end - start for start, end in old.ranges
                 )

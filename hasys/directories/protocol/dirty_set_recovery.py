@@ -66,16 +66,16 @@ class DirtySetRecovery:
             if all_names:
                 self._dirty.fully_listed.add(directory)
                 self._dirty.names.setdefault(directory, {})
-                self._dirty.pin(directory)
+                self._dirty.keep_addressable_by_id(directory)
                 if directory != ROOT:
-                    self._dirty.mark_object(directory)  # its modification time has changed with its entries
+                    self._dirty.mark_attributes_dirty(directory)  # its modification time has changed with its entries
                 names = list(self._objects.list_names(directory))
             else:
                 names = list(self._plan.names_to_visit(self._objects, directory))
             for start in range(0, len(names), ITEMS_PER_STEP):
                 for entry in self._objects.entries(directory, names[start : start + ITEMS_PER_STEP]):
                     if all_names:
-                        self._dirty.mark_name(directory, entry.name)
+                        self._dirty.mark_name_dirty(directory, entry.name)
                     self._mark_entry_if_new_or_logged(directory, entry, is_new)
                 yield 1
         except ApplyError:  # removed in the meantime
@@ -88,19 +88,19 @@ class DirtySetRecovery:
         if id in self._seen or not (is_new or work is not None or id in self._plan.children):
             return
         self._objects.locate(id, parent, entry.name)
-        self._dirty.pin(id)
+        self._dirty.keep_addressable_by_id(id)
         if S_ISDIR(entry.mode):
             self._stack.append((id, is_new))
         else:
             self._seen.add(id)
-            file = self._dirty.mark_object(id)
+            file = self._dirty.mark_attributes_dirty(id)
             if S_ISREG(entry.mode):
                 size = self._objects.get_state(id).attributes.size or 0
                 # it may have been longer at some point
                 file.layout_changes.append(AttributesChanged(id, Attributes(size=size)))
                 extents = [(0, ALL_EXTENTS)] if is_new or work is None else work.extents
                 for start, end in extent_ranges(extents, size):
-                    self._dirty.mark_range(id, start, end)
+                    self._dirty.mark_range_dirty(id, start, end)
         self._objects.forget(id)
 
     def _search_tree(self, not_found: set[ObjectId]) -> Iterator[int]:

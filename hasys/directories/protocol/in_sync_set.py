@@ -7,9 +7,9 @@ from dataclasses import replace
 from functools import partial
 
 from hasys.directories.protocol.environment_interfaces import Callback, InSyncStore, LocalReplica, StoreResponse
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.in_sync_set import Add, Begin, Change, CopySet, Drop, Report, Settle, apply_change_without_store
-from hasys.model.text import msg
 
 
 class InSyncSet:
@@ -134,7 +134,7 @@ class InSyncSet:
             self._pending_adds[change.node] = self.record.generation
         self._store.request(change, self.record.generation, partial(self._on_response, change))
 
-    def report_local_changes(self) -> bool:
+    def report_standalone_changes(self) -> bool:
         """Report to the store the changes that were decided without it. Return False if there are none."""
         if self._base_start is None:
             return False
@@ -147,19 +147,19 @@ class InSyncSet:
     def _on_response(self, change: Change, response: StoreResponse) -> None:
         self.request_pending = False
         if response.standalone:
-            self._apply_standalone(change)
+            self._apply_change_without_store(change)
         elif response.record is not None and response.record.generation > self.record.generation:
-            self._adopt(response.record)
+            self._adopt_stored_record(response.record)
         elif response.record is not None and isinstance(change, Report):
             return self._on_ended(response.refusal)
         else:
             self.is_uncertain |= response.record is None
             if response.record is not None:
-                self.report_local_changes()
+                self.report_standalone_changes()
             return None  # retried at the next tick
         return self._on_changed()
 
-    def _apply_standalone(self, change: Change) -> None:
+    def _apply_change_without_store(self, change: Change) -> None:
         """Apply a change without the store. Replicas cannot be added this way."""
         if isinstance(change, Add | Report):
             return
@@ -170,7 +170,7 @@ class InSyncSet:
         self._pending_adds.clear()  # no other node can start while this one may continue without quorum
         self._write_to_replica_metadata()
 
-    def _adopt(self, record: CopySet) -> None:
+    def _adopt_stored_record(self, record: CopySet) -> None:
         """Adopt a newer record from the store, or stop if it names another primary."""
         if record.begun != self.start_generation:
             return self._on_ended(

@@ -70,7 +70,7 @@ class IntentCache:
                 last = max(last, append_number)
         return last
 
-    def add_missing(self, touched: Sequence[Touched], append_number: int) -> list[tuple[ObjectId, int, int]]:
+    def add_unlogged_intents(self, touched: Sequence[Touched], append_number: int) -> list[tuple[ObjectId, int, int]]:
         """Add the directories and extents that a change touches and that the write-intent log does not cover yet.
 
         Assign the new records to the log append ``append_number``, and return the ID, first extent and extent count of
@@ -134,5 +134,5 @@ def ancestor_locations(
 
 
 def build_records(objects: ObjectStore, added: Sequence[tuple[ObjectId, int, int]]) -> tuple[IntentRecord, ...]:
-    """Return the log records for the result of :meth:`IntentCache.add_missing`."""
+    """Return the log records for the result of :meth:`IntentCache.add_unlogged_intents`."""
     return tuple([build_record(objects, *item) for item in added])

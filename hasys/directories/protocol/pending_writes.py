@@ -114,7 +114,7 @@ class PendingWrites:
         if self.waiting and self.waiting[0][0] != self._oldest[0]:
             self._oldest = (self.waiting[0][0], now)
 
-    def is_stuck(self, now: float, limits: ReplicationLimits) -> bool:
+    def is_local_fsync_overdue(self, now: float, limits: ReplicationLimits) -> bool:
         """Return whether an fsync has exceeded the timeout for the local disk."""
         return any(
             flush.synced_at == inf and now - flush.started >= limits.disk_timeout for flush in self.flushes.values()

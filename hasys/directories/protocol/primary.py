@@ -22,8 +22,8 @@ from hasys.directories.protocol.messages import Applied, Flush, Flushed, IntentR
 from hasys.directories.protocol.pending_writes import PendingWrites
 from hasys.directories.protocol.replica_set import ReplicaEvent, ReplicaSet
 from hasys.directories.protocol.storage_interfaces import BLOCK_BYTES, Touched
+from hasys.model.coded_messages import msg
 from hasys.model.in_sync_set import Add, Begin, CopySet
-from hasys.model.text import msg
 
 
 class Primary:
@@ -32,7 +32,8 @@ class Primary:
     For the file system, this class implements :class:`hasys.directories.protocol.storage_interfaces.Replicator`.
 
     The worker keeps trying to connect to every other node of the group, and passes each connection to
-    :meth:`on_connected`. It calls :meth:`tick` several times a second, and :meth:`work` for as long as there is work.
+    :meth:`on_connected`. It calls :meth:`tick` several times a second, and :meth:`run_background_step` for as long
+    as there is work.
 
     The native fast path accesses ``checkpoints``, ``durable``, :meth:`flushed` and :meth:`resend_range` by name.
     """
@@ -74,7 +75,7 @@ class Primary:
             on_event,
             self.on_failed,
             self._is_app_waiting,
-            self._advance,
+            self._resume_waiting_requests,
         )
         self.checkpoints = self._replicas.checkpoints
         self._held: list[tuple[Sequence[Touched], Callback]] = []
@@ -149,12 +150,12 @@ class Primary:
             if node in replicas.async_senders:
                 sender = replicas.async_senders.pop(node)
                 self.stream.watchers = tuple(watcher for watcher in self.stream.watchers if watcher is not sender)
-                sender.reset()
+                sender.forget_remote_state()
         for node in spools.keys() - replicas.async_senders.keys():
             context = SenderContext(
                 self.replica,
                 spools[node],
-                replicas.checkpoint_for_batch,
+                replicas.start_batch_checkpoint,
                 replicas.is_durable,
                 replicas.repeat_checkpoint,
                 lambda: self.in_sync_set.record.generation,
@@ -167,13 +168,13 @@ class Primary:
         """Return the sender for a replica at another site, or None for any other node."""
         return self._replicas.async_senders.get(node)
 
-    def drop_reason(self, node: str) -> str:
+    def replica_drop_reason(self, node: str) -> str:
         """Return why a node's replica was dropped, or an empty string if it was not."""
-        return self._replicas.drop_reason(node)
+        return self._replicas.replica_drop_reason(node)
 
-    def mark_dead(self, node: str) -> None:
+    def mark_node_dead(self, node: str) -> None:
         """Stop waiting for a node that the agent knows to be dead."""
-        self._replicas.mark_dead(node)
+        self._replicas.mark_node_dead(node)
 
     def on_message(self, node: str, link: PeerConnection, number: int, message: ToPrimary) -> None:
         """Handle a frame from a receiver."""
@@ -238,33 +239,35 @@ class Primary:
                     seconds=self.limits.disk_timeout,
                 )
             )
-        if self.checkpoints.is_due(now, self.stream.number, self.limits):
+        if self.checkpoints.start_next_interval_if_due(now, self.stream.number, self.limits):
             self._replicas.checkpoint()
-        self.in_sync_set.report_local_changes()
-        return self._advance() if self._handover_node else self._replicas.reconcile_in_sync_set()
+        self.in_sync_set.report_standalone_changes()
+        return self._resume_waiting_requests() if self._handover_node else self._replicas.reconcile_in_sync_set()
 
     def _should_fail_over_for_disk_stall(self, now: float) -> bool:
         """Return whether the local disk has stalled and another in-sync replica could take over."""
         if self._log_progress[0] != self.durable or not self._awaiting_log:
             self._log_progress = self.durable, now
-        timed_out = now - self._log_progress[1] >= self.limits.disk_timeout or self.pending.is_stuck(now, self.limits)
+        timed_out = now - self._log_progress[1] >= self.limits.disk_timeout or self.pending.is_local_fsync_overdue(
+            now, self.limits
+        )
         return timed_out and any(peer.state == PeerState.IN_SYNC for peer in self.pending.needed)
 
-    def work(self, under_load: bool = False) -> bool:
+    def run_background_step(self, under_load: bool = False) -> bool:
         """Do one step of each resync, verification and batch. Steps are smaller with ``under_load``.
 
         Returns False if nothing can be done until a message arrives or the next tick.
         """
-        return self._replicas.work(under_load)
+        return self._replicas.run_background_step(under_load)
 
     @property
     def change_count(self) -> int:
         """The number of changes so far."""
         return self.stream.number
 
-    def verify(self) -> None:
+    def start_verification(self) -> None:
         """Compare all objects with the other replicas in the background. Differences are reported and then resynced."""
-        self._replicas.verify()
+        self._replicas.start_verification()
 
     # ---- interface for the file system
 
@@ -291,7 +294,7 @@ class Primary:
         """
         self._last_append += 1
         self._awaiting_log.append((self._last_append, touched, proceed))
-        added = self.checkpoints.cover.add_missing(touched, self._last_append)
+        added = self.checkpoints.cover.add_unlogged_intents(touched, self._last_append)
         self.checkpoints.dirty = True
         records = intent_cache.build_records(self.replica.objects, added)
         self.stream.send(IntentRecords(records))
@@ -338,7 +341,7 @@ class Primary:
         self.pending.flush(number, reply, local_only=not named)
         if named:
             for peer in self.pending.needed:
-                self.stream.send_to(peer, Flush(id, data_only))
+                self.stream.send_to_receiver(peer, Flush(id, data_only))
         self.replica.objects.fsync(id, data_only, partial(self.flushed, number))
 
     def flushed(self, number: int, error: str) -> None:
@@ -363,7 +366,7 @@ class Primary:
         if not self.stop_reason:
             self._replicas.on_in_sync_set_changed()
 
-    def _advance(self) -> None:
+    def _resume_waiting_requests(self) -> None:
         """Release held changes, send the replies that are due and continue a shutdown, after the replicas have
         changed.
         """
@@ -402,7 +405,7 @@ class Primary:
         sender, peer = self.async_sender(node), self._replicas.peers.get(node)
         if sender is None or peer is None or peer.state != PeerState.ASYNC:
             self._handover_node = ""
-            self._advance()
-        elif sender.is_current() and not self.in_sync_set.request_pending:
+            self._resume_waiting_requests()
+        elif sender.is_remote_up_to_date() and not self.in_sync_set.request_pending:
             self._handover_requested = True
             self.in_sync_set.request(Add(node, peer.incarnation))

@@ -12,7 +12,7 @@ from hasys.directories.protocol.messages import ReplicaFailed, ToReceiver
 from hasys.directories.protocol.receiver_session import ReceiverSession
 from hasys.directories.protocol.resync_receiver import LocatedObjects, ResyncReceiver
 from hasys.directories.protocol.storage_interfaces import ApplyError
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 
 
 class Receiver:
@@ -43,9 +43,9 @@ class Receiver:
             )
             self.async_receiver.resume()
 
-    def work(self) -> bool:
+    def run_batch_step(self) -> bool:
         """Do one step of applying a batch. Return False if there is nothing to do."""
-        return self.async_receiver is not None and not self.stop_reason and self.async_receiver.work()
+        return self.async_receiver is not None and not self.stop_reason and self.async_receiver.run_batch_step()
 
     def on_connected(self, link: PeerConnection) -> None:
         """Accept a connection from a primary.
@@ -78,7 +78,7 @@ class Receiver:
         """Acknowledge what has been applied, because no more frames have arrived."""
         session = self._session_for_connection(link)
         if session is not None:
-            session.acknowledge()
+            session.acknowledge_applied()
 
     def on_disconnected(self, link: PeerConnection) -> None:
         """End the session of a connection that has broken."""
@@ -111,7 +111,7 @@ class Receiver:
         with suppress(ApplyError):  # on a full disk they stay staged; that must not prevent the start
             if objects.list_names(STAGING):
                 self.on_backup(
-                    ResyncReceiver(objects, LocatedObjects(objects), preserve_all=True).finish(
+                    ResyncReceiver(objects, LocatedObjects(objects), preserve_all=True).finish_and_empty_staging(
                         self.replica.metadata_store.metadata.line
                     )
                 )

@@ -61,8 +61,8 @@ from hasys.directories.protocol.resync_queue import ALL_EXTENTS
 from hasys.directories.protocol.resync_receiver import LocatedObjects, ResyncReceiver
 from hasys.directories.protocol.storage_interfaces import BLOCK_BYTES, ApplyError, IdMismatchError, NoSpaceError
 from hasys.directories.protocol.wire import pack
+from hasys.model.coded_messages import msg
 from hasys.model.in_sync_set import CopySet, ReplicaMetadata
-from hasys.model.text import msg
 
 _CHANGE_TYPES = frozenset(get_args(Change))
 _BATCH_TYPES = frozenset(
@@ -149,9 +149,9 @@ class ReceiverSession:
     def _pause_until_callback(self, on_resume: Callback | None = None) -> Callback:
         """Pause message processing, and return the callback that runs ``on_resume`` and then resumes it."""
         self._paused = True
-        return partial(self._resume, on_resume)
+        return partial(self._resume_message_processing, on_resume)
 
-    def _resume(self, on_resume: Callback | None) -> None:
+    def _resume_message_processing(self, on_resume: Callback | None) -> None:
         if not self._open:
             return
         self._paused = False
@@ -163,9 +163,9 @@ class ReceiverSession:
         while self._queue and not self._paused and self._open:
             self._dispatch(*self._queue.popleft())
         self._draining = False
-        self.acknowledge()
+        self.acknowledge_applied()
 
-    def acknowledge(self) -> None:
+    def acknowledge_applied(self) -> None:
         """Send ``Applied`` for the messages that have been processed since the last acknowledgment."""
         if self.done > self.confirmed and self._open:
             self.confirmed = self.done
@@ -194,7 +194,7 @@ class ReceiverSession:
         if type(message) in _BATCH_TYPES and self._is_spooling():
             self._spool_message(message)
         elif type(message) in _CHANGE_TYPES:
-            self._apply(number, cast(Change, message))
+            self._apply_change(number, cast(Change, message))
         else:
             self._handle_control(number, message)
         if number > self.done:
@@ -202,7 +202,7 @@ class ReceiverSession:
                 self.confirmed = number  # the Flushed reply acknowledges it
             self.done = number
 
-    def _apply(self, number: int, change: Change) -> None:
+    def _apply_change(self, number: int, change: Change) -> None:
         try:
             if self._resync is not None:
                 self._resync.apply(change)
@@ -228,7 +228,7 @@ class ReceiverSession:
                         )
             self.close(str(error))  # later messages may depend on this one
         elif isinstance(error, NoSpaceError) and (
-            backups := self._resync.free_space(self._replica.metadata_store.metadata.line)
+            backups := self._resync.reclaim_disk_space(self._replica.metadata_store.metadata.line)
         ):
             self._owner.on_backup(backups)
 
@@ -302,16 +302,16 @@ class ReceiverSession:
             case Unchanged(time):
                 self._advance_replicated_until(time)
             case Listing(step=step) if resync is not None or step == ListingStep.VERIFY:
-                self._on_directory_listing(number, resync or self._make_resync_receiver(), message)
+                self._on_directory_listing(number, resync or self._get_or_create_resync_receiver(), message)
             case PutObject(parent, _, state):
-                put = partial((resync or self._make_resync_receiver()).put_object, message)
+                put = partial((resync or self._get_or_create_resync_receiver()).apply_object_state_and_name, message)
                 self._apply_or_report_failure(
                     number, (IntentRecord(parent), IntentRecord(state.id, extent_count=ALL_EXTENTS)), put
                 )
             case CompareBlock():
                 self._on_compare_block(number, message)
 
-    def _make_resync_receiver(self) -> ResyncReceiver:
+    def _get_or_create_resync_receiver(self) -> ResyncReceiver:
         """Return a :class:`ResyncReceiver` for use outside a resync, creating it on first use.
 
         An in-sync replica performs some operations in the same way as a replica that is being resynced.
@@ -445,7 +445,7 @@ class ReceiverSession:
         if self._resync is not None:
             if message.resync_failures != self._failure_count:
                 return  # the primary has not seen the latest failure yet
-            if backups := self._resync.finish(self._replica.metadata_store.metadata.line):
+            if backups := self._resync.finish_and_empty_staging(self._replica.metadata_store.metadata.line):
                 self._owner.on_backup(backups)
             self._resync = None
         self._replica.log.open(message.checkpoint)

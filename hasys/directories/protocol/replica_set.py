@@ -24,9 +24,9 @@ from hasys.directories.protocol.resync_queue import LISTING_SIZE, LISTING_SIZE_U
 from hasys.directories.protocol.resync_sender import ResyncSender
 from hasys.directories.protocol.verification import Verifier
 from hasys.model import compat
+from hasys.model.coded_messages import msg
 from hasys.model.in_sync_set import Add, Drop, Settle
 from hasys.model.message_codes import DIFFERENT, SAME
-from hasys.model.text import msg
 
 SLOW_DISK_REASON = msg("directory_replica.slow_disk", "the replica's disk is too slow; resync starts after a backoff")
 MISMATCH_REASON = "verification found differences"
@@ -134,7 +134,7 @@ class ReplicaSet:
         self._last_contact.setdefault(node, self.now)
         peer = self.peers[node] = Peer(node, link, self.now, async_sender=self.async_senders.get(node))
         checkpoints = tuple(reversed(self._replica.log.durable_checkpoints()))
-        self._stream.send_to(
+        self._stream.send_to_receiver(
             peer, messages.Hello(self._replica.metadata_store.metadata.identity, self._in_sync_set.record, checkpoints)
         )
 
@@ -153,7 +153,7 @@ class ReplicaSet:
                 self._last_contact[node] = peer.last_seen
             self.update_required_replicas()
 
-    def mark_dead(self, node: str) -> None:
+    def mark_node_dead(self, node: str) -> None:
         """Stop waiting for a node that is known to be dead."""
         self._last_contact[node] = -self.limits.loss_timeout
         self.reconcile_in_sync_set()
@@ -174,14 +174,16 @@ class ReplicaSet:
         for peer in list(self.peers.values()):
             if peer.seen_since_tick:
                 peer.last_seen, peer.seen_since_tick = now, False
-            elif now - peer.last_seen >= peer.loss_timeout(self.limits):
+            elif now - peer.last_seen >= peer.unreachable_timeout(self.limits):
                 self.disconnect(peer, msg("directory_replica.timed_out", "the replica stopped responding"))
                 continue
-            peer.stalls.sample(self._pending.oldest_request_waiting_for(peer) if peer.followed else None, elapsed)
+            peer.stalls.sample_oldest_request(
+                self._pending.oldest_request_waiting_for(peer) if peer.followed else None, elapsed
+            )
             stalls_often = peer.stalls.seconds >= 2 * self.limits.slow_timeout
             if peer.followed and (stalls_often or self._pending.is_replica_slow(peer, now, self.limits)):
                 self._backoff.record_drop(peer.node, now)
-                self._drop(peer, SLOW_DISK_REASON)
+                self._drop_out_of_sync_replica(peer, SLOW_DISK_REASON)
                 # it has already been waited for long enough
                 self._last_contact[peer.node] = now - self.limits.loss_timeout
                 continue
@@ -192,9 +194,9 @@ class ReplicaSet:
             peer.refill_send_budget(elapsed, self.limits)
             if now - peer.last_ping >= self.limits.loss_timeout / 4:
                 peer.last_ping = now
-                self._stream.send_to(peer, messages.Ping())
+                self._stream.send_to_receiver(peer, messages.Ping())
 
-    def drop_reason(self, node: str) -> str:
+    def replica_drop_reason(self, node: str) -> str:
         """Return why this primary dropped the node's replica, or an empty string if it did not."""
         return self._drop_reasons.get(node, "")
 
@@ -203,7 +205,7 @@ class ReplicaSet:
         peer.link.close(reason)
         self.on_disconnected(peer.node, peer.link)
 
-    def _drop(self, peer: Peer, reason: str) -> None:
+    def _drop_out_of_sync_replica(self, peer: Peer, reason: str) -> None:
         """Report that a replica is out of sync, and disconnect it."""
         self._drop_reasons[peer.node] = reason
         text = msg(
@@ -237,7 +239,7 @@ class ReplicaSet:
                 self.update_required_replicas()
             case messages.CheckpointDurable(name):
                 if peer.async_sender is not None:
-                    peer.async_sender.on_durable(name)
+                    peer.async_sender.on_checkpoint_durable(name)
                 self.checkpoints.on_durable(peer.node, name)
                 if peer.state == PeerState.FINALIZING and name == peer.final_checkpoint:
                     peer.state = PeerState.READY
@@ -251,9 +253,9 @@ class ReplicaSet:
             case messages.ListingReply() | messages.CompareReply() if peer.join is not None:
                 peer.join.on_reply(message)
             case messages.BatchProgress() if peer.async_sender is not None:
-                peer.async_sender.on_progress(message)
+                peer.async_sender.on_received_count(message)
             case messages.ReplicaFailed(reason):
-                self._drop(peer, reason)
+                self._drop_out_of_sync_replica(peer, reason)
 
     def _on_apply_failed(self, peer: Peer, message: messages.ApplyFailed) -> None:
         """Schedule more resync work after a replica could not apply a message, or drop a replica that is required."""
@@ -268,7 +270,7 @@ class ReplicaSet:
             peer.join.on_apply_failed(message.records, message.reason)
             self.update_required_replicas()
         else:
-            self._drop(peer, message.reason)
+            self._drop_out_of_sync_replica(peer, message.reason)
         return None
 
     # ---- admission and resync
@@ -290,7 +292,7 @@ class ReplicaSet:
         """Return the newest common checkpoint and the records of everything that may differ, including known
         mismatches.
         """
-        common, records = peer.differences(self._replica.log)
+        common, records = peer.records_since_common_checkpoint(self._replica.log)
         return common, [*records, *self._mismatches.get(peer.node, ())] if common else []
 
     def _record_verification_mismatches(self, peer: Peer, verifier: Verifier) -> None:
@@ -318,8 +320,8 @@ class ReplicaSet:
             peer.state, peer.required_from, peer.done = PeerState.IN_SYNC, self._stream.number + 1, self._stream.number
         elif (peer.identical and peer.async_sender is None) or peer.node not in self._in_sync_set.needed():
             common, records = self._differences(peer)
-            self._stream.send_to(peer, messages.StartResync(common is None, peer.timeline != record.line))
-            send, located = partial(self._stream.send_to, peer), self._stream.located
+            self._stream.send_to_receiver(peer, messages.StartResync(common is None, peer.timeline != record.line))
+            send, located = partial(self._stream.send_to_receiver, peer), self._stream.located
             foreign = common is None and not peer.timeline
             peer.join = ResyncSender(
                 self._replica.objects, send, located, common, records, self.id_generator.max_id(), foreign
@@ -331,7 +333,7 @@ class ReplicaSet:
         self._drop_reasons.pop(peer.node, None)
         self._stream.located.clear()  # the new receiver knows no locations yet
         peer.sent_generation = record.generation
-        self._stream.send_to(peer, messages.SetChanged(record))
+        self._stream.send_to_receiver(peer, messages.SetChanged(record))
         return self.update_required_replicas()
 
     def _resume_async_batches(self, peer: Peer, common: Checkpoint) -> None:
@@ -339,7 +341,7 @@ class ReplicaSet:
         assert peer.async_sender is not None
         peer.state, record = PeerState.ASYNC, self._in_sync_set.record
         peer.sent_generation = record.generation
-        self._stream.send_to(peer, messages.SetChanged(record))
+        self._stream.send_to_receiver(peer, messages.SetChanged(record))
         self._stream.add_watcher(peer.async_sender)
         peer.async_sender.on_connected(peer, common)
         self._drop_reasons.pop(peer.node, None)
@@ -350,7 +352,7 @@ class ReplicaSet:
         if not peer.required_from:
             self._stream.number += 1
             peer.required_from = self._stream.number
-            return self._stream.send_to(peer, messages.SetChanged(self._in_sync_set.record))
+            return self._stream.send_to_receiver(peer, messages.SetChanged(self._in_sync_set.record))
         if peer.done >= peer.required_from:
             assert peer.join is not None
             peer.join.close()
@@ -361,7 +363,7 @@ class ReplicaSet:
             self.update_required_replicas()
         return None
 
-    def work(self, under_load: bool) -> bool:
+    def run_background_step(self, under_load: bool) -> bool:
         """Do one step of each resync, verification and batch.
 
         Returns False if nothing can be done until a message arrives or the next tick.
@@ -374,7 +376,7 @@ class ReplicaSet:
             if (
                 peer.join is None
                 or peer.state not in (PeerState.RESYNCING, PeerState.IN_SYNC)
-                or not peer.can_send(self.limits)
+                or not peer.can_send_resync_data(self.limits)
             ):
                 continue
             peer.join.listing_size = LISTING_SIZE_UNDER_LOAD if under_load else LISTING_SIZE
@@ -400,11 +402,11 @@ class ReplicaSet:
         self.update_required_replicas()
         peer.final_checkpoint = self.checkpoint(peer)
 
-    def verify(self) -> None:
+    def start_verification(self) -> None:
         """Start a full comparison with every in-sync replica."""
         for peer in self._pending.needed:
             if peer.state == PeerState.IN_SYNC and peer.join is None:
-                send = partial(self._stream.send_to, peer)
+                send = partial(self._stream.send_to_receiver, peer)
                 peer.join = Verifier(self._replica.objects, send, self._stream.located, self.id_generator.max_id())
 
     def _finish_verification(self, peer: Peer, verifier: Verifier) -> None:
@@ -429,7 +431,7 @@ class ReplicaSet:
         self.checkpoints.dirty = True
         count = len(verifier.mismatches)
         drop = partial(
-            self._drop,
+            self._drop_out_of_sync_replica,
             peer,
             msg(
                 "directory_replica.mismatches",
@@ -446,14 +448,14 @@ class ReplicaSet:
 
         def broadcast(message: messages.StartCheckpoint) -> None:
             for peer in self._pending.needed:
-                self._stream.send_to(
+                self._stream.send_to_receiver(
                     peer, replace(message, resync_failures=peer.failure_count) if peer is resynced else message
                 )
 
         self._stream.number += 1
         return self.checkpoints.open(self.id_generator.max_id(), broadcast)
 
-    def checkpoint_for_batch(self) -> Checkpoint:
+    def start_batch_checkpoint(self) -> Checkpoint:
         """Start and return the checkpoint of a batch. The asynchronous replica reaches it later than the others."""
         self.checkpoint()
         return self.checkpoints.latest
@@ -495,14 +497,16 @@ class ReplicaSet:
     def _send_retained_segments(self, peer: Peer) -> None:
         """Send the retained log segments to a replica whose resync is about to finish."""
         for checkpoint in self._remote_checkpoints():
-            self._stream.send_to(peer, messages.OpenSegment(checkpoint))
+            self._stream.send_to_receiver(peer, messages.OpenSegment(checkpoint))
             for records in messages.chunk_records(tuple(self._replica.log.records_since(checkpoint.name))):
-                self._stream.send_to(peer, records)
+                self._stream.send_to_receiver(peer, records)
 
     def _send_retained_segment_names(self, peer: Peer) -> None:
         """Send the names of the retained segments to a resynced replica, which then marks them as durable."""
         if checkpoints := self._remote_checkpoints():
-            self._stream.send_to(peer, messages.SegmentsDurable(tuple(checkpoint.name for checkpoint in checkpoints)))
+            self._stream.send_to_receiver(
+                peer, messages.SegmentsDurable(tuple(checkpoint.name for checkpoint in checkpoints))
+            )
 
     # ---- in-sync set
 
@@ -514,7 +518,7 @@ class ReplicaSet:
         for peer in list(self.peers.values()):
             if peer.state >= PeerState.RESYNCING and peer.sent_generation != record.generation:
                 peer.sent_generation = record.generation
-                self._stream.send_to(peer, messages.SetChanged(record))
+                self._stream.send_to_receiver(peer, messages.SetChanged(record))
             is_member = record.members.get(peer.node) == peer.incarnation
             if peer.state == PeerState.WAITING:
                 self._start_replication_to(peer)

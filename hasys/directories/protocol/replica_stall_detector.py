@@ -23,7 +23,7 @@ class StallMeter:
         self._if_stalled = 0.0
         """The value of ``seconds`` if the wait in the last sample turns out to be a stall."""
 
-    def sample(self, request: int | None, elapsed: float) -> None:
+    def sample_oldest_request(self, request: int | None, elapsed: float) -> None:
         """Record the oldest request that waits for this replica, if any, and the seconds since the last sample."""
         elapsed = min(elapsed, MAX_SAMPLE_SECONDS)
         if request is not None and request == self._request:

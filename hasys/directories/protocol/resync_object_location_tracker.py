@@ -38,7 +38,7 @@ class ObjectLocations:
         self._send(Located(entry.id, parent, entry.name))  # always sent: an earlier attempt may have failed there
         return True
 
-    def pin(self, parent: ObjectId, entry: DirEntry) -> None:
+    def pin_hard_linked_file(self, parent: ObjectId, entry: DirEntry) -> None:
         """Keep a hard-linked file addressable by ID until the resync ends, so that its other names become links."""
         if entry.id not in self.hard_links:
             try:

@@ -53,7 +53,7 @@ from hasys.directories.protocol.storage_interfaces import (
     ObjectState,
     ObjectStore,
 )
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 
 BACKUP_PREFIX = b"kept "
 """The name prefix of staged objects that are preserved. A resync that follows an interruption must not restore them."""
@@ -189,12 +189,12 @@ class ResyncReceiver:
         """
         match change:
             case Removed(parent, name, id):
-                self._check_id(parent, name, id)
+                self._check_name_has_id(parent, name, id)
                 if self._needs_backup(id):
                     return self._move_to_staging(parent, name, id, preserve=True)
             case Renamed(parent, name, to, new, id, replaced):
-                self._check_id(parent, name, id)
-                self._check_id(to, new, replaced)
+                self._check_name_has_id(parent, name, id)
+                self._check_name_has_id(to, new, replaced)
                 if replaced and not change.exchange and self._needs_backup(replaced):
                     self._move_to_staging(to, new, replaced, preserve=True)
             case Written(id) | Allocated(id):
@@ -220,7 +220,7 @@ class ResyncReceiver:
         if id is not None and (self._preserve_all or id in self._mismatched):
             self._replaceable.add(id)
 
-    def _check_id(self, parent: ObjectId, name: bytes, id: ObjectId) -> None:
+    def _check_name_has_id(self, parent: ObjectId, name: bytes, id: ObjectId) -> None:
         """Raise :class:`ApplyError` unless the name belongs to this object, or is unused if ``id`` is empty."""
         entry = self._objects.entry(parent, name)
         if (entry.id if entry else b"") != id:
@@ -423,7 +423,7 @@ class ResyncReceiver:
                         remaining.append((entry.id, directory, entry.name))
         return self._name_counter > count
 
-    def free_space(self, timeline: str) -> Sequence[str]:
+    def reclaim_disk_space(self, timeline: str) -> Sequence[str]:
         """Free disk space, or let the administrator do so. Return the backup directories that were created for that.
 
         Staged objects that the primary has not asked for yet are deleted; the primary sends them if they are needed
@@ -443,7 +443,7 @@ class ResyncReceiver:
         if not any(self._preserve_all or name.startswith(BACKUP_PREFIX) for name in self._objects.list_names(STAGING)):
             return ()
         try:
-            self._backup_dirs = self.finish(timeline)
+            self._backup_dirs = self.finish_and_empty_staging(timeline)
         except ApplyError:
             return ()
         self._located.forget_unlinked()
@@ -451,7 +451,7 @@ class ResyncReceiver:
 
     # ---- objects ----
 
-    def put_object(self, message: PutObject) -> None:
+    def apply_object_state_and_name(self, message: PutObject) -> None:
         """Give an object the state and the name in the message. Raises :class:`ApplyError`."""
         parent, name, wanted, data = message.parent, message.name, message.state, message.data
         exists = wanted.id in self._staged or wanted.id in self._located
@@ -518,7 +518,7 @@ class ResyncReceiver:
             for change in object_diff.capability_restore_changes(wanted):
                 self._objects.apply(change)
 
-    def finish(self, timeline: str) -> Sequence[str]:
+    def finish_and_empty_staging(self, timeline: str) -> Sequence[str]:
         """Empty the staging directory, and return the backup directories that now hold the preserved files.
 
         Objects that an interrupted resync decided to preserve are preserved, whatever this resync would have decided.

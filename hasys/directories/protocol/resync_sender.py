@@ -136,7 +136,7 @@ class ResyncSender:
     def _queue_root_scan(self) -> None:
         deep = self._first_pass and self._common is None
         compared = deep or ROOT in self.plan.work
-        self._push(DirectoryScan(ROOT, (), deep, compared, self._digest_depth(deep, compared)))
+        self._push_directory_scan(DirectoryScan(ROOT, (), deep, compared, self._digest_depth(deep, compared)))
 
     def _digest_depth(self, deep: bool, compared: bool, is_new: bool = False) -> DigestDepth:
         """Return what the digests of a directory's entries have to cover."""
@@ -146,7 +146,7 @@ class ResyncSender:
             return DigestDepth.NONE
         return DigestDepth.DATA if deep else DigestDepth.ATTRIBUTES
 
-    def _push(self, directory: DirectoryScan) -> None:
+    def _push_directory_scan(self, directory: DirectoryScan) -> None:
         self._stack.append(directory)
         self._active[directory.id] = directory
 
@@ -210,7 +210,7 @@ class ResyncSender:
             else:
                 self._prepare_chunk(EntryChunk(directory, [entry], {entry.name}))
                 self._resync_non_directory(directory, entry, missing=True, different=False)
-                self._locations.pin(directory.id, entry)
+                self._locations.pin_hard_linked_file(directory.id, entry)
         for id in dict.fromkeys(directory.id for directory, _ in deferred):
             self._restore_mtime(id)
 
@@ -227,7 +227,7 @@ class ResyncSender:
         if self._since_failure >= ERROR_DISPLAY_SECONDS:
             self.last_error = ""
 
-    def is_holding(self, id: ObjectId) -> bool:
+    def needs_object_addressable(self, id: ObjectId) -> bool:
         """Return whether the resync still needs the other replica to keep an object addressable by its ID.
 
         This applies even if the local kernel has forgotten the object.
@@ -236,7 +236,7 @@ class ResyncSender:
 
     def _is_location_known_to_replica(self, id: ObjectId) -> bool:
         """Return whether messages may refer to an object without sending its location first."""
-        return id in self._locations.located or id in self._active or self.is_holding(id)
+        return id in self._locations.located or id in self._active or self.needs_object_addressable(id)
 
     def close(self) -> None:
         """Release all located objects, because the resync has finished or the connection has ended."""
@@ -340,7 +340,7 @@ class ResyncSender:
                 self._deferred_links.append((directory, entry))
                 directory.has_deferred_links = True
                 return 0
-            self._locations.pin(directory.id, entry)
+            self._locations.pin_hard_linked_file(directory.id, entry)
         return self._resync_non_directory(directory, entry, missing, different)
 
     def _queue_subdirectory(self, directory: DirectoryScan, entry: DirEntry, is_new: bool = False) -> int:
@@ -353,7 +353,7 @@ class ResyncSender:
         if entry.id in self._active or not self._locations.locate(directory.id, entry):
             return 0
         depth = self._digest_depth(deep, compared, is_new)
-        self._push(DirectoryScan(entry.id, (*directory.ancestors, entry.id), deep, compared, depth))
+        self._push_directory_scan(DirectoryScan(entry.id, (*directory.ancestors, entry.id), deep, compared, depth))
         return 1
 
     # ---- files ----
@@ -468,8 +468,11 @@ class ResyncSender:
             self._moved.add(id)
             if id in self.plan.children:
                 self._full_scan_next = True
-            elif source not in self._filled and (self._has_work(id) or self._has_work(source)):
-                has_work, deep = self._has_work(id), source in self._active and self._active[source].recursive
+            elif source not in self._filled and (self._has_work_for_object(id) or self._has_work_for_object(source)):
+                has_work, deep = (
+                    self._has_work_for_object(id),
+                    source in self._active and self._active[source].recursive,
+                )
                 if not self._is_listing_pending(destination) or (deep and not has_work):
                     self._next_records[
                         intent_cache.build_record(self._objects, id, 0, ALL_EXTENTS if deep or has_work else 0)
@@ -482,7 +485,7 @@ class ResyncSender:
             return directory.compared and (self._step == ListingStep.CLEAR or directory.names is None)
         return id not in self._filled and (id in self.plan.work or self._is_created_after_checkpoint(id))
 
-    def _has_work(self, id: ObjectId) -> bool:
+    def _has_work_for_object(self, id: ObjectId) -> bool:
         """Return whether this pass still has work to do on an object."""
         return (
             id in self.plan.work

@@ -13,8 +13,8 @@ from types import MappingProxyType
 from typing import Protocol, TypeAlias
 
 from hasys.directories.protocol.changes import Attributes, Change, ObjectId
+from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
-from hasys.model.text import msg
 
 EXTENT_BYTES = 4 << 20
 """The granularity at which the write-intent log records file data."""

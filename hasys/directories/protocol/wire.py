@@ -194,7 +194,7 @@ class _FrameFieldReader:
             raise Malformed("a field is longer than its frame")
         return self.body[start:end]
 
-    def length(self) -> int:
+    def read_length(self) -> int:
         return int.from_bytes(self.take(4), "big")
 
     def number(self) -> int:
@@ -274,7 +274,7 @@ def _sequence_codec(encode: _Encoder, decode: _Decoder) -> tuple[_Encoder, _Deco
             encode(out, value)
 
     def decode_all(reader: _FrameFieldReader) -> Any:
-        count = reader.length()
+        count = reader.read_length()
         if count > reader.size - reader.position:  # every element takes at least one byte
             raise Malformed("element count exceeds the size of the frame")
         return tuple([decode(reader) for _ in range(count)])

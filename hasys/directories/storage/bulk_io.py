@@ -95,7 +95,7 @@ class BulkIO:
         try:
             for name in names:
                 try:
-                    stat = self._stat(fd, name)
+                    stat = self._stat_with_primary_mtime(fd, name)
                 except FileNotFoundError:
                     continue
                 kind = stat.st_mode >> 12
@@ -131,7 +131,7 @@ class BulkIO:
                 stat = os.stat(name, dir_fd=fd, follow_symlinks=False)
             except FileNotFoundError:
                 continue
-            if _read_id_xattr(path, follow=False)[16:] == self._tree.id_suffix(stat.st_ino):
+            if _read_id_xattr(path, follow=False)[16:] == self._tree.inode_binding_suffix(stat.st_ino):
                 continue
             # A worker that dies between creating an object and storing its ID leaves an empty one.
             if os.listdir(path) if stat.st_mode >> 12 == DIRECTORY else stat.st_size:
@@ -151,7 +151,7 @@ class BulkIO:
         """Implement :meth:`hasys.directories.protocol.storage_interfaces.ObjectStore.read_small_file`."""
         dir_fd = self._tree.open(directory)
         try:
-            stat = self._stat(dir_fd, entry.name)
+            stat = self._stat_with_primary_mtime(dir_fd, entry.name)
         except FileNotFoundError:
             return None
         if stat.st_mode >> 12 != FILE or stat.st_size > SMALL_FILE_BYTES:
@@ -179,7 +179,7 @@ class BulkIO:
         try:
             stat = os.fstat(fd)
             # data without an ID would count as foreign
-            os.setxattr(fd, ID_XATTR, state.id + self._tree.id_suffix(stat.st_ino))
+            os.setxattr(fd, ID_XATTR, state.id + self._tree.inode_binding_suffix(stat.st_ino))
             end = 0
             for offset, run in nonzero_page_runs(data):
                 fs_syscalls.write_all(fd, run, offset)
@@ -205,7 +205,7 @@ class BulkIO:
             self._writeback.sync_in_background()
         return True
 
-    def _stat(self, directory: int, name: bytes) -> os.stat_result:
+    def _stat_with_primary_mtime(self, directory: int, name: bytes) -> os.stat_result:
         stat = os.stat(name, dir_fd=directory, follow_symlinks=False)
         if stat.st_dev != self._tree.device:
             raise OSError(errno.EXDEV, os.strerror(errno.EXDEV))
@@ -218,14 +218,14 @@ class BulkIO:
     def _object_id_of(
         self, parent: Node, name: bytes, stat: os.stat_result, target: int | bytes, adoptable_id: ObjectId
     ) -> ObjectId:
-        """Return the ID of an object, like :meth:`hasys.directories.fs.tree.Tree.identify`.
+        """Return the ID of an object, like :meth:`hasys.directories.fs.tree.Tree.get_or_assign_id`.
 
         That method is called only if the stored ID is not conclusive. An object without an ID gets ``adoptable_id``, if
         there is one.
         """
         tree, follow = self._tree, isinstance(target, int)
         stored = _read_id_xattr(target, follow)
-        id, suffix = stored[:16], tree.id_suffix(stat.st_ino)
+        id, suffix = stored[:16], tree.inode_binding_suffix(stat.st_ino)
         if stored[16:] != suffix and stat.st_ino not in tree.nodes:
             id = adoptable_id if len(adoptable_id) == 16 else preexisting_id(os.urandom(11))
             fs_syscalls.set_private_xattr(target, ID_XATTR, id + suffix, follow)
@@ -233,7 +233,7 @@ class BulkIO:
         if stored[16:] == suffix and id not in tree.ids:
             return id
         node, _ = tree.lookup(parent, name)
-        id = tree.identify(node)
+        id = tree.get_or_assign_id(node)
         tree.drop_if_unused(node)
         return id
 

@@ -14,8 +14,8 @@ from pathlib import Path
 from hasys.linux.disks import process_holders
 from hasys.linux.disks.process_holders import HolderProcess
 from hasys.model import mount_table as model_mount_table
+from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.mount_table import Mount
-from hasys.model.text import concat, join_texts, msg
 
 MAX_NAMED_PROCESSES = 3
 """The maximum number of processes that a message names."""
@@ -53,7 +53,7 @@ def describe_writing_processes(directories: Mapping[str, Collection[str]]) -> st
                 path=path,
                 processes=format_processes(processes),
             )
-        location = _Location.find(path, exclude, local_mounts)
+        location = _Location.from_mount_table(path, exclude, local_mounts)
         if location is not None and (processes := _bypassing_containers(location, local_mounts)):
             return msg(
                 "directory_bypass.in_container",
@@ -68,7 +68,7 @@ def describe_bind_mounts(directories: Mapping[str, Collection[str]], table: Sequ
     """Describe a writable bind mount of one of the directories or of anything in it, or return an empty string."""
     local_mounts = mount_table(Path(model_mount_table.MOUNTINFO_PATH)) if table is None else table
     for path, exclude in directories.items():
-        location = _Location.find(path, exclude, local_mounts)
+        location = _Location.from_mount_table(path, exclude, local_mounts)
         for m in local_mounts:
             visible = model_mount_table.mount_at(local_mounts, m.point) is m and not _is_within(m.point, path)
             if location is not None and visible and location.is_bypassed_by(m):
@@ -96,7 +96,7 @@ class _Location:
     exclude: Collection[str]
 
     @staticmethod
-    def find(path: str, exclude: Collection[str], table: Sequence[Mount]) -> _Location | None:
+    def from_mount_table(path: str, exclude: Collection[str], table: Sequence[Mount]) -> _Location | None:
         containing = [m for m in table if _is_within(path, m.point) and m.source.partition(":")[0] != _SOURCE_PREFIX]
         if not containing:
             return None

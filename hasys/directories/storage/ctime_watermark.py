@@ -120,14 +120,14 @@ class Heartbeat:
     def start(self) -> None:
         """Advance the watermarks now, which may block, and from then on at each interval."""
         if not self._stopped.is_set():
-            self._advance()
+            self._advance_watermarks()
             self._thread.start()
 
     def stop(self) -> None:
         """Leave the watermarks as they are, so that every later change counts as that of another program."""
         self._stopped.set()
 
-    def finish(self) -> None:
+    def write_final_watermark(self) -> None:
         """Record that hasys has made its last change. A disk that does not respond keeps its earlier watermark."""
         if self._thread.is_alive() and not self._stopped.is_set():
             self._final = True
@@ -136,10 +136,10 @@ class Heartbeat:
 
     def _run(self) -> None:
         while not self._stopped.wait(INTERVAL_SECONDS):
-            self._advance()
+            self._advance_watermarks()
         if self._final:
-            self._advance(final=True)
+            self._advance_watermarks(final=True)
 
-    def _advance(self, final: bool = False) -> None:
+    def _advance_watermarks(self, final: bool = False) -> None:
         for directory in self._directories:
             advance(directory, self._boot, final)

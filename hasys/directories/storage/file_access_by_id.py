@@ -47,7 +47,7 @@ from hasys.directories.protocol.storage_interfaces import (
 from hasys.directories.storage.bulk_io import BulkIO, read_xattrs
 from hasys.directories.storage.resync_backups import StagingDirectory
 from hasys.directories.storage.writeback import Executor, Writeback
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 
 DISK_ERROR_PREFIX = "the disk answers"
 """The start of the message for an operation that failed because of the replica's disk."""
@@ -85,8 +85,8 @@ class DiskStore:
 
     def locate(self, id: ObjectId, parent: ObjectId, name: bytes) -> None:
         with self._translating_errors():
-            node, _ = self.tree.lookup(self._node(parent), validate_entry_name(name))
-            if self.tree.identify(node) != id:
+            node, _ = self.tree.lookup(self._require_node(parent), validate_entry_name(name))
+            if self.tree.get_or_assign_id(node) != id:
                 self.tree.drop_if_unused(node)
                 raise IdMismatchError(
                     msg(
@@ -104,24 +104,24 @@ class DiskStore:
             self.tree.unref(node)
 
     def location(self, id: ObjectId) -> Location | None:
-        node = self._node(id)
+        node = self._require_node(id)
         if node.parent is None and node.name == b"" and node is not self.tree.root and id != STAGING:
             self.tree.find_other_hard_link(node)
         if node.parent is None or node.name is None:
             return None
         links = 1 if node.kind == DIRECTORY else self.tree.stat(node).st_nlink
-        return Location(self.tree.identify(node.parent), node.name, links)
+        return Location(self.tree.get_or_assign_id(node.parent), node.name, links)
 
     def entry(self, directory: ObjectId, name: bytes) -> DirEntry | None:
         with self._translating_errors():
             try:
-                node, stat = self.tree.lookup(self._node(directory), validate_entry_name(name))
+                node, stat = self.tree.lookup(self._require_node(directory), validate_entry_name(name))
             except FileNotFoundError:
                 return None
             return self._entry(name, node, stat)
 
     def list_names(self, directory: ObjectId, directories_only: bool = False) -> Sequence[bytes]:
-        parent = self._node(directory)
+        parent = self._require_node(directory)
         with self._translating_errors():
             return self._bulk.list_names(parent, directories_only)
 
@@ -133,7 +133,7 @@ class DiskStore:
         adoptable: Mapping[bytes, tuple[ObjectId, bytes]] = MappingProxyType({}),
     ) -> Sequence[DirEntry]:
         selected = self.list_names(directory) if names is None else names
-        parent = self._node(directory)
+        parent = self._require_node(directory)
         with self._translating_errors():
             entries = self._bulk.entries(parent, selected, depth, adoptable)
         for entry in entries if depth else ():
@@ -144,23 +144,23 @@ class DiskStore:
         return entries
 
     def foreign_names(self, directory: ObjectId, names: Iterable[bytes]) -> Collection[bytes]:
-        parent = self._node(directory)
+        parent = self._require_node(directory)
         with self._translating_errors():
             return self._bulk.foreign_names(parent, names)
 
     def is_empty(self) -> bool:
-        return not self.list_names(self.tree.identify(self.tree.root)) and not self.list_names(STAGING)
+        return not self.list_names(self.tree.get_or_assign_id(self.tree.root)) and not self.list_names(STAGING)
 
     def _entry(self, name: bytes, node: Node, stat: os.stat_result) -> DirEntry:
         links = 1 if node.kind == DIRECTORY else stat.st_nlink
-        entry = DirEntry(name, self.tree.identify(node), stat.st_mode, links)
+        entry = DirEntry(name, self.tree.get_or_assign_id(node), stat.st_mode, links)
         self.tree.drop_if_unused(node)
         return entry
 
     # ---- reading ----
 
     def get_state(self, id: ObjectId) -> ObjectState:
-        node = self._node(id)
+        node = self._require_node(id)
         with self._translating_errors():
             self._writeback.apply_primary_mtime(node)
             stat = self.tree.stat(node)
@@ -191,19 +191,19 @@ class DiskStore:
             return fs_syscalls.seek_data(self.tree.open(self._require_file_node(id)), offset)
 
     def prefetch(self, directory: ObjectId, names: Iterable[bytes]) -> None:
-        parent = self._node(directory)
+        parent = self._require_node(directory)
         with self._translating_errors():
             self._bulk.prefetch(parent, names)
 
     def read_small_file(self, directory: ObjectId, entry: DirEntry) -> tuple[ObjectState, bytes] | None:
-        parent = self._node(directory)
+        parent = self._require_node(directory)
         with self._translating_errors():
             return self._bulk.read_small_file(parent, entry)
 
     # ---- changes
 
     def create_file(self, parent: ObjectId, name: bytes, state: ObjectState, data: bytes) -> bool:
-        directory = self._node(parent)
+        directory = self._require_node(parent)
         with self._translating_errors():
             try:
                 return self._bulk.create_file(directory, validate_entry_name(name), state, data)
@@ -237,7 +237,7 @@ class DiskStore:
 
     def _create(self, change: Created) -> None:
         name = validate_entry_name(change.name)
-        parent = self._node(change.parent)
+        parent = self._require_node(change.parent)
         directory = self.tree.open(parent)
         create(directory, name, change.mode, change.device, change.target)
         try:
@@ -263,19 +263,23 @@ class DiskStore:
         self.tree.ids[change.id] = node
 
     def _link(self, change: Linked) -> None:
-        node, parent, name = self._node(change.id), self._node(change.parent), validate_entry_name(change.name)
+        node, parent, name = (
+            self._require_node(change.id),
+            self._require_node(change.parent),
+            validate_entry_name(change.name),
+        )
         target = b"/proc/self/fd/%d" % self.tree.open(node)
         os.link(target, name, dst_dir_fd=self.tree.open(parent), follow_symlinks=True)
         self.tree.add_name(node, parent, name)
 
     def _remove(self, change: Removed) -> None:
-        parent, name = self._node(change.parent), validate_entry_name(change.name)
+        parent, name = self._require_node(change.parent), validate_entry_name(change.name)
         node, stat = self._lookup_and_verify_id(parent, name, change.id)
         remove(self.tree, parent, name, node, stat)
 
     def _rename(self, change: Renamed) -> None:
-        parent, name = self._node(change.parent), validate_entry_name(change.name)
-        to, new = self._node(change.to), validate_entry_name(change.new)
+        parent, name = self._require_node(change.parent), validate_entry_name(change.name)
+        to, new = self._require_node(change.to), validate_entry_name(change.new)
         node, _ = self._lookup_and_verify_id(parent, name, change.id)
         replaced = self._lookup_and_verify_id(to, new, change.replaced) if change.replaced else None
         flags = fs_syscalls.EXCHANGE if change.exchange else 0 if replaced else fs_syscalls.NOREPLACE
@@ -292,7 +296,7 @@ class DiskStore:
         self._writeback.record_write(node, change.mtime)
 
     def _set_attributes(self, change: AttributesChanged) -> None:
-        node, wanted = self._node(change.id), change.attributes
+        node, wanted = self._require_node(change.id), change.attributes
         target = self.tree.fd_or_path(node)
         if wanted.uid is not None or wanted.gid is not None:
             # The primary sends the owner with every change of attributes, and any chown removes file capabilities.
@@ -310,7 +314,7 @@ class DiskStore:
                 self._writeback.record_explicit_mtime(node, wanted.mtime)
 
     def _set_xattr(self, change: XattrChanged) -> None:
-        target = self.tree.fd_or_path(self._node(change.id))
+        target = self.tree.fd_or_path(self._require_node(change.id))
         if change.value is not None:
             fs_syscalls.set_xattr(target, change.name, change.value)
             return
@@ -323,7 +327,7 @@ class DiskStore:
     def _lookup_and_verify_id(self, parent: Node, name: bytes, id: ObjectId) -> tuple[Node, os.stat_result]:
         """Look up a name, and raise :class:`IdMismatchError` unless it belongs to the object with this ID."""
         node, stat = self.tree.lookup(parent, name)
-        if self.tree.identify(node) != id:
+        if self.tree.get_or_assign_id(node) != id:
             self.tree.drop_if_unused(node)
             raise IdMismatchError(
                 msg(
@@ -337,7 +341,7 @@ class DiskStore:
     # ---- durability
 
     @property
-    def written(self) -> dict[Node, int]:
+    def unsynced_files(self) -> dict[Node, int]:
         """The files that were written since the last sync."""
         return self._writeback.written
 
@@ -349,10 +353,10 @@ class DiskStore:
         self._writeback.sync(on_done)
 
     def fsync(self, id: ObjectId, data_only: bool, on_done: Callable[[str], None]) -> None:
-        self._writeback.fsync(self._node(id), data_only, on_done)
+        self._writeback.fsync(self._require_node(id), data_only, on_done)
 
     def fsync_blocking(self, id: ObjectId) -> None:
-        node = self._node(id)
+        node = self._require_node(id)
         with self._translating_errors():
             for item in (node, node.parent or self.tree.root):
                 os.fsync(self.tree.open(item))
@@ -369,14 +373,14 @@ class DiskStore:
     def reserve_space_for_backup(self) -> None:
         """Make sure that :meth:`clear_staging` needs no free space. Raises :class:`ApplyError`."""
         with self._translating_errors():
-            self._staging.create_spare()
+            self._staging.create_spare_backup_directory()
 
     def has_backup(self, directory: str) -> bool:
         return self._staging.has_backup(directory)
 
     # ---- helpers ----
 
-    def _node(self, id: ObjectId) -> Node:
+    def _require_node(self, id: ObjectId) -> Node:
         node = self.tree.ids.get(id)
         if node is None:
             raise ApplyError(
@@ -385,7 +389,7 @@ class DiskStore:
         return node
 
     def _require_file_node(self, id: ObjectId) -> Node:
-        node = self._node(id)
+        node = self._require_node(id)
         if node.kind != FILE:
             raise ApplyError(
                 msg("directory_replica.not_a_file", "object {id} is not a file on this replica", id=id.hex())

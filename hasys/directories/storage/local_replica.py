@@ -27,9 +27,9 @@ from hasys.directories.storage.metadata_writer import MetadataWriter
 from hasys.directories.storage.offline_change_scan import Finding
 from hasys.directories.storage.spool_file import SpoolFile
 from hasys.directories.storage.write_intent_log import IntentLogFile
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.in_sync_set import ReplicaMetadata
-from hasys.model.text import msg
 from hasys.util import dataclass_json
 from hasys.util.files import ensure_private_directory, replace_file
 
@@ -149,7 +149,7 @@ class OpenReplica:
             self.write_tracker = sole_writer_tracking.WriteTracker(
                 run_dir, settings.group, directories, self._roots, undo
             )
-            self.write_tracker.prepare(
+            self.write_tracker.select_directories_to_scan(
                 self._previous_directories(layout_file), last_record, self._is_unchanged_since_checkpoint()
             )
             self.disks: dict[str, DiskStore] = {}
@@ -236,7 +236,7 @@ class OpenReplica:
             and not any(True for _ in self.log.records_since(checkpoints[-1].name))
         )
 
-    def invalidate(self, finding: Finding, on_done: Callable[[], None]) -> None:
+    def force_full_resync(self, finding: Finding, on_done: Callable[[], None]) -> None:
         """Make the next resync compare every file and quarantine what differs. Raises ``OSError``.
 
         Call this before anything uses :attr:`replica`. ``on_done`` is called when the decision is durable.
@@ -254,7 +254,7 @@ class OpenReplica:
         self.log.clear(on_done)
 
     @property
-    def roots(self) -> Mapping[str, int]:
+    def root_descriptors(self) -> Mapping[str, int]:
         """The descriptors of the writable directories, by name."""
         return self._roots
 
@@ -306,9 +306,9 @@ class OpenReplica:
         os.close(os.open("compared", os.O_CREAT | os.O_WRONLY | os.O_CLOEXEC, 0o600, dir_fd=self._metadata_fd))
         os.utime("compared", dir_fd=self._metadata_fd)
 
-    def mark_untrusted(self) -> None:
+    def mark_possibly_modified(self) -> None:
         """Force a new incarnation and a full comparison, because other programs may have written to the replica."""
-        self.write_tracker.mark_unprotected()
+        self.write_tracker.record_read_only_mount_lost()
         with suppress(FileNotFoundError):
             os.unlink("shape", dir_fd=self._metadata_fd)
         os.fsync(self._metadata_fd)
@@ -333,7 +333,7 @@ class OpenReplica:
         standby_read_only_mount.unmount(path, fail_if_busy=True)
         self._old_metadata_path = path
 
-    def write_marker(self) -> None:
+    def write_replica_exists_marker(self) -> None:
         """Record on the node's own disk that it has a replica, once the replica has metadata."""
         if self.metadata_file.initialized and not self._marker_written:
             self._marker_written = True

@@ -17,9 +17,9 @@ from zlib import crc32
 from hasys.directories.fs.syscalls import write_all
 from hasys.directories.protocol.environment_interfaces import Callback
 from hasys.directories.storage.metadata_writer import MetadataWriter
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.in_sync_set import ReplicaMetadata
-from hasys.model.text import msg
 from hasys.util import dataclass_json
 
 METADATA_DIR = ".hasys"

@@ -8,7 +8,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 from hasys.directories.fuse.event_loop import EventLoop
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 
 T = TypeVar("T")
 
@@ -30,9 +30,9 @@ class MetadataWriter:
         raise ``OSError``. Otherwise ``on_done`` receives its result in the event loop.
         """
         self._jobs.append((prepare, on_done))
-        self._start_next()
+        self._start_next_job()
 
-    def _start_next(self) -> None:
+    def _start_next_job(self) -> None:
         if self._busy or self._broken or not self._jobs:
             return
         prepare, on_done = self._jobs.popleft()
@@ -47,7 +47,7 @@ class MetadataWriter:
             self._on_failed(error)
         else:
             on_done(value)
-            self._start_next()
+            self._start_next_job()
 
 
 def _run_job(job: Callable[[], Any]) -> tuple[Any, str]:

@@ -13,7 +13,7 @@ from stat import S_ISDIR
 
 from hasys.directories.fs.tree import RESERVED_NAMES
 from hasys.directories.storage.ctime_watermark import SECOND_NS, Boot, Watermark
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 
 HEARTBEAT_LAG_NS = SECOND_NS // 2
 """How long after the last watermark a worker that was killed may have written."""
@@ -39,7 +39,7 @@ class Cutoff:
     repeated: tuple[tuple[int, int], ...] = ()
     """Periods that the clock may have shown twice, once while hasys was running and once while it was not."""
 
-    def is_suspect(self, ctime: int) -> bool:
+    def may_be_external_change(self, ctime: int) -> bool:
         """Return whether another program may have caused this ctime."""
         return ctime > self.possible or any(first <= ctime <= last for first, last in self.repeated)
 
@@ -78,7 +78,7 @@ class Finding:
     is_file: bool
 
     @property
-    def rank(self) -> tuple[bool, bool]:
+    def relevance_sort_key(self) -> tuple[bool, bool]:
         """The sort key for relevance. The name of a file tells a user more than that of its directory."""
         return self.certain, self.is_file
 
@@ -101,9 +101,9 @@ def inspect(path: str, root: int, exclude: Collection[str], cutoff: Cutoff) -> F
     """
     best = None
     for parents, name, status in _walk_replicated_entries(root, exclude):
-        if cutoff.is_suspect(status.st_ctime_ns):
+        if cutoff.may_be_external_change(status.st_ctime_ns):
             rank = status.st_ctime_ns > cutoff.certain, not S_ISDIR(status.st_mode)
-            if best is None or rank > best.rank:
+            if best is None or rank > best.relevance_sort_key:
                 full_path = b"/".join(filter(None, (os.fsencode(path), *parents, name)))
                 best = Finding(full_path[:_MAX_PATH_BYTES].decode(errors="replace"), *rank)
             if all(rank):

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from hasys.directories.control_protocol import Settings
 from hasys.directories.storage.metadata_file import METADATA_DIR
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.util.quarantine import Origin, Quarantine
 
 _BACKUP_PREFIX = "kept-"

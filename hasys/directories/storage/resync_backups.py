@@ -60,8 +60,8 @@ class StagingDirectory:
         if not os.listdir(_fd(staging)):
             return backups
         if backup_label:
-            self.create_spare()
-        self._tree.detach(staging)
+            self.create_spare_backup_directory()
+        self._tree.record_subtree_removed(staging)
         name = f"{'kept' if backup_label else _TRASH_PREFIX}-{backup_label}-{os.urandom(4).hex()}"
         metadata_fd = fs_syscalls.open_beneath(_fd(self._tree.root), METADATA_NAME, _DIRECTORY_FLAGS)
         try:
@@ -79,12 +79,12 @@ class StagingDirectory:
         except OSError as error:
             if error.errno != errno.ENOSPC:
                 raise
-            self._delete(self._trash_paths())  # free space now; this deletion cannot run in the background
+            self._delete_paths(self._trash_paths())  # free space now; this deletion cannot run in the background
             self._open()
         self._empty_trash()
         return backups
 
-    def create_spare(self) -> None:
+    def create_spare_backup_directory(self) -> None:
         """Create the spare directory that lets a backup be made on a full disk, if it is missing.
 
         Raises ``OSError``.
@@ -99,7 +99,7 @@ class StagingDirectory:
     def _empty_trash(self) -> None:
         """Delete discarded objects in a thread, including those that an earlier process left."""
         if paths := self._trash_paths():
-            self._executor.run_in_thread(lambda: self._delete(paths), lambda _: None)
+            self._executor.run_in_thread(lambda: self._delete_paths(paths), lambda _: None)
 
     def _trash_paths(self) -> Sequence[str]:
         return [
@@ -110,7 +110,7 @@ class StagingDirectory:
         return f"/proc/self/fd/{_fd(self._tree.root)}/{METADATA_NAME.decode()}/{name}"
 
     @staticmethod
-    def _delete(paths: Sequence[str]) -> None:
+    def _delete_paths(paths: Sequence[str]) -> None:
         for path in paths:
             with suppress(OSError):
                 os.unlink(path)
@@ -124,7 +124,7 @@ class StagingDirectory:
             with suppress(FileExistsError):
                 os.mkdir(name, 0o700, dir_fd=root)
         with suppress(OSError):  # retried when the spare directory is needed
-            self.create_spare()
+            self.create_spare_backup_directory()
         fd = fs_syscalls.open_beneath(root, METADATA_NAME + b"/aside", os.O_RDONLY | os.O_DIRECTORY)
         node = Node(os.fstat(fd).st_ino, DIRECTORY, None, b"", None)
         node.file, node.id, node.refs = fd, STAGING, 1

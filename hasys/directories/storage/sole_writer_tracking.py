@@ -65,7 +65,9 @@ class WriteTracker:
         self._idle = False
         self._last_record = 0
 
-    def prepare(self, replicated: Mapping[str, Collection[str]], last_record: int, idle: bool) -> None:
+    def select_directories_to_scan(
+        self, replicated: Mapping[str, Collection[str]], last_record: int, idle: bool
+    ) -> None:
         """Decide which directories must be scanned for changes by other programs.
 
         The decision survives the death of this worker. Raises ``OSError``.
@@ -87,7 +89,7 @@ class WriteTracker:
         if self._flag_file.exists():
             self._to_inspect = dict(replicated)
 
-    def inspect(self) -> Finding | None:
+    def find_external_change(self) -> Finding | None:
         """Find a change that another program has made to the replica.
 
         Call this in a thread, once the replica's read-only mount is in place.
@@ -112,12 +114,13 @@ class WriteTracker:
             findings.append(
                 inspect(directory.path, tracked.root, {*directory.exclude, *self._to_inspect[directory.name]}, limit)
             )
-        return max(filter(None, findings), key=lambda finding: finding.rank, default=None)
+        return max(filter(None, findings), key=lambda finding: finding.relevance_sort_key, default=None)
 
     def resume(self) -> None:
         """Accept the replica's current contents, and resume recording that changes are made by hasys.
 
-        Call this in a thread, once any change that :meth:`inspect` found is recorded durably. Raises ``OSError``.
+        Call this in a thread, once any change that :meth:`find_external_change` found is recorded durably. Raises
+        ``OSError``.
         """
         self._heartbeat.start()
         for tracked in self._directories:
@@ -125,22 +128,22 @@ class WriteTracker:
                 os.fsync(tracked.metadata)
 
     @property
-    def needs_inspection(self) -> bool:
+    def needs_external_change_scan(self) -> bool:
         """Whether the replica has to be scanned for changes by other programs before it is used."""
         return bool(self._to_inspect)
 
-    def mark_protected(self) -> None:
+    def record_read_only_mount_active(self) -> None:
         """Record that the next worker need not scan for outside changes unless the read-only mount disappears."""
         self._flag_file.unlink(missing_ok=True)
 
-    def mark_unprotected(self) -> None:
+    def record_read_only_mount_lost(self) -> None:
         """Record that the read-only mount has disappeared, so that the next worker scans for outside changes."""
         self._heartbeat.stop()
         self._create_flag_file()
 
-    def finish(self) -> None:
+    def record_last_write(self) -> None:
         """Record that this worker has made its last change."""
-        self._heartbeat.finish()
+        self._heartbeat.write_final_watermark()
 
     def _create_flag_file(self) -> None:
         ensure_private_directory(self._flag_file.parent)

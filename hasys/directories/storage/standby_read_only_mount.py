@@ -17,9 +17,9 @@ from struct import pack
 from hasys.directories.fuse import mount as fuse
 from hasys.directories.storage import incarnation
 from hasys.model import mount_table
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.mount_table import Mount
-from hasys.model.text import msg
 
 _READONLY, _NOSUID, _NODEV, _NOEXEC, _REMOUNT, _BIND = 1, 2, 4, 8, 32, 4096
 _DETACH, _NOFOLLOW = 2, 8

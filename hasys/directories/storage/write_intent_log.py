@@ -98,7 +98,7 @@ class IntentLogFile:
     # ------------------------------------------------------------ file I/O
     def _apply_and_queue_entry(self, kind: int, body: bytes, on_done: Callback = lambda: None) -> None:
         """Apply an entry in memory, and queue it for writing."""
-        self._apply(kind, body)
+        self._apply_entry_to_segments(kind, body)
         self._queued.append((_encode_entry(kind, body), on_done))
         if len(self._queued) == 1:
             self._writes_in_flight += 1
@@ -113,7 +113,7 @@ class IntentLogFile:
             return partial(self._append, data, callbacks)
         compacted = b"".join(self._compacted_entries())
         self._size = self._compacted_size = len(compacted)
-        return partial(self._replace, compacted, data, callbacks)
+        return partial(self._replace_with_compacted, compacted, data, callbacks)
 
     def _on_written(self, callbacks: list[Callback]) -> None:
         self._writes_in_flight -= 1
@@ -127,14 +127,14 @@ class IntentLogFile:
         self._end += len(data)
         size = os.fstat(self._fd).st_size
         if size - self._end < PREALLOCATE_BYTES // 16:
-            self._extend(size)
+            self._preallocate_space(size)
         return callbacks
 
-    def _extend(self, size: int) -> None:
+    def _preallocate_space(self, size: int) -> None:
         with suppress(OSError):  # on a full disk, the remaining preallocated space has to suffice
             os.pwrite(self._fd, bytes(PREALLOCATE_BYTES), size)
 
-    def _replace(self, compacted: bytes, data: bytes, callbacks: list[Callback]) -> list[Callback]:
+    def _replace_with_compacted(self, compacted: bytes, data: bytes, callbacks: list[Callback]) -> list[Callback]:
         """Replace the file with its compacted form, or only append on a full disk. This runs in the writer's thread."""
         flags = os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC | os.O_NOFOLLOW
         fd = os.open(_TEMP_NAME, flags, 0o600, dir_fd=self._dir_fd)
@@ -170,17 +170,17 @@ class IntentLogFile:
             body = raw[offset + _HEADER.size : offset + _HEADER.size + length]
             if not kind or len(body) != length or crc32(body, kind) != checksum:
                 break
-            self._apply(kind, body)
+            self._apply_entry_to_segments(kind, body)
             offset += _HEADER.size + length
         if any(raw[offset:]) or not raw:
             write_all(self._fd, bytes(len(raw) - offset), offset)
-            self._extend(len(raw))
+            self._preallocate_space(len(raw))
             os.fsync(self._fd)
             os.fsync(self._dir_fd)
         return offset
 
     # ------------------------------------------------------------ replaying entries
-    def _apply(self, kind: int, body: bytes) -> None:
+    def _apply_entry_to_segments(self, kind: int, body: bytes) -> None:
         segments = self._segments
         if kind == OPEN:
             segments.append(_Segment(Checkpoint(body[_ID_BYTES:], body[:_ID_BYTES])))

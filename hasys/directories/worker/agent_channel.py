@@ -68,7 +68,7 @@ class AgentChannel:
             self._unsent += encode_line(message)
             self._flush()
 
-    def wait_times_out(self, seconds: float) -> bool:
+    def wait_and_check_unresponsive(self, seconds: float) -> bool:
         """Block until the agent sends something, and return True if it sends nothing within ``seconds``.
 
         The event loop does not run in the meantime. Returns False at once if no agent is connected.

@@ -24,8 +24,8 @@ from hasys.directories.protocol.wire import FrameDecoder, pack
 from hasys.directories.storage.disk_stall_detector import DiskStallDetector
 from hasys.directories.worker.rate_limiter import RateLimiter
 from hasys.directories.worker.tls_socket import DECRYPT_BUFFER_BYTES, TLS_RECORD_BYTES, FastPathHooks, TlsSocket
+from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
-from hasys.model.text import msg
 
 TIMEOUT_SECONDS = 3.0
 """The timeout for connecting, for the handshake, and for TCP acknowledgments."""
@@ -159,8 +159,8 @@ class TlsLink:
                 for part in parts:
                     for piece in (part,) if len(part) <= _PUSH_BYTES else _split_into_chunks(part):
                         self._sock.encrypt(piece)
-                        if self._sock.unpushed >= _PUSH_BYTES:
-                            self._push_locked()
+                        if self._sock.bytes_since_last_push >= _PUSH_BYTES:
+                            self._flush_socket_with_lock_held()
         except OSError as e:
             return self.fail(e)
         if not self._push_scheduled:
@@ -175,7 +175,7 @@ class TlsLink:
         """
         if not self._failed:
             self._failed, self.pipe, text = True, None, str(error)
-            self._loop.call_soon(lambda: self._break(text))
+            self._loop.call_soon(lambda: self._close_and_report_broken(text))
 
     def backlog(self) -> int:
         return self._sock.waiting if self.open else 0
@@ -219,17 +219,17 @@ class TlsLink:
         if not self.open:
             return
         with self._lock:
-            self._push_locked()
+            self._flush_socket_with_lock_held()
         if self._awaiting_writable != bool(self._sock.unsent_bytes):
             self._awaiting_writable = not self._awaiting_writable
             self._loop.watch(self._fd, self._io_handler, READABLE | WRITABLE if self._awaiting_writable else READABLE)
 
-    def _push_locked(self) -> None:
+    def _flush_socket_with_lock_held(self) -> None:
         try:
             self._sock.push()
         except OSError as e:
             reason = str(e)
-            self._loop.call_soon(lambda: self._break(reason))
+            self._loop.call_soon(lambda: self._close_and_report_broken(reason))
 
     # ------------------------------------------------------------ receiving
     def ready(self, events: int) -> None:
@@ -259,7 +259,7 @@ class TlsLink:
         if delivered and self.open:
             self._on_idle(self)
         if reason:
-            self._break(reason)
+            self._close_and_report_broken(reason)
 
     def on_native_read(self, error: Exception | None = None) -> None:
         """Finish a read that the native fast path has performed, or handle the error that it got."""
@@ -268,7 +268,7 @@ class TlsLink:
         if self.open:
             self._on_idle(self)
         if error is not None:
-            self._break(str(error))
+            self._close_and_report_broken(str(error))
 
     def _deliver(self) -> bool:
         """Deliver the messages that are complete. Return False if the native fast path has handled all of them."""
@@ -284,7 +284,7 @@ class TlsLink:
                 break
         return True
 
-    def _break(self, reason: str) -> None:
+    def _close_and_report_broken(self, reason: str) -> None:
         if self.open:
             self.close(reason)
             self._on_broken(self, reason)

@@ -25,9 +25,9 @@ from hasys.directories.worker.agent_channel import AgentChannel
 from hasys.directories.worker.peer_connections import ConnectError, TlsLink, dial
 from hasys.directories.worker.resync_progress import ResyncProgress, TreeSize, estimate_tree_size
 from hasys.directories.worker.tls_socket import FastPathHooks, TlsSocket
+from hasys.model.coded_messages import concat, msg
 from hasys.model.in_sync_set import RESYNCING, CopySet
 from hasys.model.message_codes import SAME
-from hasys.model.text import concat, msg
 from hasys.model.timing import format_seconds
 
 OUTDATED_SECONDS = 600.0
@@ -100,7 +100,7 @@ class PrimaryRole:
             if node in self._links:
                 self._links[node].close(msg("directory_worker.node_removed", "the node no longer belongs to the group"))
                 self._primary.on_disconnected(node, self._links[node])
-            self._primary.mark_dead(node)
+            self._primary.mark_node_dead(node)
         if self.role == Role.WRITING:
             for node in settings.peers.keys() - previous.peers.keys():
                 self._dial(node, settings.peers[node])
@@ -122,7 +122,7 @@ class PrimaryRole:
     def _on_started(self, absent: Sequence[str]) -> None:
         opened = self._opened
         try:
-            opened.write_marker()
+            opened.write_replica_exists_marker()
             for directory in self.settings.directories:
                 standby_read_only_mount.unmount(directory.path, keep_view=True)
                 self._file_systems.append(
@@ -144,7 +144,7 @@ class PrimaryRole:
             return
         self.role = Role.WRITING
         for node in absent:
-            self._primary.mark_dead(node)
+            self._primary.mark_node_dead(node)
         for node, peer in self.settings.peers.items():
             self._dial(node, peer)
         self._on_state_changed()
@@ -171,11 +171,11 @@ class PrimaryRole:
             self._primary.stop(lambda: self._exit(0, ""), self._handover_node)
         self._on_state_changed()
 
-    def verify(self) -> None:
+    def start_verification(self) -> None:
         """Start a full comparison with all in-sync replicas."""
         self._verified_at = time.monotonic()
-        self._primary.verify()
-        self._work()
+        self._primary.start_verification()
+        self._run_background_step()
 
     def on_failed(self, reason: str) -> None:
         """Stop being the primary, because the local disk has failed."""
@@ -223,7 +223,13 @@ class PrimaryRole:
         on_message = partial(self._on_message, node)
         hooks = FastPathHooks(confirmed=partial(self._primary.confirmed, node), pending=self._primary.pending)
         link = TlsLink(
-            self._loop, result, on_message, self._on_idle, partial(self._on_disconnected, node), self._work, hooks
+            self._loop,
+            result,
+            on_message,
+            self._on_idle,
+            partial(self._on_disconnected, node),
+            self._run_background_step,
+            hooks,
         )
         self._links[node] = link
         if node in self._spools:
@@ -235,7 +241,7 @@ class PrimaryRole:
         self._primary.on_message(node, link, number, message)
 
     def _on_idle(self, link: TlsLink) -> None:
-        self._work()
+        self._run_background_step()
 
     def _on_disconnected(self, node: str, link: TlsLink, reason: str) -> None:
         self._connection_errors[node] = reason
@@ -293,11 +299,11 @@ class PrimaryRole:
         interval = self.settings.compare_every
         members = [peer for peer in self._primary.peers.values() if peer.state == PeerState.IN_SYNC]
         if interval and members and self.role == Role.WRITING and time.monotonic() - self._verified_at >= interval:
-            self.verify()
-        self._work()
+            self.start_verification()
+        self._run_background_step()
         self._loop.call_later(TICK_SECONDS, self._tick)
 
-    def _work(self) -> None:
+    def _run_background_step(self) -> None:
         """Do one step of each resync per event loop iteration, so that the application's requests wait only briefly.
 
         While the application is writing, it gets more of the time than the resyncs.
@@ -308,16 +314,18 @@ class PrimaryRole:
         if changes != self._last_change[0]:
             self._last_change = changes, started
         idle = started - self._last_change[1] > TICK_SECONDS
-        if self._primary.work(under_load=not idle):
+        if self._primary.run_background_step(under_load=not idle):
             self._work_scheduled = True
             if idle:
-                self._loop.call_soon(self._resume_work)
+                self._loop.call_soon(self._run_scheduled_background_step)
             else:
-                self._loop.call_later(APP_TIME_FACTOR * (time.monotonic() - started), self._resume_work)
+                self._loop.call_later(
+                    APP_TIME_FACTOR * (time.monotonic() - started), self._run_scheduled_background_step
+                )
 
-    def _resume_work(self) -> None:
+    def _run_scheduled_background_step(self) -> None:
         self._work_scheduled = False
-        self._work()
+        self._run_background_step()
 
     # ------------------------------------------------------------ status for the agent
     def _on_replica_event(self, event: ReplicaEvent) -> None:
@@ -341,7 +349,7 @@ class PrimaryRole:
         return int(float(f"{self._opened.log.record_count():.0e}"))
 
     def _replica_status(self, node: str, in_sync_set: CopySet) -> PeerStatus:
-        status, sender = self._sync_status(node, in_sync_set), self._primary.async_sender(node)
+        status, sender = self._replica_sync_status(node, in_sync_set), self._primary.async_sender(node)
         if sender is None:
             return status
         peer, until = self._primary.peers.get(node), round(sender.replicated_until / 1e9)
@@ -354,14 +362,14 @@ class PrimaryRole:
             sender.bytes_left,
             far=True,
             until=until,
-            current=sender.is_current(),
+            current=sender.is_remote_up_to_date(),
         )
 
-    def _sync_status(self, node: str, in_sync_set: CopySet) -> PeerStatus:
+    def _replica_sync_status(self, node: str, in_sync_set: CopySet) -> PeerStatus:
         """Return the status of a replica with respect to the in-sync set, including the progress of its resync."""
         is_member, reason = (
             node in in_sync_set.members,
-            self._primary.drop_reason(node)
+            self._primary.replica_drop_reason(node)
             or self._connection_errors.get(node, msg("directory_replica.not_connected", "not connected yet")),
         )
         since = self._membership_since.get(node)

@@ -29,8 +29,8 @@ from hasys.directories.worker.agent_channel import AgentChannel, bind_private_so
 from hasys.directories.worker.peer_connections import ConnectError, KeepaliveSender, TlsLink, accept
 from hasys.directories.worker.primary_role import PrimaryRole
 from hasys.directories.worker.tls_socket import FastPathHooks, TlsSocket
+from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Refused
-from hasys.model.text import concat, msg
 
 OPEN_RETRY_SECONDS = 1.0
 """The delay before a replica that could not be opened is tried again."""
@@ -81,7 +81,7 @@ class Worker:
         """Run the event loop, and return the exit status. The status is 0 after a graceful shutdown."""
         self._loop.run()
         if self._opened is not None and not self._exit_status:
-            self._opened.write_tracker.finish()
+            self._opened.write_tracker.record_last_write()
         return self._exit_status
 
     # ------------------------------------------------------------ agent
@@ -104,14 +104,14 @@ class Worker:
             case control_protocol.StoreReply():
                 self._agent.on_response(message)
             case control_protocol.Verify() if self._primary is not None:
-                self._primary.verify()
+                self._primary.start_verification()
             case control_protocol.Freeze():
-                self._freeze(message.seconds)
+                self._freeze_for_clone(message.seconds)
             case control_protocol.Stop(handover_node):
                 self._shut_down(handover_node)
         self._report_state()
 
-    def _freeze(self, seconds: float) -> None:
+    def _freeze_for_clone(self, seconds: float) -> None:
         """Block until the agent's next message, so that the replica can be cloned.
 
         The primary waits in the meantime. Keepalives continue, because another thread sends them.
@@ -131,7 +131,7 @@ class Worker:
             )
             return
         self._agent.send(control_protocol.Event("Holds", ""))
-        if self._agent.wait_times_out(seconds):
+        if self._agent.wait_and_check_unresponsive(seconds):
             self._agent.send(
                 control_protocol.Event(
                     "GoesOn", msg("directory_freeze.timed_out", "cloning took more than {seconds:g} s", seconds=seconds)
@@ -142,7 +142,7 @@ class Worker:
 
     def _tick(self) -> None:
         if self._receiver is not None and self._receiver.async_receiver is not None:
-            self._receiver.async_receiver.retry()
+            self._receiver.async_receiver.retry_failed_batch()
             self._apply_batch()
             self._record_lag()
         self._report_state()
@@ -159,7 +159,7 @@ class Worker:
         receiver = self._receiver
         if receiver is None or receiver.async_receiver is None or self._primary is not None or receiver.stop_reason:
             return
-        if receiver.work():
+        if receiver.run_batch_step():
             self._loop.call_soon(self._apply_batch)
         elif self._deferred_start is not None and not receiver.async_receiver.is_applying:
             request, self._deferred_start = self._deferred_start, None
@@ -168,7 +168,7 @@ class Worker:
     def _report_state(self) -> None:
         """Send the status to the agent if it has changed since the last report."""
         if self._opened is not None:
-            self._opened.write_marker()
+            self._opened.write_replica_exists_marker()
         state = self._build_state()
         if state != self._last_state:
             self._last_state = state
@@ -205,7 +205,7 @@ class Worker:
         is_first, self._last_state = self._settings is None, None
         self._configured_directories = settings.directories
         if self._opened is not None:  # only the next worker can open other directories
-            self._opened.virtual_root.set_visible(directory.name for directory in settings.directories)
+            self._opened.virtual_root.set_configured_directories(directory.name for directory in settings.directories)
             settings = replace(settings, directories=self._opened.settings.directories)
         self._settings = settings
         self._agent.resend_requests()
@@ -250,11 +250,13 @@ class Worker:
             return
         self._mount_watcher.start()
         opened = self._opened
-        if opened.write_tracker.needs_inspection:
-            self._loop.call_later(SLOW_INSPECTION_SECONDS, self._report_inspection_running)
-            self._run_open_step_in_thread(opened.write_tracker.inspect, partial(self._on_inspected, opened))
+        if opened.write_tracker.needs_external_change_scan:
+            self._loop.call_later(SLOW_INSPECTION_SECONDS, self._report_change_scan_running)
+            self._run_open_step_in_thread(
+                opened.write_tracker.find_external_change, partial(self._on_external_change_scan_done, opened)
+            )
         else:
-            self._on_inspected(opened, None)
+            self._on_external_change_scan_done(opened, None)
 
     def _retry_opening_replica(self, error: Refused | OSError) -> None:
         assert self._settings is not None
@@ -282,14 +284,14 @@ class Worker:
 
         self._loop.run_in_thread(attempt, lambda proceed: None if self._exiting else proceed())
 
-    def _report_inspection_running(self) -> None:
+    def _report_change_scan_running(self) -> None:
         if self._receiver is None and not self._error:
             self._error = msg(
                 "directory_replica.scanning", "hasys is checking whether files changed while it was not running"
             )
             self._report_state()
 
-    def _on_inspected(self, opened: OpenReplica, finding: Finding | None) -> None:
+    def _on_external_change_scan_done(self, opened: OpenReplica, finding: Finding | None) -> None:
         """Durably record any change by another program that the scan of the replica found, and then continue.
 
         Only then may the watermark, the time up to which changes count as made by hasys, pass that change.
@@ -305,7 +307,7 @@ class Worker:
         ):  # After a group was deleted, its files are meant to be ordinary ones.
             self._agent.send(control_protocol.Event("ReplicaModified", str(finding)))
         try:
-            return opened.invalidate(finding, resume)
+            return opened.force_full_resync(finding, resume)
         except OSError as e:
             return self._retry_opening_replica(e)
 
@@ -313,26 +315,26 @@ class Worker:
         self._check_read_only_views()  # The view may have disappeared during the inspection.
         if self._exiting:
             return
-        opened.write_tracker.mark_protected()
+        opened.write_tracker.record_read_only_mount_active()
         self._error = ""
-        self._receiver = Receiver(opened.replica, self._on_replica_lost, opened.incoming_spool())
+        self._receiver = Receiver(opened.replica, self._on_incarnation_ended, opened.incoming_spool())
         self._receiver.on_backup = self._on_resync_backup_created
         self._keepalives = KeepaliveSender(opened.settings.loss_timeout, opened.stall_detectors())
         self._record_lag()
-        self._register_backups()
+        self._index_quarantined_backups()
         self._report_state()
 
-    def _register_backups(self) -> None:
+    def _index_quarantined_backups(self) -> None:
         if self._opened is not None:
             register = partial(
-                resync_backup_quarantine_indexer.register_backups, self._opened.settings, self._opened.roots
+                resync_backup_quarantine_indexer.register_backups, self._opened.settings, self._opened.root_descriptors
             )
-            self._loop.run_in_thread(register, self._on_backups_registered)
+            self._loop.run_in_thread(register, self._on_backups_indexed)
 
-    def _on_backups_registered(self, error: str) -> None:
+    def _on_backups_indexed(self, error: str) -> None:
         if error:
             log(f"quarantined files are not in the quarantine index yet: {error}")
-            self._loop.call_later(REGISTER_RETRY_SECONDS, self._register_backups)
+            self._loop.call_later(REGISTER_RETRY_SECONDS, self._index_quarantined_backups)
 
     def _on_resync_backup_created(self, backups: Sequence[str]) -> None:
         """Report and register the backups in which a resync has preserved files that only this replica had."""
@@ -342,7 +344,7 @@ class Worker:
         self._agent.send(
             control_protocol.Event("FilesSetAside", ", ".join(f"{path}/{backup}" for path, backup in resolved))
         )
-        self._register_backups()
+        self._index_quarantined_backups()
 
     def _check_read_only_views(self) -> None:
         """Fail a secondary replica whose read-only view is gone, because other programs may have written to it."""
@@ -354,7 +356,7 @@ class Worker:
             for directory in directories
             if not standby_read_only_mount.is_view_intact(directory.path, directory.hidden)
         ]:
-            self._opened.mark_untrusted()
+            self._opened.mark_possibly_modified()
             for directory in broken:
                 with suppress(OSError):  # the next worker reports the problem
                     standby_read_only_mount.restore_view(directory.path, directory.hidden)
@@ -368,7 +370,7 @@ class Worker:
             if self._receiver is not None:
                 self._receiver.on_failed(reason)
             else:
-                self._on_replica_lost(reason)
+                self._on_incarnation_ended(reason)
 
     def _on_disk_failed(self, reason: str) -> None:
         """End the incarnation after a disk failure, which may have lost data that was not written back."""
@@ -379,9 +381,9 @@ class Worker:
         elif self._receiver is not None:
             self._receiver.on_failed(reason)
         else:
-            self._on_replica_lost(reason)
+            self._on_incarnation_ended(reason)
 
-    def _on_replica_lost(self, reason: str) -> None:
+    def _on_incarnation_ended(self, reason: str) -> None:
         """Exit because the incarnation has ended. The next worker starts a new one."""
         if self._primary is None:
             self._exit(
@@ -407,7 +409,7 @@ class Worker:
             result.close()
         else:
             assert self._opened is not None
-            files = tuple((disk.tree.ids, disk.written) for disk in self._opened.disks.values())
+            files = tuple((disk.tree.ids, disk.unsynced_files) for disk in self._opened.disks.values())
             hooks = FastPathHooks(files, receiver.fast_path_session)
             link = TlsLink(
                 self._loop, result, receiver.on_message, receiver.on_idle, self._on_disconnected, hooks=hooks

@@ -22,7 +22,7 @@ from hasys.directories.protocol.changes import ObjectId
 from hasys.directories.protocol.environment_interfaces import Buffer
 from hasys.directories.protocol.pending_writes import PendingWrites
 from hasys.directories.worker.rate_limiter import RateLimiter
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.util.tls import node_name, tls_context
 
 TLS_RECORD_BYTES = 16384
@@ -112,7 +112,7 @@ class TlsSocket:
         self._tls.write(data)
 
     @property
-    def unpushed(self) -> int:
+    def bytes_since_last_push(self) -> int:
         """The number of bytes that were encrypted since the last :meth:`push`."""
         return self._out.pending
 

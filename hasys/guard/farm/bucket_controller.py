@@ -13,9 +13,9 @@ from hasys.guard.injected_dependencies import GuardDependencies
 from hasys.guard.state import GuardState
 from hasys.lease.group_hold_rules import HoldBasis
 from hasys.lease.holder_actions import Revoke, SetBuckets
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.farm_names import farm_of, instance_name, is_instance
-from hasys.model.text import msg
 
 
 class BucketController:
@@ -48,13 +48,13 @@ class BucketController:
             self._filter.install(desired)
             new = desired.keys() - self._installed.keys()
             for group in filter(is_instance, new):  # the previous guard may have left buckets open
-                held = self._deps.holder.holdings().get(group)
+                held = self._deps.holder.held_groups().get(group)
                 is_running = held is not None and (held.right is HoldBasis.TOKEN or held.until > self._deps.clock())
                 restored = (
                     self._deps.address_filter is not None and self._deps.address_filter.found_restored
                 )  # stale buckets
                 if is_running and not restored and (opened := self._filter.open_buckets(group)):
-                    self._instances.adopt(group, opened)
+                    self._instances.adopt_open_buckets(group, opened)
                     self._instances.record_open_buckets(group, opened, self._filter.draining_buckets(group))
                 elif not self._instances.is_ready(group):
                     self._filter.set_buckets(group, 0, 0)
@@ -64,18 +64,18 @@ class BucketController:
         self._state.problems["filter"] = ""
         self._installed, self._initialized = desired, True
 
-    def manages(self, group: str) -> bool:
+    def manages_group(self, group: str) -> bool:
         """Return whether the group is a farm instance whose buckets this controller opens and closes."""
         return group in self._installed and is_instance(group)
 
-    def set_ready(self, group: str, epoch: int, *, ready: bool) -> list[SetBuckets]:
+    def set_application_ready(self, group: str, epoch: int, *, ready: bool) -> list[SetBuckets]:
         """Record whether the application is ready, and notify the leader of a change immediately.
 
         May raise ``StaleEpoch`` or ``Refused``.
         """
         holder = self._deps.holder
         holder.epochs.check(group, epoch)
-        if not self.manages(group):
+        if not self.manages_group(group):
             raise Refused(
                 msg("farm_filter.no_plan", "group {group} has no plan with a shared address on this node", group=group)
             )
@@ -86,14 +86,14 @@ class BucketController:
             holder.schedule.send_now(self._deps.clock())
         return closing
 
-    def start_override(self, farm: str, now: float) -> int:
+    def start_quorum_override(self, farm: str, now: float) -> int:
         """Record an operator's confirmation that no other node serves a farm that this node holds.
 
         Return the epoch at which this node holds the farm, or 0 if the farm needs an ordinary quorum override.
         """
         holder = self._deps.holder
-        held = holder.holdings().get(farm)
-        if held is None or holder.lease_status(now)[0] or not self.manages(instance_name(farm, self._deps.node)):
+        held = holder.held_groups().get(farm)
+        if held is None or holder.lease_status(now)[0] or not self.manages_group(instance_name(farm, self._deps.node)):
             return 0
         self._overridden_farms.add(farm)
         return held.epoch
@@ -104,7 +104,7 @@ class BucketController:
         if not self._installed or holder.lease_status(now)[0]:
             self._overridden_farms.clear()
             return []
-        held = holder.holdings().items()
+        held = holder.held_groups().items()
         overridden = {
             group
             for group, h in held
@@ -114,11 +114,11 @@ class BucketController:
         instances = [
             g
             for g in self._installed
-            if self.manages(g) and (farm_of(g) in overridden or policy_allows(farm_of(g), now))
+            if self.manages_group(g) and (farm_of(g) in overridden or policy_allows(farm_of(g), now))
         ]
         return [effect for group in instances for effect in self._instances.open_all_buckets(group)]
 
-    def prepare(self, group: str) -> list[Revoke]:
+    def close_stale_buckets(self, group: str) -> list[Revoke]:
         """Close any buckets left open from earlier, before the group's addresses are unblocked."""
         return self._set_buckets_or_repair_filter(group, *self._instances.allowed_buckets(group))
 
@@ -131,23 +131,23 @@ class BucketController:
         """Close all buckets of these groups, which are being given up. Return True if any were open."""
         opened = [group for group in groups if self._instances.open_buckets().get(group)]
         for group in opened:
-            self._instances.give_up(group)
+            self._instances.revoke_instance(group)
             self._set_buckets_or_repair_filter(group, 0, 0)
         return bool(opened)
 
     def on_groups_blocked(self, groups: Iterable[str]) -> None:
         """Record that the address filter has blocked these groups, so their open buckets no longer have any effect."""
         for group in groups:
-            self._instances.give_up(group)
+            self._instances.revoke_instance(group)
             self._instances.record_open_buckets(group, 0, 0)
 
-    def check(self) -> list[Revoke]:
+    def repair_rules_and_refresh_buckets(self) -> list[Revoke]:
         """Repair the rules if another process changed them, and refresh which buckets still have connections here."""
         if self._filter is None or not self._installed:
             return []
         try:
             if self._filter.repair():
-                return self._reopen()
+                return self._reopen_allowed_buckets()
             for group, opened in self._instances.open_buckets().items():
                 self._instances.record_open_buckets(group, opened, self._filter.draining_buckets(group))
             self._state.problems["filter"] = ""
@@ -156,7 +156,7 @@ class BucketController:
         return []
 
     def _set_buckets_or_repair_filter(self, group: str, owned: int, exclusive: int) -> list[Revoke]:
-        if not self.manages(group):
+        if not self.manages_group(group):
             return []
         try:
             self._set_buckets(group, owned, exclusive)
@@ -173,12 +173,12 @@ class BucketController:
             self._set_buckets(group, owned, exclusive)
         except FilterError as e:
             return self._revocations_for_error([group], e)
-        return self._reopen(skip=group)
+        return self._reopen_allowed_buckets(skip=group)
 
-    def _reopen(self, skip: str = "") -> list[Revoke]:
+    def _reopen_allowed_buckets(self, skip: str = "") -> list[Revoke]:
         """Reopen the allowed buckets after a repair, which closes all of them."""
         lost = []
-        for group in filter(self.manages, self._installed):
+        for group in filter(self.manages_group, self._installed):
             try:
                 if group != skip:
                     self._set_buckets(group, *self._instances.allowed_buckets(group))
@@ -193,5 +193,5 @@ class BucketController:
 
     def _revocations_for_error(self, groups: Iterable[str], error: FilterError) -> list[Revoke]:
         self._state.problems["filter"] = str(error)
-        held = self._deps.holder.holdings()
+        held = self._deps.holder.held_groups()
         return [Revoke(group, held[group].epoch, str(error)) for group in groups if group in held]

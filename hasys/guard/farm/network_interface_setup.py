@@ -26,8 +26,8 @@ from hasys.linux.netlink import (
     attribute,
     attributes,
 )
+from hasys.model.coded_messages import msg
 from hasys.model.farm_names import multicast_mac
-from hasys.model.text import msg
 from hasys.util.files import replace_file
 
 REQUIRED_SETTINGS = {18: 2, 19: 1, 30: 1}
@@ -64,7 +64,7 @@ class FarmInterfaces:
         """Whether any interface differs from its original configuration."""
         return bool(self._interfaces)
 
-    def prepare(self, farms: Mapping[str, Collection[str]]) -> None:
+    def apply_farm_kernel_settings(self, farms: Mapping[str, Collection[str]]) -> None:
         """Apply the kernel settings that a farm's interfaces need, before the first filter rule is installed.
 
         ``farms`` maps each interface to the addresses that it will carry.
@@ -75,7 +75,7 @@ class FarmInterfaces:
                 _with_ipv6_setting(interface, current[interface][1]), frozenset()
             )
             records[interface] = _FarmInterface(old.original_settings, old.addresses.union(farms[interface]))
-        self._save(records)
+        self._save_interface_state(records)
         for interface in farms.keys() & current.keys():
             index, settings = current[interface]
             if settings != REQUIRED_SETTINGS:
@@ -83,7 +83,7 @@ class FarmInterfaces:
             if any(":" in address for address in farms[interface]):
                 Path(IPV6_SETTING_PATH.format(interface)).write_text("1")
 
-    def finish(self, farms: Mapping[str, Collection[str]]) -> None:
+    def update_multicast_and_restore_unused(self, farms: Mapping[str, Collection[str]]) -> None:
         """Update the multicast memberships after the last rule is installed, and restore interfaces without a farm."""
         current, records = self._read_settings(), dict[str, _FarmInterface]()
         for interface in self._interfaces.keys() & current.keys():
@@ -96,10 +96,10 @@ class FarmInterfaces:
             if desired:
                 records[interface] = _FarmInterface(record.original_settings, desired)
             else:
-                self._restore(interface, current[interface][0], dict(record.original_settings))
-        self._save(records)
+                self._restore_original_settings(interface, current[interface][0], dict(record.original_settings))
+        self._save_interface_state(records)
 
-    def _restore(self, interface: str, index: int, original: dict[int, int]) -> None:
+    def _restore_original_settings(self, interface: str, index: int, original: dict[int, int]) -> None:
         if (value := original.pop(0, None)) is not None:
             with suppress(OSError):
                 Path(IPV6_SETTING_PATH.format(interface)).write_text(str(value))
@@ -138,7 +138,7 @@ class FarmInterfaces:
         request = struct.pack("16sH14s", interface.encode(), socket.AF_UNSPEC, multicast_mac(address))
         fcntl.ioctl(self._socket, command, request)
 
-    def _save(self, interfaces: dict[str, _FarmInterface]) -> None:
+    def _save_interface_state(self, interfaces: dict[str, _FarmInterface]) -> None:
         if interfaces != self._interfaces:
             content: dict[str, dict[str, object]] = {
                 i: {"before": dict(c.original_settings), "heard": sorted(c.addresses)} for i, c in interfaces.items()

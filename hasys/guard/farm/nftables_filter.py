@@ -16,8 +16,8 @@ from hasys.guard.fence_plan_entries import FarmEntry
 from hasys.guard.nft import HANDLES, STATELESS, TERSE, Nft, NftError
 from hasys.guard.nft_elements import ElementOperation, NftElements
 from hasys.linux.netlink import ETHERNET, RouteNetlink
+from hasys.model.coded_messages import msg
 from hasys.model.farm_bucket_sets import BUCKET_COUNT
-from hasys.model.text import msg
 
 T = TypeVar("T")
 
@@ -46,7 +46,7 @@ class NftFarmFilter:
         if not shared and not self._shared and not _translate_errors(self._has_leftovers):
             self._shared = {}
             return
-        _translate_errors(lambda: self._install(shared, self._list("inet", self._table)))
+        _translate_errors(lambda: self._install_rules(shared, self._list_table("inet", self._table)))
 
     def set_buckets(self, group: str, owned: int, exclusive: int) -> None:
         if group not in (self._shared or ()):
@@ -54,7 +54,7 @@ class NftFarmFilter:
                 msg("farm_filter.no_shared_address", "farm: {group} has no shared address here", group=group)
             )
         if sets := self._sets.get(group):  # otherwise a load balancer distributes the clients
-            _translate_errors(lambda: self._update_sets(sets, self._open[group], (owned, exclusive)))
+            _translate_errors(lambda: self._update_bucket_sets(sets, self._open[group], (owned, exclusive)))
             self._open[group] = owned, exclusive
             self._in_use[sets] = self._in_use.get(sets, 0) | owned
 
@@ -80,19 +80,21 @@ class NftFarmFilter:
         if self._shared is not None:
             return False
         return self._interfaces.has_changes or bool(
-            self._list("inet", self._table) or self._list("netdev", self._relay_table)
+            self._list_table("inet", self._table) or self._list_table("netdev", self._relay_table)
         )
 
     def _repair(self) -> bool:
         shared = self._shared or {}
-        if self._list("inet", self._table) != self._listing or self._read_open_buckets() != self._open:
-            self._install(shared, "", recreate=True)
+        if self._list_table("inet", self._table) != self._listing or self._read_open_buckets() != self._open:
+            self._install_rules(shared, "", recreate=True)
             return True
         if self._relay_state != (self._relay_transactions(shared), *self._relay_listings()):
-            self._install(shared, self._listing)  # an interface was recreated, or its MAC or ports changed
+            self._install_rules(shared, self._listing)  # an interface was recreated, or its MAC or ports changed
         return False
 
-    def _install(self, shared: Mapping[str, Collection[FarmEntry]], listing: str, *, recreate: bool = False) -> None:
+    def _install_rules(
+        self, shared: Mapping[str, Collection[FarmEntry]], listing: str, *, recreate: bool = False
+    ) -> None:
         """Install the rules, given the kernel's ``listing`` of the current table.
 
         ``recreate`` deletes the current table in the same transaction. Without any rules, the node that answers for the
@@ -102,7 +104,7 @@ class NftFarmFilter:
         for entry in (e for entries in shared.values() for e in entries):
             farms[entry.interface].add(entry.address)
         relay_scripts = self._relay_transactions(shared)
-        self._interfaces.prepare(farms)
+        self._interfaces.apply_farm_kernel_settings(farms)
         delete_table = [f"add table inet {self._table}", f"delete table inet {self._table}"] if recreate else []
         sets = {
             g: ruleset.bucket_set_names(g, entries[0]) for g, entries in ruleset.kernel_balanced_entries(shared).items()
@@ -131,8 +133,8 @@ class NftFarmFilter:
             self._nft.run("\n".join(ruleset.arp_filter_commands(self._relay_table, shared)))
         self._sets, self._in_use = sets, in_use
         self._open = self._read_open_buckets()
-        self._interfaces.finish(farms)
-        self._listing = self._list("inet", self._table)
+        self._interfaces.update_multicast_and_restore_unused(farms)
+        self._listing = self._list_table("inet", self._table)
         self._relay_state = relay_scripts, *self._relay_listings()
         self._shared = dict(shared)
 
@@ -153,10 +155,10 @@ class NftFarmFilter:
         """Return the kernel's listings of the relay table and of the ARP filter."""
         arp_listing = ""
         with suppress(NftError):
-            arp_listing = self._list("arp", self._relay_table)
-        return self._list("netdev", self._relay_table), arp_listing
+            arp_listing = self._list_table("arp", self._relay_table)
+        return self._list_table("netdev", self._relay_table), arp_listing
 
-    def _update_sets(self, sets: BucketSetNames, before: tuple[int, int], after: tuple[int, int]) -> None:
+    def _update_bucket_sets(self, sets: BucketSetNames, before: tuple[int, int], after: tuple[int, int]) -> None:
         """Update the nftables sets of a farm's client hash buckets in one transaction.
 
         The transaction fails if their elements are not as expected.
@@ -174,9 +176,9 @@ class NftFarmFilter:
         return {g: (self._read_buckets(sets.mine), self._read_buckets(sets.whole)) for g, sets in self._sets.items()}
 
     def _read_buckets(self, set_name: str) -> int:
-        return sum(1 << struct.unpack("=I", key)[0] for key in self._elements.members(set_name))
+        return sum(1 << struct.unpack("=I", key)[0] for key in self._elements.read_set_keys(set_name))
 
-    def _list(self, family: str, table: str) -> str:
+    def _list_table(self, family: str, table: str) -> str:
         try:
             return self._nft.run(f"list table {family} {table}", flags=STATELESS | HANDLES | TERSE)
         except NftError as e:

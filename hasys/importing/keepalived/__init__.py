@@ -11,7 +11,7 @@ from hasys.importing.keepalived.setting_tracker import SettingTracker
 from hasys.importing.keepalived.stop_script_detection import ScriptReader, null_script_reader
 from hasys.importing.keepalived.virtual_servers import VirtualServerTranslator
 from hasys.importing.result import ImportResult
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 
 __all__ = ["translate"]
 
@@ -37,13 +37,13 @@ def translate(text: str, nodes: Sequence[str], read_script: ScriptReader = null_
     groups = GroupTranslator(result, settings, other_settings, nodes, read_script)
     failover_units = find_failover_units(settings)
     for item in failover_units:
-        groups.add(item, [unit.instances[0] for unit in failover_units])
-    if settings.blocks("virtual_server") and not settings.blocks("vrrp_instance"):
+        groups.add_group(item, [unit.instances[0] for unit in failover_units])
+    if settings.top_level_blocks("virtual_server") and not settings.top_level_blocks("vrrp_instance"):
         standalone_load_balancer.add_group(result, settings, nodes, groups.default_interface)
-    if settings.blocks("virtual_server"):
+    if settings.top_level_blocks("virtual_server"):
         VirtualServerTranslator(result, settings, groups.script_user, read_script).translate()
     if result.objects:
-        result.note(
+        result.record_behavior_difference(
             msg(
                 "keepalived.disable_first",
                 "keepalived must not run alongside hasys; run 'systemctl disable --now keepalived' on every node first",

@@ -10,7 +10,7 @@ from hasys.importing.keepalived import unsupported_settings
 from hasys.importing.keepalived.parser import ConfigEntry
 from hasys.importing.keepalived.setting_tracker import SettingTracker
 from hasys.importing.result import ImportResult, to_dns_label
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 
 _OPTIONS_WITH_VALUE = ("dev", "label", "scope", "brd", "broadcast", "peer", "preferred_lft", "track_group")
 _UNSUPPORTED_ROUTE_WORDS = ("or", "nexthop", "track_group")
@@ -27,7 +27,7 @@ class AddressTranslator:
         self._result, self._settings = result, settings
         self._line_by_address: dict[str, int] = {}
 
-    def add(
+    def add_virtual_ip(
         self, entry: ConfigEntry, group: str, interface_for: Callable[[ConfigEntry], object], announce_interval: str
     ) -> str:
         """Add a ``VirtualIP`` for a line such as ``10.0.0.1/24 dev eth1 label eth1:1``.
@@ -40,14 +40,14 @@ class AddressTranslator:
         error = next(filter(None, map(interface_name_error, _interface_names(interface))), "")
         if address is None or error:
             if error:
-                self._settings.skip(
+                self._settings.mark_untranslated(
                     entry, msg("keepalived.unknown_interface", "cannot determine the interface: {error}", error=error)
                 )
             return ""
         self._line_by_address[str(address.ip)] = entry.line
         dropped = _unsupported_options(entry.words[1:])
         if dropped:
-            self._settings.skip(
+            self._settings.mark_untranslated(
                 entry, msg("keepalived.options_dropped", "imported without {options}", options=", ".join(dropped)[:80])
             )
         spec = {
@@ -55,14 +55,14 @@ class AddressTranslator:
             "interface": interface,
             **({"announceInterval": announce_interval} if announce_interval else {}),
         }
-        return self._result.add("VirtualIP", to_dns_label(f"ip-{address.ip}", "ip"), spec, group)
+        return self._result.add_object("VirtualIP", to_dns_label(f"ip-{address.ip}", "ip"), spec, group)
 
     def _parse_address(self, entry: ConfigEntry) -> ipaddress.IPv4Interface | ipaddress.IPv6Interface | None:
         self._settings.mark_used(entry)
         try:
             address = ipaddress.ip_interface(entry.name)
         except ValueError:
-            self._settings.skip(
+            self._settings.mark_untranslated(
                 entry,
                 unsupported_settings.placeholder_skip_reason(entry)
                 or msg("importer.not_an_ip_address", "not an IP address"),
@@ -71,7 +71,7 @@ class AddressTranslator:
         error = string_formats.check_ip_prefix(str(address))
         line = self._line_by_address.get(str(address.ip))
         if error or line is not None:
-            self._settings.skip(
+            self._settings.mark_untranslated(
                 entry,
                 error
                 or msg("keepalived.duplicate_address", "the address is already defined on line {line}", line=line),
@@ -132,7 +132,7 @@ def add_route_or_rule_command(
             kind=kind,
         )
     if error:
-        settings.skip(entry, error)
+        settings.mark_untranslated(entry, error)
         return
     settings.mark_used(entry)
     ip = ["ip", "-6"] if any(_is_ipv6(word) for word in words) else ["ip"]
@@ -145,7 +145,7 @@ def add_route_or_rule_command(
         "onStartFailure": "Continue",
         **({"after": list(after)} if after else {}),
     }
-    result.add("Command", kind, spec, group)
+    result.add_object("Command", kind, spec, group)
 
 
 def _is_ipv6(word: str) -> bool:

@@ -15,7 +15,7 @@ from hasys.importing.keepalived.setting_tracker import SettingTracker, find_inst
 from hasys.importing.keepalived.stop_script_detection import ScriptReader
 from hasys.importing.keepalived.track_rules import TrackTranslator, clamped_duration
 from hasys.importing.result import ImportResult, to_dns_label
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 
 _DEFAULT_INTERFACE = "eth0"
 _GROUP_BLOCK = "group { ... }"
@@ -38,7 +38,9 @@ def find_failover_units(settings: SettingTracker) -> list[FailoverUnit]:
     for name, sync_group in settings.blocks_by_name("vrrp_sync_group").items():
         member_list = settings.consume_first(settings.mark_used(sync_group), "group")
         for extra in (entry for entry in sync_group.children if entry.name == "group" and entry is not member_list):
-            settings.skip_block(extra, msg("keepalived.extra_group_list", "keepalived uses only the first list"))
+            settings.mark_block_untranslated(
+                extra, msg("keepalived.extra_group_list", "keepalived uses only the first list")
+            )
         members = [
             unassigned.pop(word)
             for entry in (member_list.children if member_list is not None else ())
@@ -48,7 +50,7 @@ def find_failover_units(settings: SettingTracker) -> list[FailoverUnit]:
         if members:
             units.append(FailoverUnit(name, members, sync_group))
         elif member_list is None:
-            settings.skip_block(
+            settings.mark_block_untranslated(
                 sync_group,
                 msg(
                     "keepalived.group_block_missing",
@@ -57,7 +59,9 @@ def find_failover_units(settings: SettingTracker) -> list[FailoverUnit]:
                 ),
             )
         else:
-            settings.skip_block(sync_group, msg("keepalived.empty_sync_group", "the sync group has no instances left"))
+            settings.mark_block_untranslated(
+                sync_group, msg("keepalived.empty_sync_group", "the sync group has no instances left")
+            )
     return units + [FailoverUnit(name, [entry]) for name, entry in unassigned.items()]
 
 
@@ -69,13 +73,13 @@ def _check_sync_group_member(
     if name in unassigned:
         return True
     if name in instances:
-        settings.skip(
+        settings.mark_untranslated(
             entry, msg("keepalived.already_in_sync_group", "{name} already belongs to a sync group", name=name)
         )
         return False
     similar = get_close_matches(name, list(unassigned), n=1)
     hint = msg("keepalived.similar_instance", "; did you mean {name}?", name=similar[0]) if similar else ""
-    settings.skip(
+    settings.mark_untranslated(
         entry,
         msg(
             "keepalived.instance_not_found",
@@ -107,13 +111,13 @@ class GroupTranslator:
         self._read_script = read_script
         self._addresses = AddressTranslator(result, settings)
         self._priorities = PriorityTranslator(result, settings, other_settings, nodes)
-        defaults = next(iter(settings.blocks("global_defs")), ConfigEntry(0, (), ""))
+        defaults = next(iter(settings.top_level_blocks("global_defs")), ConfigEntry(0, (), ""))
         self.script_user = settings.consume_value(defaults, "script_user")
         self._notify_scripts = NotifyTranslator(result, settings, self.script_user)
         self.default_interface = settings.consume_value(defaults, "default_interface") or _DEFAULT_INTERFACE
         self._garp_refresh = clamped_duration(settings.consume_value(defaults, "vrrp_garp_master_refresh"), 1)
 
-    def add(self, unit: FailoverUnit, first_instances: Sequence[ConfigEntry]) -> None:
+    def add_group(self, unit: FailoverUnit, first_instances: Sequence[ConfigEntry]) -> None:
         """Add the group and its resources. ``first_instances`` holds the first instance of each unit in the file."""
         nodes = self._priorities.node_priorities(unit.instances[0], first_instances)
         self._priorities.report_conflicts(unit.instances)
@@ -125,7 +129,7 @@ class GroupTranslator:
         untracked = [self._settings.consume_last(instance, "dont_track_primary") for instance in unit.instances]
         if any(untracked):
             spec["network"] = {"lost": "Never"}
-        group = self._result.add("Group", to_dns_label(unit.name, "vrrp"), spec)
+        group = self._result.add_object("Group", to_dns_label(unit.name, "vrrp"), spec)
         address_names = [name for instance in unit.instances for name in self._add_addresses(instance, group)]
         after = address_names[-_MAX_AFTER_ENTRIES:]
         for instance in unit.instances:
@@ -138,11 +142,13 @@ class GroupTranslator:
         track_rules = TrackTranslator(self._result, self._settings, group, self.script_user, self._read_script)
         own_interfaces = frozenset(name for instance in unit.instances for name in self._address_interfaces(instance))
         for instance in unit.instances:
-            notify_names += self._notify_scripts.add(instance, group, after, priority)
-            track_rules.add(instance, own_interfaces)
+            notify_names += self._notify_scripts.add_notify_commands(instance, group, after, priority)
+            track_rules.add_monitors(instance, own_interfaces)
         if unit.sync_group is not None:
-            self._notify_scripts.add(unit.sync_group, group, (notify_names or after)[-_MAX_AFTER_ENTRIES:], priority)
-            track_rules.add(unit.sync_group, own_interfaces)
+            self._notify_scripts.add_notify_commands(
+                unit.sync_group, group, (notify_names or after)[-_MAX_AFTER_ENTRIES:], priority
+            )
+            track_rules.add_monitors(unit.sync_group, own_interfaces)
 
     def _add_addresses(self, instance: ConfigEntry, group: str) -> list[str]:
         refresh = (
@@ -150,7 +156,7 @@ class GroupTranslator:
         )
         self._settings.consume_last(instance, "interface")
         names = [
-            self._addresses.add(entry, group, lambda entry: self._interface_for(instance, entry), refresh)
+            self._addresses.add_virtual_ip(entry, group, lambda entry: self._interface_for(instance, entry), refresh)
             for block in instance.children
             if block.name in addresses.ADDRESS_BLOCKS
             for entry in self._settings.mark_used(block).children

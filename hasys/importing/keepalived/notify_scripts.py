@@ -9,7 +9,7 @@ from hasys.importing.keepalived.parser import ConfigEntry
 from hasys.importing.keepalived.script_setting_parser import Script
 from hasys.importing.keepalived.setting_tracker import SettingTracker
 from hasys.importing.result import ImportResult
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 
 NOOP_COMMAND = {"command": ["true"]}
 
@@ -20,7 +20,7 @@ class NotifyTranslator:
     def __init__(self, result: ImportResult, settings: SettingTracker, user: str) -> None:
         self._result, self._settings, self._user = result, settings, user
 
-    def add(self, owner: ConfigEntry, group: str, after: Sequence[str], priority: int) -> list[str]:
+    def add_notify_commands(self, owner: ConfigEntry, group: str, after: Sequence[str], priority: int) -> list[str]:
         """Add the commands of an instance or a sync group, ordered after the resources in ``after``, and return their
         names.
         """
@@ -40,7 +40,9 @@ class NotifyTranslator:
 
     def _add_command(self, group: str, run: object, undo: object, after: Sequence[str]) -> str:
         spec = {"run": run, **({"undo": undo} if undo else {}), "onStartFailure": "Continue"}
-        return self._result.add("Command", "notify", {**spec, **({"after": list(after)} if after else {})}, group)
+        return self._result.add_object(
+            "Command", "notify", {**spec, **({"after": list(after)} if after else {})}, group
+        )
 
     def _read_script(self, owner: ConfigEntry, name: str) -> Script | None:
         setting = self._settings.consume_first(owner, name)
@@ -48,12 +50,12 @@ class NotifyTranslator:
             return None
         script = script_setting_parser.parse_script(setting, self._user)
         if script.error:
-            self._settings.skip(setting, script.error)
+            self._settings.mark_untranslated(setting, script.error)
             return None
         for note in script.notes:
-            self._result.note(note, setting.line)
+            self._result.record_behavior_difference(note, setting.line)
         if not script.user:
-            self._result.note(
+            self._result.record_behavior_difference(
                 msg(
                     "keepalived.script_runs_as_root",
                     "scripts without a user run as root, whereas keepalived uses the user keepalived_script if "

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 
 from hasys.importing.keepalived.preprocessor import SourceLine
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 
 _TOKEN = re.compile(
     r""" "(?:[^"\\]|\\.)*"?                                      # a quote that does not end takes the rest of its line

@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass, field
 
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 
 _FRAGMENT = re.compile(r'"(?:[^"\\]|\\.)*"?|\\.|[#!]|[^"\\#!]+|\\')
 _CONDITION = re.compile(r"@(\^?)(\S+)\s+(\S.*)")
@@ -45,8 +45,8 @@ def preprocess(text: str, host: str) -> PreprocessedFile:
     """Preprocess ``text`` for ``host``, which is the host name unless keepalived runs with ``-i``."""
     preprocessor = _Preprocessor(host)
     for number, line in enumerate(text.split("\n"), start=1):
-        preprocessor.feed(number, strip_comment(line))
-    preprocessor.finish()
+        preprocessor.process_line(number, strip_comment(line))
+    preprocessor.report_unused_definitions()
     return preprocessor.result
 
 
@@ -76,7 +76,7 @@ class _Preprocessor:
         """The name of the definition that continues on the next line, or ""."""
         self._substitutions = 0
 
-    def feed(self, number: int, text: str, depth: int = 0) -> None:
+    def process_line(self, number: int, text: str, depth: int = 0) -> None:
         """Process one line of the file, or of a definition that is used on line ``number``."""
         if self._open_definition:
             self._continue_definition(text)
@@ -110,9 +110,9 @@ class _Preprocessor:
                 ),
             )
         elif text:
-            self._substitute(number, text, depth)
+            self._substitute_definitions(number, text, depth)
 
-    def finish(self) -> None:
+    def report_unused_definitions(self) -> None:
         for name, line in self._unused.items():
             self.result.skipped.append((line, msg("keepalived.unused_definition", "${name} is not used", name=name)))
 
@@ -124,7 +124,7 @@ class _Preprocessor:
         if not text.endswith("\\"):
             self._open_definition = ""
 
-    def _substitute(self, number: int, text: str, depth: int) -> None:
+    def _substitute_definitions(self, number: int, text: str, depth: int) -> None:
         """Substitute the definitions in a line. The result can itself be a condition or a definition."""
         reference = next((m for m in _REFERENCE.finditer(text) if (m[1] or m[2]) in self._definitions), None)
         if reference is None:
@@ -143,7 +143,7 @@ class _Preprocessor:
             )
             return
         for line in (expanded, *rest):
-            self.feed(number, line.strip(), depth + 1)
+            self.process_line(number, line.strip(), depth + 1)
 
     def _record_skipped_line(self, number: int, text: str, reason: str) -> None:
         self.result.skipped.append((SourceLine(number, text), reason))

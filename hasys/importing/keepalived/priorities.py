@@ -10,7 +10,7 @@ from hasys.importing.keepalived.parser import ConfigEntry
 from hasys.importing.keepalived.setting_tracker import SettingTracker, find_instance_on_peer
 from hasys.importing.keepalived.track_rules import clamped_duration
 from hasys.importing.result import ImportResult, parse_nodes
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 
 _PRIORITY_STEP = 50
 """The difference between the priorities of nodes that the file does not mention, as keepalived's manual recommends."""
@@ -59,7 +59,7 @@ class PriorityTranslator:
                 node["priority"] = explicit.get(node["name"]) or max(0, guess)
         guessed = len(nodes) > 1 and not any(explicit.values())
         if guessed and highest is not None:
-            self._result.note(
+            self._result.record_behavior_difference(
                 msg(
                     "keepalived.all_backup",
                     "all instances have state BACKUP, so {node} is preferred only where its priority is "
@@ -70,7 +70,7 @@ class PriorityTranslator:
                 instance.line,
             )
         elif guessed and is_backup:
-            self._result.note(
+            self._result.record_behavior_difference(
                 msg(
                     "keepalived.backup_ranks_last",
                     "the state is BACKUP, so the other nodes are preferred to {node}; override this with "
@@ -101,7 +101,7 @@ class PriorityTranslator:
             if _read_priority(self._settings, instance) not in (None, priority):
                 setting = self._settings.consume_last(instance, "priority")
                 assert setting is not None, "the priority was just read from this setting"
-                self._settings.skip(
+                self._settings.mark_untranslated(
                     setting,
                     msg(
                         "keepalived.priority_conflict",
@@ -119,7 +119,7 @@ class PriorityTranslator:
             quiet = quiet or delay or immediate
             no_preempt = self._settings.consume_last(instance, "nopreempt") is not None or no_preempt
         if not quiet and not no_preempt:
-            self._result.note(
+            self._result.record_behavior_difference(
                 msg(
                     "keepalived.no_failback",
                     "keepalived fails back as soon as the preferred node returns; a group stays where it is unless"
@@ -147,7 +147,7 @@ def _read_priority(settings: SettingTracker, instance: ConfigEntry) -> int | Non
         return int(text)
     setting = settings.consume_last(instance, "priority")
     if setting is not None:
-        settings.skip(
+        settings.mark_untranslated(
             setting,
             unsupported_settings.placeholder_skip_reason(setting)
             or msg("keepalived.invalid_priority", "expected a number from 1 to 255"),

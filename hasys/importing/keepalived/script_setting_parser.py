@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from hasys.api.schema import string_formats
 from hasys.importing.keepalived import unsupported_settings
 from hasys.importing.keepalived.parser import ConfigEntry
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 
 _WORD = re.compile(r""" (?: "(?:[^"\\]|\\.)*"? | '(?:[^'\\]|\\.)*'? | \\. | [^\s"'\\]+ )+ """, re.VERBOSE)
 _QUOTES = re.compile(r""" "((?:[^"\\]|\\.)*)"? | '((?:[^'\\]|\\.)*)'? | (\\.) """, re.VERBOSE)

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 
 from hasys.importing.keepalived import unsupported_settings
 from hasys.importing.keepalived.parser import ConfigEntry
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 
 
 class SettingTracker:
@@ -23,24 +23,24 @@ class SettingTracker:
         self._used: set[ConfigEntry] = set()
         self._skip_reasons: dict[ConfigEntry, str] = {}
 
-    def blocks(self, name: str) -> list[ConfigEntry]:
+    def top_level_blocks(self, name: str) -> list[ConfigEntry]:
         """Return the top-level blocks called ``name``."""
         return self._blocks.get(name, [])
 
     def blocks_by_name(self, kind: str) -> dict[str, ConfigEntry]:
         """Return the blocks of one kind by name. Like keepalived, use the first of each name and skip unnamed ones."""
         by_name: dict[str, ConfigEntry] = {}
-        for entry in self.blocks(kind):
+        for entry in self.top_level_blocks(kind):
             name = entry.words[1] if len(entry.words) > 1 else ""
             if not name or entry.block is None:
-                self.skip_block(
+                self.mark_block_untranslated(
                     entry,
                     msg(
                         "keepalived.incomplete_block", "keepalived skips a {kind} without a name or a block", kind=kind
                     ),
                 )
             elif name in by_name:
-                self.skip_block(
+                self.mark_block_untranslated(
                     entry,
                     msg(
                         "keepalived.duplicate_block",
@@ -62,14 +62,14 @@ class SettingTracker:
         """Mark a setting and everything in its block as translated."""
         self._used.update(_walk([entry]))
 
-    def skip(self, entry: ConfigEntry, reason: str) -> None:
+    def mark_untranslated(self, entry: ConfigEntry, reason: str) -> None:
         """Mark a setting as not translated, with a reason that only the caller knows."""
         self._skip_reasons.setdefault(entry, reason)
 
-    def skip_block(self, entry: ConfigEntry, reason: str) -> None:
+    def mark_block_untranslated(self, entry: ConfigEntry, reason: str) -> None:
         """Mark a setting and everything in its block as not translated."""
         for descendant in _walk([entry]):
-            self.skip(descendant, reason)
+            self.mark_untranslated(descendant, reason)
 
     def consume_first(self, block: ConfigEntry, name: str) -> ConfigEntry | None:
         """Mark as used and return the first setting called ``name``. For scripts, keepalived uses the first."""
@@ -87,11 +87,11 @@ class SettingTracker:
         if setting is None:
             return ""
         if len(setting.words) < 2:
-            self.skip(setting, msg("keepalived.value_missing", "a value is missing"))
+            self.mark_untranslated(setting, msg("keepalived.value_missing", "a value is missing"))
             return ""
         if len(setting.words) > 2:
             rest = " ".join(setting.words[2:])[:60]
-            self.skip(
+            self.mark_untranslated(
                 setting,
                 unsupported_settings.same_line_skip_reason(setting)
                 or msg("keepalived.options_dropped", "imported without {options}", options=repr(rest)),
@@ -152,5 +152,5 @@ def _walk(entries: Sequence[ConfigEntry]) -> Iterator[ConfigEntry]:
 
 def find_instance_on_peer(settings: SettingTracker, instance: ConfigEntry) -> ConfigEntry | None:
     """Return the instance with the same name in the file as another node reads it, or None."""
-    matches = (entry for entry in settings.blocks("vrrp_instance") if entry.words[1:2] == instance.words[1:2])
+    matches = (entry for entry in settings.top_level_blocks("vrrp_instance") if entry.words[1:2] == instance.words[1:2])
     return next(matches, None)

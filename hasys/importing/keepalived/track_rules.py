@@ -12,7 +12,7 @@ from hasys.importing.keepalived.addresses import interface_name_error
 from hasys.importing.keepalived.parser import ConfigEntry
 from hasys.importing.keepalived.setting_tracker import SettingTracker
 from hasys.importing.result import ImportResult, to_dns_label
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 
 _SECONDS_PATTERN = re.compile(r"\d{1,6}(\.\d{1,6})?", re.ASCII)
 _SpecBuilder: TypeAlias = Callable[[ConfigEntry], dict[str, object]]
@@ -42,7 +42,7 @@ class TrackTranslator:
         self._processes = settings.blocks_by_name("vrrp_track_process")
         self._monitored: set[tuple[str, str]] = set()
 
-    def add(self, owner: ConfigEntry, own_interfaces: frozenset[str]) -> None:
+    def add_monitors(self, owner: ConfigEntry, own_interfaces: frozenset[str]) -> None:
         """Add monitors for the items that ``owner``, an instance or a sync group, tracks.
 
         Interfaces that carry the group's addresses need none, because hasys always monitors them.
@@ -65,12 +65,14 @@ class TrackTranslator:
         """Add a monitor for a tracked script or process that is defined in ``definitions``."""
         definition = definitions.get(tracked.name)
         if definition is None:
-            self._settings.skip(
+            self._settings.mark_untranslated(
                 tracked,
                 msg("keepalived.tracked_not_defined", "this name is not defined in the file, so keepalived ignores it"),
             )
-        elif self._is_reversed(tracked) or self._is_reversed(self._settings.consume_last(definition, "weight")):
-            self._settings.skip(
+        elif self._has_reverse_option(tracked) or self._has_reverse_option(
+            self._settings.consume_last(definition, "weight")
+        ):
+            self._settings.mark_untranslated(
                 tracked,
                 msg("keepalived.reverse_script", "'reverse' is not supported; invert the exit status in a script"),
             )
@@ -84,16 +86,18 @@ class TrackTranslator:
                 self._monitored.add((definition.name, tracked.name))
                 self._add_monitor(tracked, spec, self._settings.consume_value(definition, "weight"))
             else:
-                self._settings.skip(tracked, msg("keepalived.see_line", "see line {line}", line=definition.line))
+                self._settings.mark_untranslated(
+                    tracked, msg("keepalived.see_line", "see line {line}", line=definition.line)
+                )
 
     def _script_spec(self, definition: ConfigEntry) -> dict[str, object]:
         setting = self._settings.consume_last(definition, "script")
         if setting is None:
-            self._settings.skip(definition, msg("keepalived.script_missing", "no script is specified"))
+            self._settings.mark_untranslated(definition, msg("keepalived.script_missing", "no script is specified"))
             return {}
         script = script_setting_parser.parse_script(setting, self._user, accepts_user=False)
         if script.error or script.ignored_hint:
-            self._settings.skip(setting, script.error or script.ignored_hint)
+            self._settings.mark_untranslated(setting, script.error or script.ignored_hint)
         if script.error:
             return {}
         run = script.to_spec()
@@ -101,7 +105,7 @@ class TrackTranslator:
         if user and not string_formats.check_system_user(user):
             run["user"] = user
         for note in script.notes:
-            self._result.note(note, setting.line)
+            self._result.record_behavior_difference(note, setting.line)
         self._warn_if_stops_keepalived(script, setting.line)
         timeout = clamped_duration(self._settings.consume_value(definition, "timeout"), 0.1)
         return {
@@ -114,7 +118,7 @@ class TrackTranslator:
     def _warn_if_stops_keepalived(self, script: script_setting_parser.Script, line: int) -> None:
         inspection = stop_script_detection.inspect_command(script.command, self._read_script)
         if inspection.stops_keepalived:
-            self._result.note(
+            self._result.record_behavior_difference(
                 msg(
                     "keepalived.check_stops_keepalived",
                     "this check stops keepalived, which no longer moves the address, so NOTHING WILL FAIL "
@@ -124,7 +128,7 @@ class TrackTranslator:
             )
             return
         for path in inspection.unreadable:
-            self._result.note(
+            self._result.record_behavior_difference(
                 msg(
                     "keepalived.script_unreadable",
                     "{path} cannot be read here; if it reports a failure by stopping keepalived, nothing will "
@@ -138,7 +142,9 @@ class TrackTranslator:
         setting = self._settings.consume_last(definition, "process")
         words = setting.words[1:] if setting is not None else ()
         if not words:
-            self._settings.skip(setting or definition, msg("keepalived.process_missing", "no process is specified"))
+            self._settings.mark_untranslated(
+                setting or definition, msg("keepalived.process_missing", "no process is specified")
+            )
             return {}
         is_full_command = len(words) > 1 or self._settings.consume_last(definition, "full_command") is not None
         selector = {"pattern": " ".join(words) + "*"} if is_full_command else {"name": words[0].rpartition("/")[2]}
@@ -149,12 +155,12 @@ class TrackTranslator:
         return {"processCount": {**selector, **bounds}, "interval": "1s", "failures": 1}
 
     def _add_interface_monitor(self, tracked: ConfigEntry) -> None:
-        if self._is_reversed(tracked):
-            self._settings.skip(
+        if self._has_reverse_option(tracked):
+            self._settings.mark_untranslated(
                 tracked, msg("keepalived.reverse_interface", "'reverse' is not supported; use a 'script' Monitor")
             )
         elif fault := interface_name_error(tracked.name):
-            self._settings.skip(tracked, fault)
+            self._settings.mark_untranslated(tracked, fault)
         elif ("interface", tracked.name) not in self._monitored:
             self._monitored.add(("interface", tracked.name))
             spec = {"network": {"interfaces": [tracked.name]}, "interval": "1s", "failures": 1}
@@ -171,9 +177,9 @@ class TrackTranslator:
             if re.fullmatch(r"\+?0*[1-9]\d*", effective_weight, re.ASCII)
             else _FAILOVER_ACTION
         )
-        self._result.add("Monitor", to_dns_label(tracked.name, "watch"), {**spec, **action}, self._group)
+        self._result.add_object("Monitor", to_dns_label(tracked.name, "watch"), {**spec, **action}, self._group)
         if effective_weight not in ("", "0"):
-            self._result.note(
+            self._result.record_behavior_difference(
                 msg(
                     "keepalived.weights_not_summed",
                     "weights are not added up; if a tracked item fails, the group moves to a node where it passes",
@@ -186,5 +192,5 @@ class TrackTranslator:
         return min(1000, int(text)) if text.isascii() and text.isdecimal() and len(text) < 9 else default
 
     @staticmethod
-    def _is_reversed(entry: ConfigEntry | None) -> bool:
+    def _has_reverse_option(entry: ConfigEntry | None) -> bool:
         return entry is not None and entry.words[-1:] == ("reverse",)

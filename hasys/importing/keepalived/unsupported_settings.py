@@ -6,7 +6,7 @@ import re
 from difflib import get_close_matches
 
 from hasys.importing.keepalived.parser import ConfigEntry
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 
 SECRET_SETTINGS = ("auth_pass", "key")
 """The settings whose values must never appear in the output."""

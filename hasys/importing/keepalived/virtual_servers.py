@@ -14,7 +14,7 @@ from hasys.importing.keepalived.setting_tracker import SettingTracker
 from hasys.importing.keepalived.track_rules import clamped_duration
 from hasys.importing.result import ImportResult, to_dns_label
 from hasys.model.addresses import strip_prefix_length
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.v1 import objects_pb2 as pb
 
 KEEPALIVED_CHECKER_COMMAND = ["keepalived", "--dont-fork", "--log-console", "--check"]
@@ -39,9 +39,9 @@ class VirtualServerTranslator:
         self, result: ImportResult, settings: SettingTracker, user: str, read_script: stop_script_detection.ScriptReader
     ) -> None:
         self._result, self._settings, self._user, self._read_script = result, settings, user, read_script
-        self._servers = settings.blocks("virtual_server")
+        self._servers = settings.top_level_blocks("virtual_server")
         self._server_groups = {
-            item.words[1]: item for item in settings.blocks("virtual_server_group") if len(item.words) > 1
+            item.words[1]: item for item in settings.top_level_blocks("virtual_server_group") if len(item.words) > 1
         }
         self._virtual_ips = {
             strip_prefix_length(item["spec"]["address"]): item for item in result.objects if item["kind"] == "VirtualIP"
@@ -192,8 +192,8 @@ class VirtualServerTranslator:
         else:
             spec["tcp"] = {"port": check_port, **check.get("tcp", {})}
         group = self._virtual_ips[address]["metadata"]["group"]
-        self._result.add("Monitor", f"port-{port}", {**spec, "on": "All", "action": "Failover"}, group)
-        self._result.note(
+        self._result.add_object("Monitor", f"port-{port}", {**spec, "on": "All", "action": "Failover"}, group)
+        self._result.record_behavior_difference(
             msg(
                 "keepalived.local_health_check",
                 "the only real server, {server}, has a notify_down and is assumed to be this node, so a "
@@ -210,7 +210,7 @@ class VirtualServerTranslator:
         ip = self._virtual_ips[address]
         protocol = f"{spec['protocol']}-".lower() if "protocol" in spec else ""
         name = to_dns_label(f"balancer-{protocol}{port}", "balancer")
-        resource_name = self._result.add(
+        resource_name = self._result.add_object(
             "LoadBalancer", name, {"address": address, "port": port, **spec}, ip["metadata"]["group"]
         )
         ip["spec"]["after"] = [*ip["spec"].get("after", ()), resource_name]
@@ -222,7 +222,7 @@ class VirtualServerTranslator:
         scheduler = value(server, *_SCHEDULER_KEYS) or "wlc"
         spec["scheduler"] = scheduler
         if scheduler not in ("mh", "sh"):
-            self._result.note(
+            self._result.record_behavior_difference(
                 msg("keepalived.suggest_mh", "with scheduler: mh, open connections would survive a failover"),
                 server.line,
             )
@@ -254,12 +254,12 @@ class VirtualServerTranslator:
         elif weight.isdecimal() and int(weight) <= 65535:
             spec["weight"] = int(weight)
         elif weight:
-            settings.skip(
+            settings.mark_untranslated(
                 real, msg("keepalived.invalid_weight", "{weight!r} is not a valid weight", weight=weight[:20])
             )
         checks = [entry for entry in real.children if entry.name in CHECK_BLOCKS]
         for extra in checks[1:]:
-            settings.skip_block(
+            settings.mark_block_untranslated(
                 extra,
                 msg("keepalived.extra_check", "a server can have only one check; write a script that performs both"),
             )
@@ -295,7 +295,7 @@ class VirtualServerTranslator:
             case "MISC_CHECK":
                 spec |= self._script_check_spec(checker)
             case _:
-                settings.skip(
+                settings.mark_untranslated(
                     checker,
                     msg("keepalived.check_replaced", "replaced by a port check or a ping; use a script to check more"),
                 )
@@ -305,7 +305,7 @@ class VirtualServerTranslator:
         settings, spec = self._settings, dict[str, object]()
         urls = [entry for entry in checker.children if entry.name == "url"]
         for extra in urls[1:]:
-            settings.skip_block(
+            settings.mark_block_untranslated(
                 extra, msg("keepalived.extra_url", "only one URL is requested; use a script to request more")
             )
         for url in urls[:1]:
@@ -322,7 +322,7 @@ class VirtualServerTranslator:
         for setting in (self._settings.mark_used(entry) for entry in url.children if entry.name == "status_code"):
             combined = accepted.union(*map(_parse_statuses, setting.words[1:]))
             if len(setting.words) < 2 or not all(map(_parse_statuses, setting.words[1:])):
-                self._settings.skip(
+                self._settings.mark_untranslated(
                     setting,
                     msg(
                         "keepalived.invalid_statuses",
@@ -330,7 +330,7 @@ class VirtualServerTranslator:
                     ),
                 )
             elif len(_limit_statuses(combined)) > _MAX_STATUSES:
-                self._settings.skip(
+                self._settings.mark_untranslated(
                     setting,
                     msg(
                         "keepalived.too_many_statuses",
@@ -353,16 +353,16 @@ class VirtualServerTranslator:
             else script_setting_parser.Script(error=msg("keepalived.script_missing", "no script is specified"))
         )
         if script.error:
-            self._settings.skip(path or checker, script.error)
+            self._settings.mark_untranslated(path or checker, script.error)
             return {}
         for note in script.notes:
-            self._result.note(note, checker.line)
+            self._result.record_behavior_difference(note, checker.line)
         return {"script": script.to_spec()}
 
     # ------------------------------------------------------------ fallback
     def _keep_keepalived_as_balancer(self, reason: str) -> None:
         """Keep keepalived as the load balancer, running as an application of the group that has the addresses."""
-        server_groups = self._settings.blocks("virtual_server_group")
+        server_groups = self._settings.top_level_blocks("virtual_server_group")
         word_lists = [*(server.words[1:2] for server in self._servers)]
         word_lists += [line.words[:1] for item in server_groups for line in item.children]
         owners = {address: item["metadata"]["group"] for address, item in self._virtual_ips.items()}
@@ -376,10 +376,10 @@ class VirtualServerTranslator:
         ip_metadata = [item["metadata"] for item in self._virtual_ips.values()]
         addresses = [metadata["name"] for metadata in ip_metadata if metadata["group"] == group][-64:]
         after = {"after": addresses} if addresses else {}
-        self._result.add(
+        self._result.add_object(
             "Application", "load-balancer", {"run": {"command": KEEPALIVED_CHECKER_COMMAND}, **after}, group
         )
-        self._result.note(
+        self._result.record_behavior_difference(
             msg(
                 "keepalived.balancing_kept",
                 "keepalived continues to balance the load, as an application of the group on its Active node, "

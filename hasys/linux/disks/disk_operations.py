@@ -17,8 +17,8 @@ from hasys.linux.disks.forced_unmount import ReleasePolicy, ReleaseResult, relea
 from hasys.linux.disks.forked_worker import ProgressCallback, run_with_timeout
 from hasys.linux.disks.mounts_holding_disk import find_related_mounts
 from hasys.linux.disks.process_holders import HolderCriteria, HolderProcess
+from hasys.model.coded_messages import join_texts, msg
 from hasys.model.mount_table import Mount
-from hasys.model.text import join_texts, msg
 
 EXT4_SYSFS = Path("/sys/fs/ext4")
 """The directory that has an entry for each mounted ext4 file system, in any namespace."""

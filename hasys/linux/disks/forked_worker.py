@@ -53,7 +53,7 @@ class ForkedWorker:
                 return False
             if not data:
                 self._reap()
-            self._consume(data)
+            self._parse_output(data)
         return self.ended
 
     def wait(self, seconds: float) -> bool:
@@ -65,7 +65,7 @@ class ForkedWorker:
             poller.poll(remaining * 1000)
         return self.ended
 
-    def _consume(self, data: bytes) -> None:
+    def _parse_output(self, data: bytes) -> None:
         *lines, self._partial_line = (self._partial_line + data).split(b"\n")
         for line in lines:
             self.last_output_at = self._clock()

@@ -17,8 +17,8 @@ from hasys.linux.disks import device
 from hasys.linux.disks.device import holders, kernel_device_name, number_of
 from hasys.linux.disks.mounts_holding_disk import is_below
 from hasys.linux.disks.process_holders import stat_link
+from hasys.model.coded_messages import msg
 from hasys.model.mount_table import Mount
-from hasys.model.text import msg
 
 BLOCK = Path("/sys/block")
 SWAPS = Path("/proc/swaps")

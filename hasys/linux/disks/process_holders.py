@@ -20,7 +20,7 @@ from pathlib import Path
 
 from hasys.linux import syscalls
 from hasys.model import compat
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 
 PROC = Path("/proc")
 _AT_FDCWD, _AT_STATX_DONT_SYNC, _STATX_MNT_ID = -100, 0x4000, 0x1000

@@ -18,8 +18,8 @@ from hasys.manager.auth.login_throttle import LoginThrottle
 from hasys.manager.auth.sso.identity import ExternalIdentity
 from hasys.manager.database import Database
 from hasys.manager.database.tables import AUDIT_LOG, LOGIN_LINKS, USERS
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Conflict, NotFound, Refused
-from hasys.model.text import msg
 
 LINK_VALIDITY_HOURS = 24.0
 MIN_PASSWORD_LENGTH, MAX_PASSWORD_LENGTH = 8, 1024

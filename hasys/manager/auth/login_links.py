@@ -9,8 +9,8 @@ from dataclasses import dataclass
 from hasys.manager.auth.accounts import AccountStore
 from hasys.manager.data_directory import DataDirectory
 from hasys.manager.database import Database
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.model.text import msg
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,8 +13,8 @@ from hasys.api.schema.errors import Denied
 from hasys.manager.auth.accounts import hash_token
 from hasys.manager.database import Database
 from hasys.manager.database.tables import SESSIONS, USERS
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Unavailable
-from hasys.model.text import msg
 
 IDLE_SECONDS, MAX_AGE_SECONDS, SSO_MAX_AGE_SECONDS = 12 * 3600.0, 30 * 86400.0, 12 * 3600.0
 """The limits of a session.

@@ -13,8 +13,8 @@ from alembic.config import Config
 from alembic.util.exc import CommandError
 from sqlalchemy.exc import ArgumentError, DBAPIError, NoSuchModuleError
 
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused, Unavailable
-from hasys.model.text import msg
 
 _Result = TypeVar("_Result")
 BUSY_TIMEOUT_SECONDS = 5.0

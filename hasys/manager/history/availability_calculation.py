@@ -16,7 +16,7 @@ from hasys.manager.history.interruption_events import INTERRUPTED, RESTORED, UP_
 from hasys.manager.history.outage_correction import correct_periods_from_events, event_time
 from hasys.manager.history.split_brain_event_merge import drop_stops_if_running_elsewhere
 from hasys.manager.outages.tracker import GroupState, GroupStatePeriod
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.v1 import objects_pb2 as pb
 
 FAILURE_REASONS = ("GroupFailed", "GroupBlocked")

@@ -17,9 +17,9 @@ from hasys.manager.database import Database
 from hasys.manager.database.tables import EVENT_TERMS, EVENT_WATERMARKS, EVENTS
 from hasys.manager.history.failover_timelines import group_of_lifecycle_event
 from hasys.manager.history.search_index_tokenizer import SearchQuery, SearchTerm, event_index_terms, field_term
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Unavailable
 from hasys.model.event_catalog import Severity
-from hasys.model.text import msg
 from hasys.v1 import objects_pb2 as pb
 
 _Item = TypeVar("_Item")
@@ -186,7 +186,7 @@ class EventStore:
 
         return await self._database.transact(read)
 
-    async def coverage(self, clusters: Iterable[str]) -> dict[str, tuple[int, int]]:
+    async def stored_time_ranges(self, clusters: Iterable[str]) -> dict[str, tuple[int, int]]:
         """Return, for each cluster that has events, the time of the first one and the time up to which all are
         stored.
         """

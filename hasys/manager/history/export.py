@@ -15,7 +15,7 @@ from hasys.api.schema.protobuf_time_conversion import format_time
 from hasys.manager.history.event_store import StoredEvent
 from hasys.manager.history.search_index_tokenizer import event_group
 from hasys.manager.translation import translate_text
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 
 MEDIA_TYPES = {
     "csv": "text/csv; charset=utf-8",

@@ -69,7 +69,7 @@ def outage_range(move: Timeline) -> tuple[float, float | None] | None:
     begin = 0.0
     if move.kind == "move" and not _failed_before_decision(move):
         begin = min((mark.begin for mark in move.marks if mark.reason == "ResourceStopped"), default=move.decided)
-    return begin, move.ended if move.succeeded else None
+    return begin, move.ended_at if move.succeeded else None
 
 
 def is_caused_by_failure(move: Timeline) -> bool:

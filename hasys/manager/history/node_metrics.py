@@ -81,12 +81,12 @@ class NodeMetricsStore:
         """Sample the metrics periodically until cancelled."""
         while True:
             try:
-                await self.sample()
+                await self.record_samples()
             except Unavailable as error:
                 log.debug("cannot store node metrics: %s", error)
             await asyncio.sleep(SAMPLE_INTERVAL_SECONDS)
 
-    async def sample(self) -> None:
+    async def record_samples(self) -> None:
         """Take a sample from each node and write the completed rows. Raises ``Unavailable`` if the write fails."""
         for cluster in self._clusters:
             if cluster.error:

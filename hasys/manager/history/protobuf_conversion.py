@@ -9,7 +9,7 @@ from hasys.manager.history.availability_calculation import AvailabilityRecord, S
 from hasys.manager.history.failover_timelines import end_reason, outage_range
 from hasys.manager.history.group_history import MoveRecord
 from hasys.manager.v1 import manager_pb2 as pb
-from hasys.model.text import encode_codes
+from hasys.model.coded_messages import encode_codes
 
 
 def move_to_proto(record: MoveRecord) -> pb.Move:

@@ -74,7 +74,7 @@ class EventRecorder:
                     marked_at = monotonic()
                     await self.update_watermarks()
                     self.error = ""
-                if monotonic() - pruned_at >= PRUNE_INTERVAL_SECONDS and not await self._prune():
+                if monotonic() - pruned_at >= PRUNE_INTERVAL_SECONDS and not await self._prune_expired_history():
                     pruned_at = monotonic()
             except Unavailable as error:
                 if not self.error:
@@ -119,7 +119,7 @@ class EventRecorder:
         )
         await self._events.add(cluster.id, events, since)
 
-    async def _prune(self) -> int:
+    async def _prune_expired_history(self) -> int:
         """Delete expired outage periods and a batch of expired events. Return the number of deleted events.
 
         Data must also be expired by the clock of every reachable cluster, because the local clock may have jumped years

@@ -6,8 +6,8 @@ import sqlalchemy as sa
 
 from hasys.manager.database import Database
 from hasys.manager.database.tables import SETTINGS
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.model.text import msg
 
 DEFAULT_RETENTION_DAYS, MAX_RETENTION_DAYS = 400, 3650
 """The default exceeds a year, so that a month can be compared with the same month of the previous year."""

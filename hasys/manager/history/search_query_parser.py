@@ -7,8 +7,8 @@ from collections.abc import Callable
 
 from hasys.api.schema.errors import Invalid
 from hasys.manager.history.search_index_tokenizer import SearchQuery, SearchTerm, field_term, parse_term
+from hasys.model.coded_messages import msg
 from hasys.model.event_catalog import Severity
-from hasys.model.text import msg
 
 FILTER_FIELDS = ("reason", "node", "group", "cluster", "grade", "person")
 _MAX_TOKENS = 50

@@ -15,9 +15,9 @@ from hasys.manager.cluster_registry import WatchedCluster
 from hasys.manager.notifications import manager_event_reasons
 from hasys.manager.outages.no_quorum_polling import describe_serving_without_quorum
 from hasys.manager.outages.tracker import NO_MAJORITY, UNREACHABLE, GroupState, Reachability, TrackedGroup, is_serving
+from hasys.model.coded_messages import concat, encode_codes, join_texts, msg
 from hasys.model.event_catalog import Severity
 from hasys.model.placement_records import NodeState, Phase
-from hasys.model.text import concat, encode_codes, join_texts, msg
 from hasys.v1 import objects_pb2 as objects
 
 STABLE_SECONDS, MAX_DELAY_SECONDS = 4.0, 15.0
@@ -56,14 +56,14 @@ class ConditionMonitor:
         self._first_seen = self._last_changed = 0.0
         self._raised: deque[float] = deque(maxlen=FLAP_COUNT)
 
-    def evaluate(
+    def compute_alert_events(
         self, cluster: WatchedCluster, alerted: list[str], problems_of: ProblemLookup, now: float
     ) -> list[objects.Event]:
         """Return the events that bring the open alerts in line with the observed state, without their time.
 
         ``alerted`` names the subjects that may have open alerts. ``now`` is in seconds on a monotonic clock.
         """
-        if cluster.outages.is_undecided:
+        if cluster.outages.is_quorum_in_doubt:
             return []
         changes, has_new_alert = {}, False
         for subject in sorted({CLUSTER_SUBJECT, *cluster.outages.groups, *alerted}):
@@ -97,7 +97,7 @@ class ConditionMonitor:
 
 def describe_cluster_contact(cluster: WatchedCluster) -> str:
     """Describe the manager's current contact with the cluster."""
-    if not cluster.outages.is_lost:
+    if not cluster.outages.is_quorum_lost:
         return msg("alert.cluster_has_majority", "cluster {cluster} has a majority", cluster=cluster.name)
     if cluster.outages.reachability is Reachability.NO_MAJORITY:
         return msg("alert.cluster_no_majority", "cluster {cluster} has no majority", cluster=cluster.name)
@@ -107,7 +107,7 @@ def describe_cluster_contact(cluster: WatchedCluster) -> str:
 def describe_group(cluster: WatchedCluster, name: str) -> str:
     """Describe the current state of a group."""
     group, update = cluster.outages.groups.get(name), cluster.state.group(name)
-    if cluster.outages.is_lost:
+    if cluster.outages.is_quorum_lost:
         if group is not None and group.state is GroupState.UP:
             return describe_serving_without_quorum(name, group.holder, forced=group.forced)
         return (
@@ -152,7 +152,7 @@ def _next_condition_for_subject(
     if subject == CLUSTER_SUBJECT:
         return _cluster_condition(cluster, current)
     group = cluster.outages.groups.get(subject)
-    if not cluster.outages.is_lost:
+    if not cluster.outages.is_quorum_lost:
         return _group_condition_with_quorum(cluster, subject, current, problems)
     if group is None or group.state is None or (group.stopped and group.state is not GroupState.UP):
         return None
@@ -188,7 +188,7 @@ def _group_condition_with_quorum(
 def _cluster_condition(cluster: WatchedCluster, current: str) -> Condition | None:
     outages = cluster.outages
     down = [name for name, group in outages.groups.items() if group.state is GroupState.DOWN and not group.stopped]
-    if not outages.is_lost:
+    if not outages.is_quorum_lost:
         serving = {view.name for view in cluster.state.group_views() if is_serving(view)}
         down = [name for name in down if name not in serving]
         still_down = (

@@ -32,9 +32,9 @@ from hasys.manager.notifications.send_threads import run_in_thread
 from hasys.manager.notifications.stale_incident_detection import current_state_if_outdated
 from hasys.manager.notifications.state import NotificationState, new_id
 from hasys.manager.v1 import manager_pb2 as pb
+from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Unavailable
 from hasys.model.placement_records import Phase
-from hasys.model.text import concat, msg
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as objects
 
@@ -123,7 +123,7 @@ class Dispatcher:
         self._enqueue_daily_reports(now)
         self._delete_expired_silences(now)
         store = self.store
-        scan = store.outbox.scan(store.contacts, [*store.rules.values()], [*store.silences.values()], now)
+        scan = store.outbox.classify_entries(store.contacts, [*store.rules.values()], [*store.silences.values()], now)
         for entry in scan.held:
             store.save_outbox_entry(entry)
         for entry in scan.dropped:
@@ -134,7 +134,7 @@ class Dispatcher:
             for entry in entries:
                 entry.sending = True
         if self._flush_task is None or self._flush_task.done():
-            self._flush_task = self._start_task(self._flush())
+            self._flush_task = self._start_task(self._persist_state())
             await asyncio.wait([self._flush_task], timeout=FLUSH_TIMEOUT_SECONDS)
         for contact, entries in ready:
             self._start_task(self._deliver(contact, entries))
@@ -157,7 +157,7 @@ class Dispatcher:
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
-        await self._flush()
+        await self._persist_state()
 
     async def send_test(self, contact: pb.Contact) -> tuple[bool, str]:
         """Send a test message. Return whether it was accepted, and the server's response or the error."""
@@ -212,11 +212,11 @@ class Dispatcher:
                 if cluster_id == cluster.id
             ]
             monitor = self._monitors.setdefault(cluster.id, ConditionMonitor())
-            for event in monitor.evaluate(
+            for event in monitor.compute_alert_events(
                 cluster, alerted, partial(store.open_problems, cluster.id), self._monotonic()
             ):
                 event.time.FromNanoseconds(int((now + cluster.clock_skew) * 1e9))
-                store.aggregate(cluster.id, cluster.name, event, 0.0, now)
+                store.add_event_to_incident(cluster.id, cluster.name, event, 0.0, now)
                 store.save_cursor(cluster.id)
 
     def _select_sendable(self, entries: Sequence[OutboxEntry], now: float) -> list[OutboxEntry]:
@@ -224,7 +224,7 @@ class Dispatcher:
 
         Messages are held back for the few seconds in which it is unclear whether their cluster is still up.
         """
-        undecided = {cluster.id for cluster in self._clusters if cluster.outages.is_undecided}
+        undecided = {cluster.id for cluster in self._clusters if cluster.outages.is_quorum_in_doubt}
         sendable = []
         for entry in entries:
             decision = SendDecision.WAIT if entry.incident.cluster in undecided else self.decide(entry)
@@ -289,7 +289,7 @@ class Dispatcher:
         if not failure:
             self.on_delivered(entries)
         self._set_contact_error(contact, failure)
-        await self._flush()
+        await self._persist_state()
 
     def _set_contact_error(self, contact: pb.Contact, failure: str) -> None:
         """Record or clear the contact's delivery error, which the web interface shows."""
@@ -305,7 +305,7 @@ class Dispatcher:
             return MessageFormatter(contact, self._sender).incident_message(incidents, message_id, now)
         groups = [(cluster.name, view) for cluster in self._clusters for view in cluster.state.group_views()]
         unhealthy = [(f"{name}/{view.name}", problem) for name, view in groups if (problem := _describe_problem(view))]
-        unreachable = [cluster.name for cluster in self._clusters if cluster.error or cluster.outages.is_lost]
+        unreachable = [cluster.name for cluster in self._clusters if cluster.error or cluster.outages.is_quorum_lost]
         return MessageFormatter(contact).daily_report(message_id, now, len(groups), unhealthy, unreachable)
 
     def _start_heartbeats(self) -> None:
@@ -343,7 +343,7 @@ class Dispatcher:
         if not task.cancelled() and (error := task.exception()) is not None:
             log.error("notifications: %r", error)
 
-    async def _flush(self) -> None:
+    async def _persist_state(self) -> None:
         """Persist the state. A database failure is only logged, so that notifications continue on a full disk."""
         try:
             await self.store.flush()

@@ -73,7 +73,7 @@ class IncidentAggregator:
     troubles: dict[str, str] = field(default_factory=dict)
     """The severity of each open problem, keyed by :func:`problem_key`."""
 
-    def add(self, event: objects.Event, age: float, now: float) -> None:
+    def add_event(self, event: objects.Event, age: float, now: float) -> None:
         """Add an event that happened ``age`` seconds ago on the cluster's clock."""
         incident = self.incident
         if not incident.events:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from hasys.model.coded_messages import msg
 from hasys.model.event_catalog import Severity
-from hasys.model.text import msg
 
 MAJORITY_LOST, MAJORITY_RESTORED = "MajorityLost", "MajorityRestored"
 CLUSTER_UNREACHABLE, CLUSTER_REACHABLE = "ClusterSilent", "ClusterHeard"

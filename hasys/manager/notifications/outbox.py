@@ -9,8 +9,8 @@ from enum import Enum, auto
 from hasys.manager.notifications.incidents import merge_incidents
 from hasys.manager.notifications.rules import is_rule_active, is_silenced, rule_matches
 from hasys.manager.v1 import manager_pb2 as pb
+from hasys.model.coded_messages import msg
 from hasys.model.event_catalog import Severity
-from hasys.model.text import msg
 
 INITIAL_BACKOFF_SECONDS, MAX_BACKOFF_SECONDS = 30.0, 900.0
 """The limits of the exponential backoff after a failed delivery."""
@@ -84,7 +84,7 @@ class Outbox:
 
     entries: dict[str, OutboxEntry] = field(default_factory=dict)
 
-    def add(self, entry: OutboxEntry) -> OutboxEntry:
+    def enqueue_or_merge(self, entry: OutboxEntry) -> OutboxEntry:
         """Queue an entry, or merge it into a waiting one with the same contact and subject. Return the queued entry."""
         waiting = [other for other in self.entries.values() if other.contact == entry.contact]
         if entry.incident.grade == Severity.CRITICAL or any(other.finished_recipients for other in waiting):
@@ -100,7 +100,7 @@ class Outbox:
         self.entries[entry.id] = entry
         return entry
 
-    def scan(
+    def classify_entries(
         self,
         contacts: Mapping[str, pb.Contact],
         rules: Sequence[pb.Rule],

@@ -12,8 +12,8 @@ from zoneinfo import ZoneInfo
 
 from hasys.manager.notifications.incidents import severity_rank
 from hasys.manager.v1 import manager_pb2 as pb
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.model.text import msg
 
 DAYS_PER_WEEK = 7
 

@@ -10,8 +10,8 @@ from hasys.manager.notifications.alert_conditions import describe_cluster_contac
 from hasys.manager.notifications.incidents import PROBLEM_REASONS, headline_event, problem_key
 from hasys.manager.outages.tracker import is_serving
 from hasys.manager.v1 import manager_pb2 as pb
+from hasys.model.coded_messages import msg
 from hasys.model.event_catalog import Severity
-from hasys.model.text import msg
 from hasys.v1 import objects_pb2 as objects
 
 RESOLVED = msg("alert.resolved", "resolved")
@@ -29,12 +29,12 @@ def current_state_if_outdated(incident: pb.Incident, cluster: WatchedCluster, pr
     """
     event = headline_event(incident)
     if event.reason in PROBLEM_REASONS and problem_key(event) not in problems:
-        if incident.group and (cluster.outages.is_lost or cluster.state.group(incident.group) is not None):
+        if incident.group and (cluster.outages.is_quorum_lost or cluster.state.group(incident.group) is not None):
             return describe_group(cluster, incident.group)
         return describe_cluster_contact(cluster) if event.reason in manager_event_reasons.CLUSTER_ALERTS else RESOLVED
     if event.reason in manager_event_reasons.SEVERITIES and event.reason not in manager_event_reasons.RECOVERIES:
         return ""  # the condition monitor keeps its open alerts current
-    if cluster.outages.is_lost:
+    if cluster.outages.is_quorum_lost:
         if incident.group:
             return describe_group(cluster, incident.group)
         return describe_cluster_contact(cluster) if event.type == Severity.NORMAL else ""

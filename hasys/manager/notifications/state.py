@@ -19,8 +19,8 @@ from hasys.manager.notifications.outbox import WAITING, Outbox, OutboxEntry
 from hasys.manager.notifications.state_writer import StateWriter
 from hasys.manager.services.login import timestamp_from_seconds
 from hasys.manager.v1 import manager_pb2 as pb
+from hasys.model.coded_messages import encode_codes
 from hasys.model.event_catalog import Severity
-from hasys.model.text import encode_codes
 from hasys.v1 import objects_pb2 as objects
 
 _NO_EVENT_YET = 2**62
@@ -153,7 +153,9 @@ class NotificationState:
         cursor = self.ensure_cursor(cluster, now)
         for event in events:
             if cursor.advance(event, clock_skew):
-                self.aggregate(cluster, cluster_name, event, now + clock_skew - event.time.ToNanoseconds() / 1e9, now)
+                self.add_event_to_incident(
+                    cluster, cluster_name, event, now + clock_skew - event.time.ToNanoseconds() / 1e9, now
+                )
         self.save_cursor(cluster)
 
     def ensure_cursor(self, cluster: str, now: float) -> EventCursor:
@@ -164,14 +166,16 @@ class NotificationState:
         cursor = self.cursors[cluster]
         self._writer.put(EVENT_CURSORS, cluster=cluster, event=cursor.number, time=cursor.time)
 
-    def aggregate(self, cluster: str, cluster_name: str, event: objects.Event, age: float, now: float) -> None:
+    def add_event_to_incident(
+        self, cluster: str, cluster_name: str, event: objects.Event, age: float, now: float
+    ) -> None:
         """Add an event that is ``age`` seconds old to the incident of its group or node."""
         group, node = event_subject(event)
         key = _aggregator_key(cluster, group, node)
         if key not in self.aggregators:
             self.aggregators[key] = IncidentAggregator(pb.Incident(cluster=cluster, group=group, node=node))
         self.aggregators[key].incident.cluster_name = cluster_name
-        self.aggregators[key].add(event, age, now)
+        self.aggregators[key].add_event(event, age, now)
         self.save_aggregator(key)
 
     def open_problems(self, cluster: str, group: str, node: str = "") -> Mapping[str, str]:
@@ -200,14 +204,14 @@ class NotificationState:
 
     # ------------------------------------------------------------ outbox
     def enqueue_incident(self, contact: str, incident: pb.Incident, now: float) -> None:
-        self.save_outbox_entry(self.outbox.add(OutboxEntry(new_id(now), contact, now, incident)))
+        self.save_outbox_entry(self.outbox.enqueue_or_merge(OutboxEntry(new_id(now), contact, now, incident)))
 
     def enqueue_daily_report(self, contact: str, day: str, now: float) -> None:
         """Queue the daily report of ``day`` for a contact."""
         self.last_daily[contact] = day
         self.put_contact(self.contacts[contact])
         entry = OutboxEntry(new_id(now), contact, now, pb.Incident(grade=str(Severity.NORMAL)))
-        self.save_outbox_entry(self.outbox.add(entry))
+        self.save_outbox_entry(self.outbox.enqueue_or_merge(entry))
 
     def save_outbox_entry(self, entry: OutboxEntry, state: str = WAITING, ended: float | None = None) -> None:
         """Record the delivery state of an outbox entry. A final state also removes the entry from the outbox."""

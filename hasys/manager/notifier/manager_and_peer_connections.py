@@ -15,9 +15,9 @@ from google.protobuf.message import DecodeError
 from hasys.api.schema.prose_fields import get_prose
 from hasys.manager.notifier.protocol import MAX_RESPONSE_BYTES, Invitation, seal, unseal
 from hasys.manager.v1 import manager_pb2 as pb
+from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Unavailable
 from hasys.model.log_format import escape_to_one_line
-from hasys.model.text import concat, msg
 
 TIMEOUT_SECONDS = 3.0
 """The timeout for one exchange."""

@@ -14,7 +14,7 @@ from hasys.manager.notifier.registry import NotifierEntry, NotifierRegistry, der
 from hasys.manager.notifier.sender_selection import SenderCoordinator
 from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.v1 import manager_pb2 as pb
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 
 _CONTACT_RECORD_SECONDS = 30.0
 """The minimum interval between two updates of a notifier's last contact time."""
@@ -57,7 +57,7 @@ class Notifiers:
             response.settings.revoked = True
         elif cluster is not None:  # otherwise the manager is starting, or no longer follows the cluster
             peers = [item for item in entries if item.cluster == entry.cluster and not item.revoked]
-            self._coordinator.update_sender(sync_request.state, time.monotonic())
+            self._coordinator.record_peer_state(sync_request.state, time.monotonic())
             response.state.CopyFrom(self._coordinator.state(cluster))
             response.settings.CopyFrom(self._settings_for_cluster(entry.cluster, peers))
         if time.monotonic() >= self._next_record_at.get(entry, 0.0):

@@ -28,8 +28,8 @@ from hasys.manager.notifier import manager_and_peer_connections
 from hasys.manager.notifier.protocol import Invitation, ca_digest, parse_token
 from hasys.manager.notifier.sender_selection import SenderCoordinator
 from hasys.manager.v1 import manager_pb2 as pb
+from hasys.model.coded_messages import encode_codes, msg
 from hasys.model.errors import Refused, Unavailable
-from hasys.model.text import encode_codes, msg
 from hasys.util.files import create_and_sync_file, replace_file
 from hasys.v1 import objects_pb2 as objects
 
@@ -59,7 +59,7 @@ async def join(directory: Path, notifier_token: str, cluster_token: str) -> Invi
     )
     await asyncio.to_thread(directory.mkdir, mode=0o700, parents=True, exist_ok=True)
     data_dir.create()
-    cluster_dir = await join_manager(cluster_token, data_dir.clusters / invitation.cluster)
+    cluster_dir = await join_manager(cluster_token, data_dir.clusters_dir / invitation.cluster)
     if ca_digest(cluster_dir / "ca.crt") != invitation.authority:
         shutil.rmtree(cluster_dir)
         raise Refused(
@@ -137,7 +137,7 @@ class FallbackNotifier:
         with suppress(FileNotFoundError):
             self.peers.ParseFromString((directory / _PEERS_FILE).read_bytes())
         with suppress(FileNotFoundError):
-            self.coordinator.restore((directory / _SENT_FILE).read_text("ascii"))
+            self.coordinator.restore_checkpoint((directory / _SENT_FILE).read_text("ascii"))
 
     def state(self) -> pb.SenderState:
         return self.coordinator.state(self._cluster)
@@ -147,15 +147,15 @@ class FallbackNotifier:
         while True:
             requested_at = self._monotonic()
             try:
-                self.on_response(
+                self.on_manager_response(
                     await run_in_thread(
                         partial(manager_and_peer_connections.sync_with_manager, self._invitation, self.state())
                     ),
                     requested_at,
                 )
             except Unavailable as error:
-                self.on_failure(str(error))
-            await self.save()
+                self.on_manager_failure(str(error))
+            await self.save_peers_and_checkpoint()
             await asyncio.sleep(SYNC_INTERVAL_SECONDS)
 
     async def poll_peers(self) -> None:
@@ -165,7 +165,7 @@ class FallbackNotifier:
             requested_at = self._monotonic()
             state = await manager_and_peer_connections.query_peer(address, port, self.peers.peer_key)
             if state is not None and state.name == name:
-                self.coordinator.update_sender(state, requested_at)
+                self.coordinator.record_peer_state(state, requested_at)
 
         running: dict[str, asyncio.Task[None]] = {}
         async with asyncio.TaskGroup() as tasks:
@@ -177,11 +177,11 @@ class FallbackNotifier:
                             running[address] = tasks.create_task(query(node.name, address, self.peers.peers[node.name]))
                 await asyncio.sleep(SYNC_INTERVAL_SECONDS)
 
-    def on_response(self, response: pb.SyncResponse, requested_at: float) -> None:
+    def on_manager_response(self, response: pb.SyncResponse, requested_at: float) -> None:
         if response.HasField("settings"):
             self._apply_settings(response.settings)
         if not response.state.working:
-            self.on_failure(
+            self.on_manager_failure(
                 msg(
                     "fallback_notifier.manager_not_sending",
                     "the web manager responds but is not sending alerts for this cluster",
@@ -189,7 +189,7 @@ class FallbackNotifier:
             )
             return
         self._manager_seen = self._monotonic()
-        self.coordinator.update_sender(response.state, requested_at)
+        self.coordinator.record_peer_state(response.state, requested_at)
         if self._has_open_manager_alert():
             self._report_manager_reachability(
                 manager_event_reasons.MANAGER_REACHABLE,
@@ -200,7 +200,7 @@ class FallbackNotifier:
                 ),
             )
 
-    def on_failure(self, reason: str) -> None:
+    def on_manager_failure(self, reason: str) -> None:
         if self._monotonic() - self._manager_seen >= MANAGER_TIMEOUT_SECONDS and not self._has_open_manager_alert():
             self._report_manager_reachability(
                 manager_event_reasons.MANAGER_UNREACHABLE,
@@ -225,7 +225,7 @@ class FallbackNotifier:
         )  # fmt: skip
         now = self._dispatcher.clock()
         event.time.FromNanoseconds(int((now + self._cluster.clock_skew) * 1e9))
-        self._dispatcher.store.aggregate(self._cluster.id, self._cluster.name, event, 0.0, now)
+        self._dispatcher.store.add_event_to_incident(self._cluster.id, self._cluster.name, event, 0.0, now)
 
     def _apply_settings(self, settings: pb.NotifierSettings) -> None:
         """Replace the local settings with the manager's. The settings of a revoked notifier are empty."""
@@ -240,11 +240,11 @@ class FallbackNotifier:
         _sync_stored_settings(store.silences, settings.silences, store.put_silence, store.delete_silence)
         self.peers = pb.NotifierSettings(peers=settings.peers, peer_key=settings.peer_key)
 
-    async def save(self) -> None:
+    async def save_peers_and_checkpoint(self) -> None:
         """Write the list of peers and the coordinator's checkpoint if they have changed."""
         files = {
             _PEERS_FILE: self.peers.SerializeToString(deterministic=True),
-            _SENT_FILE: self.coordinator.checkpoint().encode(),
+            _SENT_FILE: self.coordinator.serialize_checkpoint().encode(),
         }
         for name, content in files.items():
             if self._saved.get(name) != content:
@@ -275,11 +275,11 @@ async def serve(directory: Path) -> None:
     for signum in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(signum, stop.set)
     async with open_state(directory) as store:
-        clusters = ClusterRegistry(data_dir.clusters, time.time)
+        clusters = ClusterRegistry(data_dir.clusters_dir, time.time)
         dispatcher = Dispatcher(store, clusters, sender=invitation.name)
         clusters.on_events.append(dispatcher.on_events)
         notifier = FallbackNotifier(
-            directory, invitation, dispatcher, clusters.follow(data_dir.clusters / invitation.cluster)
+            directory, invitation, dispatcher, clusters.follow_cluster(data_dir.clusters_dir / invitation.cluster)
         )
         server = None
         try:
@@ -302,5 +302,5 @@ async def serve(directory: Path) -> None:
             if server is not None:
                 server.close()
             await dispatcher.close()
-            await notifier.save()
+            await notifier.save_peers_and_checkpoint()
             await clusters.close()

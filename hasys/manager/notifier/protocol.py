@@ -17,8 +17,8 @@ from cryptography.fernet import Fernet, InvalidToken
 from google.protobuf.message import DecodeError, Message
 
 from hasys.config import DNS_LABEL
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.model.text import msg
 
 _Message = TypeVar("_Message", bound=Message)
 _INVITATION_PREFIX = "hasys-notifier."

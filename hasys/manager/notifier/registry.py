@@ -14,8 +14,8 @@ from cryptography.fernet import Fernet
 from hasys.config import DNS_LABEL
 from hasys.manager.data_directory import DataDirectory
 from hasys.manager.notifier.protocol import Invitation, ca_digest
+from hasys.model.coded_messages import msg
 from hasys.model.errors import NotFound, Refused
-from hasys.model.text import msg
 from hasys.util.files import replace_file
 
 
@@ -58,8 +58,8 @@ class NotifierRegistry:
         cluster = self._resolve_cluster(cluster)
         url = url or self._data_dir.url_file.read_text("utf-8").strip()
         entry = NotifierEntry(name, cluster, Fernet.generate_key().decode(), port)
-        self._write(entry)
-        digest = ca_digest(self._data_dir.clusters / cluster / "ca.crt")
+        self._write_entry(entry)
+        digest = ca_digest(self._data_dir.clusters_dir / cluster / "ca.crt")
         return Invitation(name, cluster, digest, url.rstrip("/"), entry.key, port)
 
     def revoke(self, name: str, cluster: str) -> None:
@@ -84,13 +84,13 @@ class NotifierRegistry:
                     name=name,
                 )
             )
-        self._write(replace(matches[0], revoked=True))
+        self._write_entry(replace(matches[0], revoked=True))
 
     def record_last_seen(self, entry: NotifierEntry) -> None:
         with suppress(OSError):  # the time is only displayed
             self._path(entry, "seen").touch()
 
-    def last_contact(self, entry: NotifierEntry) -> float | None:
+    def last_seen_at(self, entry: NotifierEntry) -> float | None:
         """Return when the notifier last fetched its settings, in seconds since 1970."""
         try:
             return self._path(entry, "seen").stat().st_mtime
@@ -98,7 +98,7 @@ class NotifierRegistry:
             return None
 
     def _resolve_cluster(self, requested: str) -> str:
-        cluster_ids = sorted(path.parent.name for path in self._data_dir.clusters.glob("[!.]*/client.yaml"))
+        cluster_ids = sorted(path.parent.name for path in self._data_dir.clusters_dir.glob("[!.]*/client.yaml"))
         if not cluster_ids or not self._data_dir.url_file.exists():
             raise Refused(
                 msg(
@@ -116,7 +116,7 @@ class NotifierRegistry:
             )
         )
 
-    def _write(self, entry: NotifierEntry) -> None:
+    def _write_entry(self, entry: NotifierEntry) -> None:
         self._directory.mkdir(mode=0o700, exist_ok=True)
         replace_file(self._path(entry, "json"), json.dumps(asdict(entry)).encode())
 

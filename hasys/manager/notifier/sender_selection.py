@@ -51,7 +51,7 @@ class SenderCoordinator:
         """Digests of contact and subject for the alerts that this process has raised and not yet cleared."""
         self._queued: dict[str, tuple[int, float]] = {}
         """For each waiting outbox entry, its number of events and when that number last changed."""
-        dispatcher.decide, dispatcher.on_delivered = self.decide, self.on_delivered
+        dispatcher.decide, dispatcher.on_delivered = self.decide_delivery, self.on_delivered
 
     # ------------------------------------------------------------ exchange
     def state(self, cluster: WatchedCluster) -> pb.SenderState:
@@ -67,7 +67,7 @@ class SenderCoordinator:
         pending |= {_subject_digest("", incident) for incident in unsent}
         return pb.SenderState(
             name=self.name, working=self._monotonic() - self._dispatcher.last_pass < SENDER_TIMEOUT_SECONDS,
-            undecided=outages.is_undecided, has_majority=not outages.is_lost, pending=sorted(pending),
+            undecided=outages.is_quorum_in_doubt, has_majority=not outages.is_quorum_lost, pending=sorted(pending),
             failing=sorted({
                 item.contact for item in store.outbox.entries.values() if item.attempts and not item.finished_recipients
             }),
@@ -85,14 +85,14 @@ class SenderCoordinator:
         """Return whether a sender has the same settings. One with outdated rules may not know that it should send."""
         return state.name == MANAGER_SENDER or state.settings == self._settings_digest()
 
-    def update_sender(self, state: pb.SenderState, requested_at: float) -> None:
+    def record_peer_state(self, state: pb.SenderState, requested_at: float) -> None:
         """Record the state of another sender. The state is no older than ``requested_at`` on the monotonic clock."""
         self._record_delivered(state.delivered)
         if state.name < self.name:
             self._superiors[state.name] = (requested_at, state)
 
     # ------------------------------------------------------------ decision
-    def decide(self, entry: OutboxEntry) -> SendDecision:
+    def decide_delivery(self, entry: OutboxEntry) -> SendDecision:
         """Decide whether to send, hold or discard an outbox entry that is ready."""
         incident, now = entry.incident, self._monotonic()
         if self._was_delivered_by_other_sender(entry):
@@ -100,7 +100,7 @@ class SenderCoordinator:
         if self.name == MANAGER_SENDER or self._clears_own_alert(entry):
             return SendDecision.SEND
         queued_at = self._last_event_queued_at(entry, now)
-        has_majority = any(item.id == incident.cluster and not item.outages.is_lost for item in self._clusters)
+        has_majority = any(item.id == incident.cluster and not item.outages.is_quorum_lost for item in self._clusters)
         capable = [
             (requested_at, state)
             for requested_at, state in self._superiors.values()
@@ -172,10 +172,10 @@ class SenderCoordinator:
         self._delivered = dict(newest_last[-MAX_DELIVERED_EVENTS:])
 
     # ------------------------------------------------------------ persistence
-    def checkpoint(self) -> str:
+    def serialize_checkpoint(self) -> str:
         return json.dumps({"open": sorted(self._open_alerts), "delivered": list(self._delivered.items())})
 
-    def restore(self, checkpoint: str) -> None:
+    def restore_checkpoint(self, checkpoint: str) -> None:
         stored = json.loads(checkpoint)
         self._open_alerts, self._delivered = set(stored["open"]), dict(stored["delivered"])
 

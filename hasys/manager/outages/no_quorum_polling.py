@@ -15,9 +15,9 @@ import grpc
 from hasys.api.client import Client
 from hasys.api.client.connection import ServerConnection, await_response
 from hasys.api.schema.prose_fields import set_prose
+from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
 from hasys.model.placement_records import Phase
-from hasys.model.text import msg
 from hasys.v1 import api_pb2 as api
 
 PROBE_INTERVAL_SECONDS = 0.4

@@ -30,15 +30,15 @@ class OutageLog:
         self._pending = StateWriter(database)
         self._checkpoints: dict[str, str] = {}
 
-    async def load(self) -> None:
+    async def load_checkpoints(self) -> None:
         """Read the checkpoints of the previous run. This must precede ``restore``."""
         rows = await self._database.transact(lambda connection: connection.execute(sa.select(OUTAGE_CHECKPOINTS)).all())
         self._checkpoints = {row.cluster: row.state for row in rows}
 
-    def restore(self, cluster: WatchedCluster) -> None:
+    def restore_tracker(self, cluster: WatchedCluster) -> None:
         """Restore the outage tracker of a cluster that the manager begins to follow from its last checkpoint."""
         if cluster.id in self._checkpoints:
-            cluster.outages.restore(self._checkpoints[cluster.id])
+            cluster.outages.restore_checkpoint(self._checkpoints[cluster.id])
 
     async def run(self) -> None:
         """Save periodically until cancelled."""
@@ -56,7 +56,7 @@ class OutageLog:
                 else:
                     self._pending.put(OUTAGE_PERIODS, cluster=cluster.id, group=group, **asdict(period))
             if cluster.outages.observed_until:
-                self._checkpoints[cluster.id] = cluster.outages.checkpoint()
+                self._checkpoints[cluster.id] = cluster.outages.serialize_checkpoint()
                 self._pending.put(OUTAGE_CHECKPOINTS, cluster=cluster.id, state=self._checkpoints[cluster.id])
         await self._pending.flush()
 

@@ -20,8 +20,8 @@ from dataclasses import asdict, dataclass, field
 from enum import StrEnum
 
 from hasys.api.schema.prose_fields import get_prose
+from hasys.model.coded_messages import msg
 from hasys.model.placement_records import Phase
-from hasys.model.text import msg
 from hasys.v1 import api_pb2 as api
 
 STATUS_TIMEOUT_SECONDS = 2.5
@@ -142,17 +142,17 @@ class OutageTracker:
         return self._now - self._majority_at
 
     @property
-    def is_lost(self) -> bool:
+    def is_quorum_lost(self) -> bool:
         """Whether the majority has been missing for long enough to raise an alert."""
         return self.time_without_majority >= ALERT_AFTER_SECONDS
 
     @property
-    def is_undecided(self) -> bool:
+    def is_quorum_in_doubt(self) -> bool:
         """Whether the majority is missing or in doubt, but not yet for long enough to raise an alert.
 
         The next few seconds will show if the cluster is lost.
         """
-        return not self.is_lost and (
+        return not self.is_quorum_lost and (
             self.reachability is not Reachability.MAJORITY or self.time_without_majority > STALE_STATUS_SECONDS
         )
 
@@ -179,7 +179,7 @@ class OutageTracker:
         }
 
     # ------------------------------------------------------------ input
-    def is_outdated(self, status: api.StatusResponse, now: float) -> bool:
+    def is_status_outdated(self, status: api.StatusResponse, now: float) -> bool:
         """Return whether a newer status has just overtaken this one. The stream and the probes run concurrently."""
         if not status.cluster.quorum or now - self._majority_at > STALE_STATUS_SECONDS:
             return False
@@ -187,9 +187,9 @@ class OutageTracker:
 
     def observe(self, status: api.StatusResponse, now: float) -> None:
         """Process a complete status from any server."""
-        if self.is_outdated(status, now):
+        if self.is_status_outdated(status, now):
             return
-        self._advance(now)
+        self._advance_clock(now)
         if status.cluster.quorum:
             self._update_with_majority(status)
         else:
@@ -198,7 +198,7 @@ class OutageTracker:
 
     def tick(self, now: float) -> None:
         """Update the state for the time that has passed. The caller does this several times a second."""
-        self._advance(now)
+        self._advance_clock(now)
         if self.time_without_majority >= STATUS_TIMEOUT_SECONDS:
             self._update_without_majority()
         timestamp = self._to_cluster_micros(now)
@@ -210,14 +210,14 @@ class OutageTracker:
                 self._to_cluster_micros(self._majority_at) if self._episode_start is None else timestamp
             )
 
-    def _advance(self, now: float) -> None:
+    def _advance_clock(self, now: float) -> None:
         """Set the current time, and detect whether the manager was stalled since the previous call."""
         stalled = now - self._now > STALL_SECONDS
         self._now = now
         if stalled:
-            self._resume()
+            self._mark_gap_unknown()
 
-    def _resume(self) -> None:
+    def _mark_gap_unknown(self) -> None:
         """Mark the time since the last observation as unknown."""
         self._majority_at, self.reachability, self._resumed = self._now, Reachability.PENDING, True
         if self.observed_until:
@@ -229,7 +229,7 @@ class OutageTracker:
     def _update_without_majority(self) -> None:
         """Start or continue tracking a cluster outage, and derive each group's state from the members' responses."""
         responses = self.recent_responses()
-        if self.reachability is Reachability.PENDING and not responses and not self.is_lost:
+        if self.reachability is Reachability.PENDING and not responses and not self.is_quorum_lost:
             return  # the manager has just started and may still be connecting
         if self._episode_start is None:
             self._episode_start, self._resumed = self._to_cluster_micros(self._majority_at), False
@@ -335,12 +335,12 @@ class OutageTracker:
             else:
                 self._down_since.setdefault(view.name, self._now)
             if group.periods:
-                self._resolve(group, view, leased=view.active in leased)
+                self._resolve_group_outage(group, view, leased=view.active in leased)
             if not group.periods:
                 group.epoch, group.serving, group.stopped = view.epoch, serving, view.stopped
                 group.holder, group.has_served = view.active or group.holder, group.has_served or serving
         for removed in self.groups.keys() - {view.name for view in status.groups}:
-            self._close_episode(removed, self.groups.pop(removed))
+            self._finish_group_outage(removed, self.groups.pop(removed))
             self._down_since.pop(removed, None)
 
     def _on_majority_restored(self, status: api.StatusResponse, episode_start: int, *, same_leader: bool) -> None:
@@ -353,14 +353,14 @@ class OutageTracker:
                 while group.periods and group.periods[-1].begin >= episode_start:
                     self._drop_last_period(name, group)
                 if not group.periods:
-                    self._close_episode(name, group)
+                    self._finish_group_outage(name, group)
             return
         for view in status.groups:
             if view.name not in self.groups:
                 self.groups[view.name] = TrackedGroup()
                 self._enter_state(self.groups[view.name], GroupState.UNKNOWN, episode_start, NOT_OBSERVED)
 
-    def _resolve(self, group: TrackedGroup, view: api.GroupView, *, leased: bool) -> None:
+    def _resolve_group_outage(self, group: TrackedGroup, view: api.GroupView, *, leased: bool) -> None:
         """Stop tracking the group's outage as soon as a status with a majority shows how it ended.
 
         From then on the events are reliable.
@@ -371,7 +371,7 @@ class OutageTracker:
                 group.periods[-1].end = max(group.periods[-1].end, self._to_cluster_micros(self._now))
             if view.stopped:
                 self._mark_provisional(group, restarted=False)
-            self._close_episode(name, group)
+            self._finish_group_outage(name, group)
         elif not is_serving(view) or (view.epoch == group.epoch and not leased):
             self._settling_since.pop(name, None)
             group.restarting = group.restarting or view.phase not in SERVING_PHASES
@@ -389,7 +389,7 @@ class OutageTracker:
                 period.epoch = view.epoch
             last = group.periods[-1]
             last.end = max(last.begin, self._to_cluster_micros(self._settling_since.get(name, self._now)))
-            self._close_episode(name, group)
+            self._finish_group_outage(name, group)
 
     def _mark_provisional(self, group: TrackedGroup, *, restarted: bool) -> None:
         """Mark the group's downtime as provisional, so that events that arrive later can disprove it.
@@ -416,7 +416,7 @@ class OutageTracker:
         self._changes[name, period.begin] = None
         return period
 
-    def _close_episode(self, name: str, group: TrackedGroup) -> None:
+    def _finish_group_outage(self, name: str, group: TrackedGroup) -> None:
         """Queue the periods of the group's finished outage for storage, and reset its state for the next outage."""
         self._changes.update(((name, period.begin), period) for period in group.periods)
         group.periods, group.interrupted, group.restarting, group.forced = [], False, False, False
@@ -437,14 +437,14 @@ class OutageTracker:
             (name, period.begin): period for name, group in self.groups.items() for period in group.periods
         }
 
-    def checkpoint(self) -> str:
+    def serialize_checkpoint(self) -> str:
         """Serialize the state that the next run of the manager needs to account for the time in between."""
         return json.dumps({
             "until": self.observed_until, "episode": self._episode_start, "leadership": self._leadership,
             "policy": self._has_policy, "groups": {name: asdict(group) for name, group in self.groups.items()},
         })  # fmt: skip
 
-    def restore(self, checkpoint: str) -> None:
+    def restore_checkpoint(self, checkpoint: str) -> None:
         """Continue from a checkpoint. This must precede the first status."""
         stored = json.loads(checkpoint)
         self.observed_until, self._episode_start, self._has_policy = (
@@ -458,4 +458,4 @@ class OutageTracker:
                 GroupStatePeriod(**{**fields, "state": GroupState(fields["state"])}) for fields in group["periods"]
             ]
             self.groups[name] = TrackedGroup(**{**group, "periods": periods})
-        self._resume()
+        self._mark_gap_unknown()

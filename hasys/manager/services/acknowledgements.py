@@ -14,9 +14,9 @@ from hasys.manager.history.group_history import group_terms
 from hasys.manager.history.search_index_tokenizer import SearchQuery, SearchTerm, event_group, field_term
 from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.v1 import manager_pb2 as pb
+from hasys.model.coded_messages import msg
 from hasys.model.errors import NotFound, Refused
 from hasys.model.event_catalog import Severity
-from hasys.model.text import msg
 
 _MAX_COMMENT_LENGTH = 200
 

@@ -6,8 +6,8 @@ from hasys.manager.auth.accounts import AccountStore
 from hasys.manager.cluster_registry import ClusterRegistry
 from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.v1 import manager_pb2 as pb
+from hasys.model.coded_messages import encode_codes, msg
 from hasys.model.errors import Refused
-from hasys.model.text import encode_codes, msg
 
 
 class Clusters:

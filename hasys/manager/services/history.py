@@ -27,8 +27,8 @@ from hasys.manager.outages.outage_store import OutageLog
 from hasys.manager.outages.tracker import SERVING_PHASES
 from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.v1 import manager_pb2 as pb
+from hasys.model.coded_messages import encode_codes, msg
 from hasys.model.event_catalog import Severity
-from hasys.model.text import encode_codes, msg
 
 DEFAULT_PAGE_SIZE, MAX_PAGE_SIZE = 100, 1_000
 """The number of events in one response."""
@@ -145,7 +145,7 @@ class Past:
         now = round(self._accounts.now() * 1e6)
         can_see = self._filter_for(requester)
         clusters = [item for item in self._clusters if request.cluster in ("", item.id)]
-        coverage = await self._events.coverage([item.id for item in clusters])
+        coverage = await self._events.stored_time_ranges([item.id for item in clusters])
         response = pb.AvailabilityResponse(month=request.month)
         spans = []
         for cluster in clusters:

@@ -14,8 +14,8 @@ from hasys.manager.auth.sessions import MAX_AGE_SECONDS, SSO_MAX_AGE_SECONDS, Se
 from hasys.manager.auth.sso import SingleSignOn
 from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.v1 import manager_pb2 as pb
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.model.text import msg
 
 _LANGUAGES, _THEMES = ("", "ko", "en"), ("", "light", "dark")
 
@@ -57,7 +57,7 @@ class Door:
         """Return the current user, if any, and the title of the single sign-on button."""
         unused = requester.user is None and not await self._accounts.list_users()
         response = current_user_to_proto(requester.user, requester.session, unused=unused)
-        response.sign_on = self._sign_on.title
+        response.sign_on = self._sign_on.oidc_button_title
         return response
 
     async def login(self, request: pb.LoginRequest, requester: Requester) -> pb.Visitor:
@@ -79,7 +79,7 @@ class Door:
 
     async def sign_on(self, request: pb.SignOnRequest, requester: Requester) -> pb.SignOnResponse:
         """Start an OpenID Connect login and return the provider's authorization URL."""
-        url, state = await self._sign_on.provider().begin_login(request.back)
+        url, state = await self._sign_on.get_oidc_provider().begin_login(request.back)
         return pb.SignOnResponse(url=url, state=state)
 
     async def signed(self, request: pb.SignedRequest, requester: Requester) -> pb.Visitor:
@@ -90,7 +90,7 @@ class Door:
                     "sso.login_refused", "the identity provider refused the login: {output}", output=request.error[:200]
                 )
             )
-        identity = await self._sign_on.provider().finish_login(request.state, request.kept, request.code)
+        identity = await self._sign_on.get_oidc_provider().finish_login(request.state, request.kept, request.code)
         user = await self._accounts.admit_external_user(identity)
         self._sign_on.warnings.pop(user.name, None)
         if identity.warning:

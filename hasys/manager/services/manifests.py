@@ -15,8 +15,8 @@ from hasys.importing import hasys_v5, keepalived
 from hasys.importing.result import MAX_INPUT_CHARS, ImportResult, node_argument_error
 from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.v1 import manager_pb2 as pb
+from hasys.model.coded_messages import encode_codes, msg
 from hasys.model.errors import Refused
-from hasys.model.text import encode_codes, msg
 from hasys.v1 import api_pb2
 from hasys.v1 import objects_pb2 as objects
 

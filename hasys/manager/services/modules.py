@@ -9,8 +9,8 @@ from collections.abc import Mapping
 from hasys.api.schema.string_formats import check_label
 from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.v1 import manager_pb2 as pb
+from hasys.model.coded_messages import encode_codes, msg
 from hasys.model.errors import Refused
-from hasys.model.text import encode_codes, msg
 from hasys.modules import templates
 from hasys.modules.builtin import builtin_modules
 from hasys.modules.definition import Module, Parameter, is_condition_met

@@ -22,8 +22,8 @@ from hasys.manager.outages.outage_store import OutageLog
 from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.services.history import was_serving_at_last_quorum
 from hasys.manager.v1 import manager_pb2 as pb
+from hasys.model.coded_messages import msg
 from hasys.model.errors import NotFound
-from hasys.model.text import msg
 
 MIN_RANGE_SECONDS = 600
 MAX_MOVES = 100

@@ -19,9 +19,9 @@ from hasys.manager.notifications.send_threads import run_in_thread
 from hasys.manager.notifications.state import new_id
 from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.v1 import manager_pb2 as pb
+from hasys.model.coded_messages import encode_codes, msg
 from hasys.model.errors import NotFound, Refused
 from hasys.model.event_catalog import Severity
-from hasys.model.text import encode_codes, msg
 
 _Entry = TypeVar("_Entry")
 _PAGE_SIZE = 200

@@ -16,7 +16,7 @@ from hasys.manager.cluster_registry import ClusterRegistry, WatchedCluster
 from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.services.login import timestamp_from_seconds
 from hasys.manager.v1 import manager_pb2 as pb
-from hasys.model.text import encode_codes, join_texts, msg
+from hasys.model.coded_messages import encode_codes, join_texts, msg
 
 _PAGE_SIZE = 200
 """The maximum number of audit entries in one response."""
@@ -142,7 +142,7 @@ def _cluster_roles(
         }
     )
     if rights.highest_role == Role.NOBODY:
-        unused_name = partial(cluster.state.unused_name, "Access")
+        unused_name = partial(cluster.state.unused_object_name, "Access")
         status.access = unused_name(names[_USER, user.name])
         status.directory.update(
             {group: unused_name(names[_GROUP, group]) for group in user.groups[:_MAX_SUGGESTED_GROUPS]}

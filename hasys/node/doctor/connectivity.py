@@ -20,9 +20,9 @@ from hasys.guard.lease_sockets import LeaseSockets
 from hasys.lease.connectivity_probe import NetworkPath, ProbeReply, ProbeRequest, decode, encode
 from hasys.lease.wire import DatagramRefused, parse_secret
 from hasys.model import compat
+from hasys.model.coded_messages import concat, msg, restore_codes
 from hasys.model.errors import HasysError
 from hasys.model.message_codes import Code
-from hasys.model.text import concat, msg, restore_codes
 from hasys.node.doctor.host_checks import GOOD, WARN, Finding
 from hasys.util.role_lock import RoleLock
 

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import anyio
 
 from hasys.config import NodeConfig
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.node.doctor.host_checks import GOOD, WARN, Finding
 from hasys.reconciler import persistent_object_cache
 from hasys.resources.dns_name.driver import preflight_error

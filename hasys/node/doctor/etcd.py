@@ -7,8 +7,8 @@ import re
 import time
 
 from hasys.config import EtcdConfig
+from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import HasysError
-from hasys.model.text import join_texts, msg
 from hasys.node.doctor.host_checks import BAD, GOOD, WARN, Finding
 from hasys.store.etcd.keys import get
 from hasys.store.etcd.state_import import create_client
@@ -72,7 +72,7 @@ def refuses_reads_when_full(version: str) -> bool:
 async def _fetch_versions(settings: EtcdConfig) -> list[str]:
     etcd = create_client(settings)
     try:
-        requests = (etcd.get_version(server, timeout=TIMEOUT_SECONDS) for server in etcd.endpoints)
+        requests = (etcd.get_server_version(server, timeout=TIMEOUT_SECONDS) for server in etcd.endpoints)
         responses = await asyncio.gather(*requests, return_exceptions=True)
     finally:
         await etcd.close()

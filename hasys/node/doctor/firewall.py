@@ -10,7 +10,7 @@ import subprocess
 
 from hasys.api.join.token import JOIN_PORT
 from hasys.config import Member
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.node.doctor.host_checks import GOOD, WARN, Finding
 
 _TIMEOUT_SECONDS = 10.0

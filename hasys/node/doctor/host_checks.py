@@ -24,8 +24,8 @@ from hasys.guard.arbiter_disk import ArbiterDevice, ArbiterSlot
 from hasys.guard.nft import Nft, NftError, NftUnavailable
 from hasys.linux import cgroup
 from hasys.linux.procfs import read_value
+from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import ConfigRefused, Refused
-from hasys.model.text import concat, join_texts, msg
 from hasys.model.timing import format_seconds
 from hasys.node import systemd
 from hasys.node.doctor import software_versions

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from hasys.linux.procfs import read_value
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.node.doctor.host_checks import WARN, Finding
 
 _RULESET_FILES = ("nftables.conf", "nftables.d/*", "nftables/*", "nftables/rules/*", "sysconfig/nftables.conf")

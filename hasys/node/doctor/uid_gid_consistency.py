@@ -10,7 +10,7 @@ import pwd
 from collections.abc import Iterator
 
 from hasys.config import NodeConfig
-from hasys.model.text import join_texts, msg
+from hasys.model.coded_messages import join_texts, msg
 from hasys.node.doctor.host_checks import BAD, GOOD, Finding
 from hasys.reconciler import persistent_object_cache
 

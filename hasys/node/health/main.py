@@ -11,9 +11,9 @@ from hasys.api.client import Client, from_node_config
 from hasys.config import NodeConfig
 from hasys.guard import client as guard
 from hasys.linux.sd_notify import Notifier
+from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused, HasysError
 from hasys.model.log_format import log_to_stderr
-from hasys.model.text import msg
 from hasys.node.health.group_health import GroupPermitStatus, unhealthy_reason
 from hasys.util.cancellation import run_until_cancelled
 from hasys.util.http_server import HttpResponse, HttpServer
@@ -49,7 +49,7 @@ class HealthChecker:
             elif change.object.HasField("group"):
                 self._groups[group.metadata.name] = group
 
-    async def handle(self, path: str) -> HttpResponse:
+    async def handle_http_request(self, path: str) -> HttpResponse:
         """Return the HTTP response for a request path."""
         match = _PATH.fullmatch(path)
         if match is None:
@@ -97,7 +97,7 @@ async def serve(config: NodeConfig, stop: asyncio.Event) -> None:
             async for response in client.watch(["Group"]):
                 checker.on_watch_response(response)
 
-        endpoint = HttpServer(checker.handle, settings.address, settings.port, "health")
+        endpoint = HttpServer(checker.handle_http_request, settings.address, settings.port, "health")
         running = [
             tasks.create_task(run_until_cancelled("watch", watch_groups)),
             tasks.create_task(run_until_cancelled("endpoint", endpoint.run)),

@@ -9,8 +9,8 @@ from pathlib import Path
 
 from hasys.linux.disks import device as devices
 from hasys.linux.disks.stable_names import EMPTY_PREFIX_BYTES, stable_name
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.model.text import msg
 from hasys.node.new_services.setup_commands import run_command
 
 

@@ -8,8 +8,8 @@ import shutil
 import subprocess
 from pathlib import Path
 
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.model.text import msg
 from hasys.node.new_services.setup_commands import run_command
 from hasys.node.volumes.provisioning import find_mount_point
 from hasys.util.files import replace_file

@@ -8,8 +8,8 @@ import secrets
 import tempfile
 from pathlib import Path
 
+from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused
-from hasys.model.text import msg
 from hasys.node.new_services.empty_disk import create_and_mount_file_system
 from hasys.node.new_services.setup_commands import run_command
 from hasys.resources.driver import PermanentError

@@ -5,8 +5,8 @@ from __future__ import annotations
 import shutil
 import subprocess
 
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.model.text import msg
 
 
 def run_command(*command: str) -> str:

@@ -124,9 +124,9 @@ class Exporter:
     def record_move(self, timeline: Timeline) -> None:
         """Record the metrics and the trace of a group's completed move."""
         attributes = {"group": timeline.group, "what": timeline.kind}
-        if timeline.ended is not None:
+        if timeline.ended_at is not None:
             self._event_instruments[FAILOVERS.name].record(
-                timeline.ended, {**attributes, "served": str(timeline.succeeded).lower()}
+                timeline.ended_at, {**attributes, "served": str(timeline.succeeded).lower()}
             )
         self._event_instruments[DETECTIONS.name].record(timeline.decided, attributes)
         for span in build_move_spans(timeline, self._cluster) if self._exports_spans else ():

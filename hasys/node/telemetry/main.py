@@ -20,9 +20,9 @@ from hasys.api.client import Client, from_node_config
 from hasys.api.schema.failover_timeline import END_REASONS, START_REASONS, build_timelines
 from hasys.config import NodeConfig
 from hasys.linux.sd_notify import Notifier
+from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused, HasysError
 from hasys.model.log_format import log_to_stderr
-from hasys.model.text import msg
 from hasys.node.telemetry.endpoint import MetricsEndpoint, PageRenderer
 from hasys.node.telemetry.exporter import Exporter, create_otlp_reader, create_prometheus_reader, create_span_exporter
 from hasys.node.telemetry.traces import STEP_NAMES

@@ -87,7 +87,7 @@ def build_move_spans(timeline: Timeline, cluster: str) -> list[Span]:
         **common, "hasys.from": timeline.previous, "hasys.to": timeline.node, "hasys.cause": timeline.cause,
         "hasys.actor": timeline.actor, "hasys.clocks": ",".join(timeline.clocks),
     }  # fmt: skip
-    failed = timeline.ended is not None and not timeline.succeeded
+    failed = timeline.ended_at is not None and not timeline.succeeded
     instants = tuple(
         (_span_event_name(m), _offset_to_unix_ns(timeline, m.end)) for m in timeline.marks if not m.duration
     )

@@ -8,9 +8,9 @@ import tempfile
 from pathlib import Path
 
 from hasys.model import mount_table
+from hasys.model.coded_messages import msg
 from hasys.model.drbd_volume_config import VolumePlan
 from hasys.model.errors import Refused
-from hasys.model.text import msg
 from hasys.node.volumes import host_drbd_inspection as volumes_host
 from hasys.node.volumes import provisioning
 from hasys.util.files import sync_directory

@@ -16,10 +16,10 @@ import anyio
 from hasys.linux import drbd
 from hasys.linux.disks import device as devices
 from hasys.linux.disks.stable_names import EMPTY_PREFIX_BYTES, stable_name
+from hasys.model.coded_messages import msg
 from hasys.model.drbd_status import Volume, major_version
 from hasys.model.drbd_volume_config import FIRST_LOOP_NUMBER, VolumePlan, format_size, from_resource_file
 from hasys.model.errors import Refused
-from hasys.model.text import msg
 
 DRBD_CONFIG_DIR = Path("/etc/drbd.d")
 PROC_DRBD = Path("/proc/drbd")

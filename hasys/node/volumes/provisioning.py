@@ -10,10 +10,10 @@ from pathlib import Path
 
 from hasys.linux.disks import device as devices
 from hasys.model import mount_table
+from hasys.model.coded_messages import msg
 from hasys.model.drbd_status import UP_TO_DATE, Volume
 from hasys.model.drbd_volume_config import ReplicaPlan, VolumePlan, render_resource_file, render_unit, unit_name
 from hasys.model.errors import Refused
-from hasys.model.text import msg
 from hasys.node import systemd
 from hasys.node.volumes import host_drbd_inspection as volumes_host
 from hasys.util.files import PUBLIC_MODE, replace_file

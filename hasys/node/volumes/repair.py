@@ -12,10 +12,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from hasys.model.coded_messages import msg
 from hasys.model.drbd_status import STAND_ALONE, Volume
 from hasys.model.drbd_volume_config import SPLIT_BRAIN
 from hasys.model.errors import Refused
-from hasys.model.text import msg
 from hasys.node.volumes import host_drbd_inspection as volumes_host
 from hasys.node.volumes.provisioning import find_mount_point
 from hasys.util.files import sync_directory
@@ -225,6 +225,6 @@ def resync_differences(resource: str, device: str, timeout: float) -> Volume:
     volume = volumes_host.read_status(resource, device)
     for _ in volumes_host.poll(timeout):
         volume = volumes_host.read_status(resource, device)
-        if not volume.out_of_sync and not volume.replication_problems():
+        if not volume.out_of_sync_kib and not volume.replication_problems():
             break
     return volume

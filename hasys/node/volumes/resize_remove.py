@@ -6,9 +6,9 @@ import json
 from pathlib import Path
 
 from hasys.linux.disks.stable_names import EMPTY_PREFIX_BYTES
+from hasys.model.coded_messages import msg
 from hasys.model.drbd_volume_config import ReplicaPlan, VolumePlan, format_size, unit_name
 from hasys.model.errors import Refused
-from hasys.model.text import msg
 from hasys.node import systemd
 from hasys.node.volumes import host_drbd_inspection as volumes_host
 from hasys.node.volumes import provisioning

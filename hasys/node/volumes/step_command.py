@@ -17,10 +17,10 @@ from hasys.linux.disks.device import number_of
 from hasys.linux.disks.stable_names import stable_name
 from hasys.linux.drbd import VolumeDown
 from hasys.model import drbd_volume_config
+from hasys.model.coded_messages import msg
 from hasys.model.drbd_status import Volume
 from hasys.model.drbd_volume_config import IMAGE_DIR
 from hasys.model.errors import Refused
-from hasys.model.text import msg
 from hasys.node.config_discovery import load_local_config
 from hasys.node.volumes import data_import, provisioning, resize_remove
 from hasys.node.volumes import host_drbd_inspection as volumes_host
@@ -134,7 +134,7 @@ def quarantine(group: str, name: str, device: str, image: str) -> Reply:
         device,
         msg("volume_step.split_brain_victim", "this replica was discarded to resolve a split brain"),
     )
-    return {"id": Quarantine(load_local_config().quarantine_index).register(origin, Path(image)).id}
+    return {"id": Quarantine(load_local_config().quarantine_index_dir).register(origin, Path(image)).id}
 
 
 def discard(resource: str) -> Reply:

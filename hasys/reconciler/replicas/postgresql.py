@@ -19,8 +19,8 @@ from anyio.abc import TaskGroup
 
 from hasys.api.schema.kinds import Ref
 from hasys.lease.wire import parse_secret
+from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused
-from hasys.model.text import msg
 from hasys.reconciler.batched_report_sender import Reporter
 from hasys.reconciler.fence_plan_builder import ref_of
 from hasys.reconciler.in_memory_object_cache import ObjectCache
@@ -147,13 +147,13 @@ class ManagedReplica(ReplicaRecordClient):
     # ------------------------------------------------------------ peers
     def peers(self) -> Sequence[Peer]:
         """Return the other nodes of the group."""
-        return [peer for name in self.other_nodes() if (peer := self._peer(name)) is not None]
+        return [peer for name in self.other_nodes() if (peer := self._get_peer(name)) is not None]
 
     def _primary_to_follow(self) -> Peer | None:
         """Return the peer to follow, or None if there has been no primary yet or this node was the last one."""
-        return self._peer(self.record.primary)
+        return self._get_peer(self.record.primary)
 
-    def _peer(self, name: str) -> Peer | None:
+    def _get_peer(self, name: str) -> Peer | None:
         node, local_name = self._context.cache.nodes.get(name), self._context.node
         if node is None or name == local_name:
             return None
@@ -163,7 +163,7 @@ class ManagedReplica(ReplicaRecordClient):
         return Peer(name, ",".join(node.spec.addresses), is_remote, is_destination)
 
     # ------------------------------------------------------------ control
-    def follow(self) -> None:
+    def start_following(self) -> None:
         """Start following the primary, unless the replica already does."""
         if self._idle.is_set():
             self._idle, self._scope = anyio.Event(), anyio.CancelScope()
@@ -197,7 +197,10 @@ class ManagedReplica(ReplicaRecordClient):
             done.set()
 
     async def stop_following(self) -> None:
-        """Stop the follower task but leave the server running. The caller is in control until :meth:`follow`."""
+        """Stop the follower task but leave the server running.
+
+        The caller is in control until :meth:`start_following`.
+        """
         self._scope.cancel()
         await self._idle.wait()
 
@@ -280,7 +283,7 @@ class PostgresReplicaManager:
         self._context = context
         self._replicas: dict[Ref, ManagedReplica] = {}
 
-    def restore(self, previous: ObjectCache) -> set[str]:
+    def resume_tracking_replicas(self, previous: ObjectCache) -> set[str]:
         """Track the replicas that the previous agent managed, and return the groups to reconcile.
 
         ``previous`` holds the objects from the disk cache. Some of them may have been deleted since, in which case
@@ -293,7 +296,7 @@ class PostgresReplicaManager:
             for resource in previous.resources(name).values():
                 if isinstance(resource, pb.PostgreSQL) and (ref := ref_of(resource)) not in self._replicas:
                     self._replicas[ref] = replica = ManagedReplica(self._context, resource)
-                    replica.restore(group)
+                    replica.load_from_earlier_group(group)
                     groups.add(name)
         return groups
 
@@ -302,7 +305,7 @@ class PostgresReplicaManager:
         replica = self._replicas.get(Ref("PostgreSQL", group, name))
         return None if replica is None else replica.status
 
-    def replica_for(self, resource: pb.PostgreSQL) -> ManagedReplica:
+    def get_or_create_replica(self, resource: pb.PostgreSQL) -> ManagedReplica:
         """Return the replica of a resource, creating it if necessary."""
         ref = ref_of(resource)
         replica = self._replicas.get(ref)
@@ -331,7 +334,7 @@ class PostgresReplicaManager:
             if is_candidate and isinstance(resource, pb.PostgreSQL) and not resource.metadata.HasField("deleting")
         ]
         for resource in desired:
-            self.replica_for(resource).follow()
+            self.get_or_create_replica(resource).start_following()
         self._release_undesired_replicas(group, set(map(ref_of, desired)))
 
     def reconcile_active(self, group: str) -> None:

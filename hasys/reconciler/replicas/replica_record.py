@@ -33,7 +33,7 @@ class ReplicaRecordClient:
         self._latest = max(stored, self._latest, key=lambda record: record.generation)
         return self._latest
 
-    def restore(self, group: pb.Group) -> None:
+    def load_from_earlier_group(self, group: pb.Group) -> None:
         """Take the record from an earlier version of the group, which the store may no longer have."""
         self._latest = self._extract_record(group)
 
@@ -46,7 +46,7 @@ class ReplicaRecordClient:
         group = self._cache.groups.get(self.ref.group)
         return [node.name for node in group.spec.nodes if node.name != self._node] if group is not None else []
 
-    async def change(self, change: Change, epoch: int) -> ReplicaRecord:
+    async def request_change(self, change: Change, epoch: int) -> ReplicaRecord:
         """Request a change to the record under ``epoch``. See
         :class:`hasys.resources.postgresql.interfaces.ReplicaRecordStore`.
         """
@@ -79,4 +79,4 @@ class _EpochRecordStore:
         return self._client.record
 
     async def apply(self, change: Change) -> ReplicaRecord:
-        return await self._client.change(change, self.epoch)
+        return await self._client.request_change(change, self.epoch)

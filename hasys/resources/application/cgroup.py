@@ -16,7 +16,7 @@ import anyio
 
 from hasys.linux import cgroup
 from hasys.linux.procfs import stat
-from hasys.model.text import join_texts, msg
+from hasys.model.coded_messages import join_texts, msg
 from hasys.resources.driver import PermanentError, TemporaryError
 
 AGENT_DIR = "agent"
@@ -73,7 +73,7 @@ class Cgroup:
                 )
             ) from None
 
-    def join(self) -> None:
+    def add_current_process(self) -> None:
         """Move this process into the cgroup."""
         self.create()
         try:

@@ -8,7 +8,7 @@ from contextlib import suppress
 from fnmatch import fnmatchcase
 from pathlib import Path
 
-from hasys.model.text import join_texts, msg
+from hasys.model.coded_messages import join_texts, msg
 from hasys.resources.application.cgroup import Cgroup, find_mount
 from hasys.resources.driver import ResourceInstance
 

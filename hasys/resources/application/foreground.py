@@ -7,8 +7,8 @@ import signal
 import anyio
 
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
+from hasys.model.coded_messages import msg
 from hasys.model.failure_reason_extraction import best_error_line
-from hasys.model.text import msg
 from hasys.resources import spec_defaults
 from hasys.resources.application import output_files, process
 from hasys.resources.application.graceful_stop import signal_and_wait_for_exit
@@ -34,7 +34,7 @@ class ForegroundService(Service):
         """The size of the log in bytes when the process was started."""
 
     async def adopt(self) -> bool:
-        return self._attach() and self.paths.is_current(self.paths.load_record())
+        return self._attach_to_last_process() and self.paths.is_record_current(self.paths.load_record())
 
     def take_over(self, previous: Service) -> None:
         super().take_over(previous)
@@ -65,7 +65,7 @@ class ForegroundService(Service):
         return process.describe_exit(code) + (": " + detail if detail else "")
 
     async def stop_gracefully(self) -> str:
-        if not self._attach():
+        if not self._attach_to_last_process():
             return ""
         assert self._process is not None
         signum, deadline = process.parse_signal(self._signal), anyio.current_time() + self._stop_timeout
@@ -81,7 +81,7 @@ class ForegroundService(Service):
             signal=self._signal,
         )
 
-    def _attach(self) -> bool:
+    def _attach_to_last_process(self) -> bool:
         """Attach to the process that was started last, even by an earlier agent, and return whether it still runs."""
         if self._process is None:
             record = self.paths.load_record()

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 import anyio
 from anyio import to_thread
 
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.resources.driver import PermanentError, TemporaryError
 
 LOOKUP_TIMEOUT_SECONDS = 5.0

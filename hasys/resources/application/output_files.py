@@ -43,7 +43,7 @@ class OutputFiles:
         self._ensure_pipe(file)
         return file
 
-    def drain(self, file: Path) -> None:
+    def drain_pipe_to_file(self, file: Path) -> None:
         """Move pending output from the pipe to ``file`` now."""
         if file in self._pipes:
             self._pipes[file].drain()
@@ -55,7 +55,7 @@ class OutputFiles:
         for path in (file, pipe_path(file)):
             path.unlink(missing_ok=True)
 
-    def remove_group(self, group: str) -> None:
+    def remove_group_files(self, group: str) -> None:
         """Remove the output files and pipes of a group."""
         directory = self.directory / group
         if directory.is_dir():
@@ -67,7 +67,7 @@ class OutputFiles:
         """Drain the pipes until cancelled, including those of programs that an earlier agent started."""
         async with anyio.create_task_group() as self._tasks:
             for pipe in tuple(self._pipes.values()):
-                self._tasks.start_soon(pipe.follow)
+                self._tasks.start_soon(pipe.drain_until_closed)
             for path in self.directory.glob("*/*.pipe"):
                 self._ensure_pipe(path.with_suffix(".log"))
             await anyio.sleep_forever()
@@ -76,12 +76,12 @@ class OutputFiles:
         """Open the pipe for ``file``, recreating it if it was removed."""
         existing = self._pipes.get(file)
         if existing is not None:
-            if existing.is_current():
+            if existing.is_still_at_path():
                 return
             existing.close()
         self._pipes[file] = pipe = _OutputPipe(file)
         if self._tasks is not None:
-            self._tasks.start_soon(pipe.follow)
+            self._tasks.start_soon(pipe.drain_until_closed)
 
 
 class _OutputPipe:
@@ -100,14 +100,14 @@ class _OutputPipe:
         with contextlib.suppress(OSError):  # If not permitted, keep the default size.
             fcntl.fcntl(self._fd, fcntl.F_SETPIPE_SZ, PIPE_BYTES)
 
-    def is_current(self) -> bool:
+    def is_still_at_path(self) -> bool:
         """Return whether a program that opens the path would get this pipe."""
         try:
             return os.path.samestat(os.stat(self._path), os.fstat(self._fd))
         except OSError:
             return False
 
-    async def follow(self) -> None:
+    async def drain_until_closed(self) -> None:
         """Drain the pipe until it is closed."""
         if self._closed:
             return

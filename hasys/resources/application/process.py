@@ -21,7 +21,7 @@ from anyio import to_thread
 
 from hasys.linux import syscalls
 from hasys.linux.procfs import started_at, stat
-from hasys.model.text import concat, msg
+from hasys.model.coded_messages import concat, msg
 from hasys.resources.application.cgroup import HUNG_AFTER_SECONDS, Cgroup
 from hasys.resources.application.os_user_lookup import Account, AccountCache
 from hasys.resources.driver import PermanentError, TemporaryError

@@ -11,10 +11,10 @@ from anyio import to_thread
 
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.linux import cgroup
+from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
 from hasys.model.failure_reason_extraction import best_error_line
 from hasys.model.service_not_ready_detection import is_temporarily_not_ready
-from hasys.model.text import msg
 from hasys.resources.application import output_files, process, script_runner
 from hasys.resources.application.graceful_stop import DEFAULT_GRACE_SECONDS, signal_and_wait_for_exit
 from hasys.resources.application.service_interface import (
@@ -94,7 +94,7 @@ class ScriptedService(Service):
     async def adopt(self) -> bool:
         record = self.paths.load_record()
         self._had_processes = self.paths.cgroup.is_populated()
-        return record.get("script") == "started" and self.paths.is_current(record)
+        return record.get("script") == "started" and self.paths.is_record_current(record)
 
     def take_over(self, previous: Service) -> None:
         super().take_over(previous)
@@ -104,7 +104,9 @@ class ScriptedService(Service):
     async def start(self) -> None:
         deadline = anyio.current_time() + duration_field_seconds(self._config.start, "timeout")
         record = self.paths.load_record()
-        in_progress = record.get("script") == "starting" and self.paths.is_current(record)  # By an earlier agent.
+        in_progress = record.get("script") == "starting" and self.paths.is_record_current(
+            record
+        )  # By an earlier agent.
         if not (in_progress and await self._wait_until_up(deadline)):
             await self._run_start_script(deadline)
         self.paths.save_record(script="started")
@@ -174,11 +176,11 @@ class ScriptedService(Service):
                     return ServiceExit(msg("application.no_processes_left", "all of its processes have exited"))
                 continue
             await anyio.sleep(self._config.interval)
-            result = await self._check_status(self._config.status)
+            result = await self._run_status_script(self._config.status)
             if result is not None:
                 return result
 
-    async def _check_status(self, status: objects_pb2.Script) -> ServiceExit | None:
+    async def _run_status_script(self, status: objects_pb2.Script) -> ServiceExit | None:
         """Run the status script once. Return the exit if the service has died, or None otherwise."""
         failure = await self._run_script(status, "status")
         if failure is None:

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import anyio
 
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.resources.application import process
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.process import CommandSpec, Process

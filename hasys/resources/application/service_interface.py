@@ -64,7 +64,7 @@ class ServicePaths:
     def save_record(self, **values: object) -> None:
         """Replace the runtime record. Raise ``TemporaryError`` if it cannot be written."""
         try:
-            self.records.write(self.instance.group, self.instance.name, {**self._identity(), **values})
+            self.records.write(self.instance.group, self.instance.name, {**self._epoch_and_fingerprint(), **values})
         except OSError as e:
             raise TemporaryError(f"{self.records.directory}: {e.strerror}") from None
 
@@ -79,11 +79,11 @@ class ServicePaths:
         """Return the runtime record, or an empty dictionary if there is none."""
         return self.records.read(self.instance.group, self.instance.name) or {}
 
-    def is_current(self, record: Mapping[str, object]) -> bool:
+    def is_record_current(self, record: Mapping[str, object]) -> bool:
         """Return whether ``record`` belongs to this epoch and these commands."""
-        return self._identity().items() <= record.items()
+        return self._epoch_and_fingerprint().items() <= record.items()
 
-    def _identity(self) -> dict[str, object]:
+    def _epoch_and_fingerprint(self) -> dict[str, object]:
         return {"epoch": self.instance.epoch, "programs": self.fingerprint}
 
     def delete_record(self) -> None:
@@ -120,7 +120,7 @@ class Service(ABC):
     def log_file(self) -> Path:
         """The output file, brought up to date with everything written so far."""
         file = self.paths.output_file()
-        self.paths.outputs.drain(file)
+        self.paths.outputs.drain_pipe_to_file(file)
         return file
 
     @property

@@ -10,8 +10,8 @@ from anyio import to_thread
 from google.protobuf.message import Message
 
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
+from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import HasysError
-from hasys.model.text import join_texts, msg
 from hasys.resources import spec_defaults
 from hasys.resources.application import output_files
 from hasys.resources.application.escaped_processes import describe_escaped
@@ -37,7 +37,7 @@ class RestartPolicy:
     used: int = 0
 
     @property
-    def stable_after(self) -> float:
+    def stable_run_seconds(self) -> float:
         return max(STABLE_RUN_SECONDS, 10 * self.start_time)
 
     @property
@@ -52,7 +52,7 @@ class RestartPolicy:
 
         The first restart is immediate, and each later one waits for ``backoff``.
         """
-        if ran_for >= self.stable_after:
+        if ran_for >= self.stable_run_seconds:
             self.used = 0
         if self.used >= self.retries:
             return None
@@ -100,7 +100,7 @@ class SupervisedDriver(Driver):
         running = await self._service.adopt()
         while True:
             try:
-                result = await (self._watch() if running else self._start_and_watch())
+                result = await (self._watch_until_exit() if running else self._start_and_watch())
             except PermanentError as e:  # A restart cannot fix a missing command or user.
                 self.set_state(State.FAILED, str(e))
                 return
@@ -144,9 +144,9 @@ class SupervisedDriver(Driver):
             raise
         except HasysError as e:  # For example, fork failed or an old process will not die.
             return ServiceExit(str(e))
-        return await self._watch()
+        return await self._watch_until_exit()
 
-    async def _watch(self) -> ServiceExit:
+    async def _watch_until_exit(self) -> ServiceExit:
         """Wait until the service exits. Report it as running once it has stayed up for its start time."""
         self._start_time_passed = False
         remaining = self._service.started_at + self._policy.start_time - anyio.current_time()

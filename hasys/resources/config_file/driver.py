@@ -20,9 +20,9 @@ import anyio
 from anyio import to_thread
 
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
+from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError
 from hasys.model.failure_reason_extraction import best_error_line
-from hasys.model.text import concat, msg
 from hasys.resources.application import output_files, script_runner
 from hasys.resources.application.service_interface import ServicePaths, build_command
 from hasys.resources.config_file.managed_file import (
@@ -77,7 +77,7 @@ class ConfigFileDriver(Driver):
         return ()
 
     async def adopt(self) -> bool:
-        return self._paths.is_current(self._paths.load_record())
+        return self._paths.is_record_current(self._paths.load_record())
 
     def can_take_over(self, previous: Driver) -> bool:
         return isinstance(previous, ConfigFileDriver) and previous._spec.path == self._spec.path
@@ -118,7 +118,7 @@ class ConfigFileDriver(Driver):
                         path=self._file.path,
                     )
                 )
-            await self._publish(snapshot.content)
+            await self._save_to_store(snapshot.content)
             return ""
         action = choose_sync_action(snapshot.digest, snapshot.written_digest, digest(desired))
         # Edited while no agent was watching.
@@ -129,17 +129,17 @@ class ConfigFileDriver(Driver):
             await to_thread.run_sync(self._file.apply_ownership, self._desired_ownership())
             await to_thread.run_sync(self._file.mark_as_written, desired)
             return ""
-        await self._write(desired, keep_backup=action is not SyncAction.WRITE)
+        await self._write_local_file(desired, keep_backup=action is not SyncAction.WRITE)
         if not reload:
             return ""
-        if error := await self._validate():
+        if error := await self._run_check_command():
             if snapshot.content is None:
                 return error
             await self._roll_back(snapshot.content, desired, error)
             return ""
         return await self._run_script(self._spec.reload, "reload") if self._spec.HasField("reload") else ""
 
-    async def _write(self, desired: bytes, *, keep_backup: bool) -> None:
+    async def _write_local_file(self, desired: bytes, *, keep_backup: bool) -> None:
         ownership = self._desired_ownership()
         backup = await to_thread.run_sync(lambda: self._file.write(desired, ownership, keep_backup=keep_backup))
         if backup is not None:
@@ -166,7 +166,9 @@ class ConfigFileDriver(Driver):
             ),
         )
         try:
-            self._quarantine.forget(backup)  # The name was free, so an entry for it describes an earlier edit.
+            self._quarantine.forget_entry_keeping_data(
+                backup
+            )  # The name was free, so an entry for it describes an earlier edit.
             self._quarantine.register(
                 Origin("ConfigFile", instance.group, instance.name, str(self._file.path), cause), backup
             )
@@ -178,15 +180,15 @@ class ConfigFileDriver(Driver):
         ownership = self._desired_ownership()
         await to_thread.run_sync(lambda: self._file.write(previous, ownership, rejected=rejected))
         self.context.record_event("ConfigFileRefused", concat(self._file.path, ": ", error))
-        await self._publish(previous)
+        await self._save_to_store(previous)
 
     async def _validate_and_save_edit(self, content: bytes) -> None:
         """Check an edit that was made while the application runs, then save it. Raise ``HasysError`` on failure."""
-        if error := await self._validate():
+        if error := await self._run_check_command():
             raise TemporaryError(error)
-        await self._publish(content)
+        await self._save_to_store(content)
 
-    async def _publish(self, content: bytes) -> None:
+    async def _save_to_store(self, content: bytes) -> None:
         """Save ``content`` to the store. Raise ``HasysError`` on failure."""
         text, codec = decode_losslessly(str(self._file.path), content)
         encoding = next(encoding for encoding, name in CODECS.items() if name == codec)
@@ -213,7 +215,7 @@ class ConfigFileDriver(Driver):
         try:
             snapshot = await self._read_file()
             if snapshot.content is None and (desired := self._desired_content()) is not None:
-                await self._write(desired, keep_backup=False)
+                await self._write_local_file(desired, keep_backup=False)
             elif snapshot.content is not None and snapshot.digest != snapshot.written_digest:
                 await self._validate_and_save_edit(snapshot.content)
         except HasysError as e:
@@ -235,7 +237,7 @@ class ConfigFileDriver(Driver):
 
     async def _read_signature(self) -> FileSignature | None:
         """Return the signature of the file. A thread reads it, so that a hung file system cannot stall other groups."""
-        return await to_thread.run_sync(self._file.signature)
+        return await to_thread.run_sync(self._file.read_stat_signature)
 
     def _desired_content(self) -> bytes | None:
         return self._spec.content.encode(CODECS[self._spec.encoding]) if self._spec.content else None
@@ -258,7 +260,7 @@ class ConfigFileDriver(Driver):
                 )
             ) from None
 
-    async def _validate(self) -> str:
+    async def _run_check_command(self) -> str:
         """Return why the check command rejects the file, or "" if it passes or no check is configured."""
         return await self._run_script(self._spec.check, "check") if self._spec.HasField("check") else ""
 
@@ -272,6 +274,6 @@ class ConfigFileDriver(Driver):
             )
         except HasysError as e:
             return concat(name, ": ", e)
-        self._paths.outputs.drain(self._paths.output_file())
+        self._paths.outputs.drain_pipe_to_file(self._paths.output_file())
         detail = best_error_line(output_files.tail(self._paths.output_file())) if result.code else ""
         return "" if result.code == 0 else concat(name, ": ", result.describe(detail))

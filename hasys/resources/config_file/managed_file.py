@@ -15,8 +15,8 @@ from dataclasses import dataclass
 from enum import Enum
 from pathlib import Path
 
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.model.text import msg
 from hasys.model.text_file_decoding import decode
 from hasys.resources.driver import PermanentError
 from hasys.util.files import create_and_sync_file, signature, sync_directory
@@ -111,7 +111,7 @@ class ManagedFile:
         """The path with symbolic links resolved. On Debian /etc/mysql/my.cnf is a link, and it must remain one."""
         return Path(os.path.realpath(self._configured_path))
 
-    def signature(self) -> FileSignature | None:
+    def read_stat_signature(self) -> FileSignature | None:
         """Return the inode, mtime and size by which a change is detected, or None if the file does not exist."""
         return signature(self._configured_path)
 

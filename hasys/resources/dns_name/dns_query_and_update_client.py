@@ -17,9 +17,9 @@ from typing import NamedTuple
 
 from anyio import to_thread
 
+from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError, Refused
 from hasys.model.log_format import escape_to_one_line
-from hasys.model.text import concat, msg
 from hasys.resources.system_commands import CommandRunner
 from hasys.util.files import check_private, memory_file
 
@@ -77,7 +77,7 @@ class DnsCredentials:
     keytab: str = ""
     """The path of a Kerberos keytab for GSS-TSIG."""
 
-    async def check(self) -> None:
+    async def check_files_are_private(self) -> None:
         """Raise :class:`DnsError` if a credential file is missing or exposed to other users."""
         for name in filter(None, (self.key, self.keytab)):
             try:
@@ -151,7 +151,7 @@ def _alias_error(server: str, name: str) -> DnsError:
 
 async def query(server: str, name: str, credentials: DnsCredentials) -> NameRecords:
     """Return the records of ``name`` at ``server``. Raise :class:`DnsError` on failure."""
-    await credentials.check()
+    await credentials.check_files_are_private()
     argv = ["dig", "-r", f"@{server}", "+tcp", "+time=2", "+tries=1", "+norecurse", "+nocmd", "+noall", "+comments"]
     argv += ["+answer", "+authority", *(("-k", credentials.key) if credentials.key else ())]
     for rtype in _QUERY_TYPES:
@@ -238,7 +238,7 @@ async def replace_records(
     credentials: DnsCredentials,
 ) -> None:
     """Replace the records of ``name`` if they still equal ``current``. Raise :class:`DnsError` on failure."""
-    await credentials.check()
+    await credentials.check_files_are_private()
     if not current.may_be_wildcard:
         await _send_update(server, build_update(server, name, current, addresses, stamp, ttl), credentials)
         return

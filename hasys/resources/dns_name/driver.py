@@ -14,9 +14,9 @@ from dataclasses import dataclass, replace
 import anyio
 
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
+from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.errors import HasysError
 from hasys.model.failure_reason_extraction import best_error_line
-from hasys.model.text import concat, join_texts, msg
 from hasys.resources.application import output_files, script_runner
 from hasys.resources.application.service_interface import ServicePaths, build_command
 from hasys.resources.dns_name import dns_query_and_update_client
@@ -65,7 +65,7 @@ class DnsNameDriver(Driver):
         return ()
 
     async def adopt(self) -> bool:
-        return self._paths.is_current(self._paths.load_record())
+        return self._paths.is_record_current(self._paths.load_record())
 
     def can_take_over(self, previous: Driver) -> bool:
         return isinstance(previous, DnsNameDriver)
@@ -76,7 +76,7 @@ class DnsNameDriver(Driver):
             self._paths.save_record()
         self.set_state(State.RUNNING)
         if self._spec.HasField("command"):
-            await self._keep_name_current("", self._run_command)
+            await self._keep_name_current("", self._run_update_command_once)
         async with anyio.create_task_group() as tasks:
             for server in self._spec.servers:
                 tasks.start_soon(self._keep_name_current, server, self._update_name_at_server)
@@ -134,7 +134,7 @@ class DnsNameDriver(Driver):
                 raise
         return True
 
-    async def _run_command(self, server: str, target: DnsTarget, stamp: OwnerStamp) -> bool:
+    async def _run_update_command_once(self, server: str, target: DnsTarget, stamp: OwnerStamp) -> bool:
         """Run the update command once per target, even across agent restarts. Return whether it ran."""
         written = [*target.addresses, str(stamp)]
         if self._paths.load_record().get("written") == written:
@@ -151,7 +151,7 @@ class DnsNameDriver(Driver):
         file = self._paths.output_file()
         timeout = duration_field_seconds(script, "timeout")
         result = await script_runner.run(command, self._paths.helper_cgroup, output_files.pipe_path(file), timeout)
-        self._paths.outputs.drain(file)
+        self._paths.outputs.drain_pipe_to_file(file)
         if result.code != 0:
             detail = best_error_line(output_files.tail(file))
             raise DnsError(concat("command", ": ", result.describe(detail)))

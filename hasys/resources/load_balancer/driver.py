@@ -18,8 +18,8 @@ import anyio
 
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.config import endpoint
+from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
-from hasys.model.text import msg
 from hasys.resources import spec_defaults
 from hasys.resources.adoption_records import RuntimeRecords
 from hasys.resources.driver import Driver, DriverContext, FenceTarget, State, TemporaryError

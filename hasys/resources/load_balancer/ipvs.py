@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 
 from anyio import to_thread
 
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.resources.driver import PermanentError, TemporaryError
 from hasys.resources.system_commands import CommandHung, CommandRunner
 
@@ -187,10 +187,10 @@ class KernelIpvs(Ipvs):
             return False
 
     async def get_service(self, frontend: Frontend) -> VirtualService | None:
-        return await self._call(_read_service, frontend) if _is_ipvs_module_loaded() else None
+        return await self._call_in_thread(_read_service, frontend) if _is_ipvs_module_loaded() else None
 
     async def apply(self, frontend: Frontend, changes: Sequence[IpvsChange]) -> None:
-        await self._call(_apply_changes, frontend, changes)
+        await self._call_in_thread(_apply_changes, frontend, changes)
 
     async def enable_sysctls(self, sysctls: Collection[str]) -> list[str]:
         return [name for name in sysctls if _set_sysctl(name, "1")]
@@ -198,11 +198,11 @@ class KernelIpvs(Ipvs):
     async def delete_service(self, frontend: Frontend, sysctls: Collection[str]) -> None:
         if await self.get_service(frontend) is not None:
             await self.apply(frontend, [IpvsChange(Operation.DELETE)])
-        if sysctls and _is_ipvs_module_loaded() and not await self._call(_has_services):
+        if sysctls and _is_ipvs_module_loaded() and not await self._call_in_thread(_has_services):
             for name in sysctls:
                 _set_sysctl(name, "0")
 
-    async def _call(self, function: Any, *args: Any) -> Any:
+    async def _call_in_thread(self, function: Any, *args: Any) -> Any:
         """Call ``function`` in a thread, because pyroute2 runs its own event loop."""
         try:
             return await to_thread.run_sync(partial(_call_with_client, function, *args))

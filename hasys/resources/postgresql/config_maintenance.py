@@ -15,7 +15,7 @@ from typing import NoReturn
 
 import anyio
 
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.server import PostgresServer
 from hasys.resources.postgresql.settings import ManagedConfig
@@ -92,7 +92,7 @@ async def restore_managed_precedence(server: PostgresServer, settings: ManagedCo
     """
     threads = server.cluster.threads
     changed = await threads.run(settings.ensure_included_last)
-    for name in await threads.run(settings.alter_system_overrides):
+    for name in await threads.run(settings.find_alter_system_overrides):
         await server.session.query(f"alter system reset {name}")
         changed = True
     if changed:

@@ -15,7 +15,7 @@ from dataclasses import asdict, dataclass
 from enum import StrEnum
 from pathlib import Path
 
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql.atomic_file_io import copy_file, write_file
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster

@@ -11,8 +11,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+from hasys.model.coded_messages import msg
 from hasys.model.database_replica_record import ReplicaRecord
-from hasys.model.text import msg
 from hasys.resources.postgresql import config_preservation, control_data, divergence, standby_required_limits
 from hasys.resources.postgresql.control_data import FIRST_USER_OID, ControlData, ReplicaMarker, ReplicaMarkerKind
 from hasys.resources.postgresql.divergence import PreservationScope, WalSpan
@@ -93,7 +93,7 @@ def preserve(
     if (verdict.keep is PreservationScope.NOTHING and not strays) or marker.preserved == key:
         return verdict
     if verdict.keep is PreservationScope.EVERYTHING:
-        writer.save_cluster(verdict.reason, verdict.spans[-1].timeline if verdict.spans else None)
+        writer.save_database_cluster(verdict.reason, verdict.spans[-1].timeline if verdict.spans else None)
     elif verdict.keep is PreservationScope.WAL:
         _preserve_wal(writer, verdict, upstream)
     if strays:

@@ -14,7 +14,7 @@ from typing import Protocol
 import anyio
 
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.resources import spec_defaults
 from hasys.resources.application.service_interface import ServicePaths
 from hasys.resources.application.service_restart_supervisor import RestartPolicy
@@ -70,7 +70,7 @@ class PostgreSQLDriver(Driver):
         return (CgroupTarget(str(self._handle.cgroup)),)
 
     async def adopt(self) -> bool:
-        return self._paths.is_current(self._paths.load_record())
+        return self._paths.is_record_current(self._paths.load_record())
 
     def can_take_over(self, previous: Driver) -> bool:
         return isinstance(previous, PostgreSQLDriver) and previous._handle is self._handle
@@ -95,7 +95,7 @@ class PostgreSQLDriver(Driver):
             )
         await self._handle.stop_following()
         replica = self._replica = await self._handle.get_replica()
-        self._handle.on_change = lambda: self._report(replica)
+        self._handle.on_change = lambda: self._report_replica_status(replica)
         self._policy.used = 0
         while True:
             self.set_state(State.STARTING, self.condition.message)
@@ -143,7 +143,7 @@ class PostgreSQLDriver(Driver):
         self._handle.on_change = lambda: None
         self._paths.delete_record()
 
-    def _report(self, replica: PostgresReplica) -> None:
+    def _report_replica_status(self, replica: PostgresReplica) -> None:
         status = replica.status
         state = State.RUNNING if status.state is ReplicaState.PRIMARY else State.STARTING
         self.set_state(State.FAILED if replica.is_disk_hung else state, status.message)

@@ -22,7 +22,7 @@ class ShutdownTracker:
         self._senders: dict[int, str] = {}
         self._complete_at: float | None = None
 
-    def observe(self, state: str, titles: Mapping[int, str], now: float) -> list[int]:
+    def find_blockers_to_terminate(self, state: str, titles: Mapping[int, str], now: float) -> list[int]:
         """Return the processes that delay PostgreSQL's fast shutdown and should be sent SIGTERM.
 
         ``state`` is the cluster state in the control file.

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import anyio
 
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.resources.postgresql import control_data, divergence
 from hasys.resources.postgresql.atomic_file_io import write_file
 from hasys.resources.postgresql.interfaces import ReplicaState

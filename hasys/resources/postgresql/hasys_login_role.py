@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 import anyio
 
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.resources.postgresql.interfaces import Peer
 from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.settings import DATABASE, ROLE, matches_password, scram_verifier
@@ -54,7 +54,7 @@ async def ensure_login(context: ReplicaContext, hosts: Iterable[str]) -> None:
                     ),
                     e.sqlstate,
                 ) from None
-        if server.role == ROLE:
+        if server.login_role == ROLE:
             await context.cluster.threads.run(context.settings.write_access_rules, hosts, context.cluster.user)
             server.set_login_role(context.cluster.user)
         server.reload()
@@ -81,7 +81,7 @@ async def repair_access(context: ReplicaContext, peers: Iterable[Peer]) -> None:
     databases = await server.session.query("select datallowconn from pg_database where datname = $1", DATABASE)
     if repair := _DATABASE_REPAIRS.get(databases[0][0] if databases else None):
         await server.session.query(repair, timeout=_CREATE_TIMEOUT_SECONDS)
-    if repair or server.role != ROLE:
+    if repair or server.login_role != ROLE:
         server.set_login_role(ROLE)
     if await context.cluster.threads.run(context.settings.write_access_rules, hosts):
         server.reload()

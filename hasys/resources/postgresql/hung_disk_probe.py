@@ -15,7 +15,7 @@ from anyio import to_thread
 
 from hasys.linux.disks.device import SYS
 from hasys.linux.procfs import read_value
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.resources.system_commands import CommandHung, CommandRunner
 
@@ -63,14 +63,14 @@ class WriteProbe:
         while True:
             async with anyio.create_task_group() as tasks:
                 tasks.start_soon(self._detect_hang, device, directory, on_change)
-                await self._probe(directory)
+                await self._write_to_disk(directory)
                 tasks.cancel_scope.cancel()
             if directory in self._hung_dirs:
                 self._hung_dirs.remove(directory)
                 on_change()
             await anyio.sleep(PROBE_SECONDS)
 
-    async def _probe(self, directory: str) -> None:
+    async def _write_to_disk(self, directory: str) -> None:
         """Write to ``directory`` and return once the disk has responded."""
         while True:
             try:

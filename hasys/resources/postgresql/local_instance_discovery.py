@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.resources.driver import PermanentError, TemporaryError
 from hasys.resources.postgresql import config_preservation
 from hasys.resources.postgresql.threads import DiskThreadPool

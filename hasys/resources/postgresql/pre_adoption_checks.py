@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql import control_data
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import anyio
 
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.resources.postgresql.sql_session import QueryFailed, Session
 

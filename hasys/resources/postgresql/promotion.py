@@ -12,8 +12,8 @@ from contextlib import suppress
 
 import anyio
 
+from hasys.model.coded_messages import msg
 from hasys.model.database_replica_record import Begin, Lead, ReplicaRecord
-from hasys.model.text import msg
 from hasys.resources.application.service_interface import StartFailed
 from hasys.resources.driver import PermanentError, TemporaryError
 from hasys.resources.postgresql import control_data, pre_adoption_checks, unlogged_table_preservation
@@ -71,7 +71,7 @@ class PrimaryRole:
         if (record.primary, record.epoch) != (context.node, self._store.epoch):
             context.set_state(ReplicaState.STARTING)  # Reset the state of an earlier epoch.
         hosts = [peer.host for peer in peers()]
-        adopted = await self._adopt_primary(hosts)
+        adopted = await self._try_adopt_running_primary(hosts)
         if not adopted:
             context.write_probe.reset()  # The results concern an earlier server.
             await self._wait_for_permit()
@@ -92,24 +92,24 @@ class PrimaryRole:
             tasks.start_soon(fail_when_unreachable)
             tasks.start_soon(refresh_primary_config_forever, context)
             try:
-                await self._serve(peers, allow_alone, adopted=adopted)
+                await self._serve_as_primary(peers, allow_alone, adopted=adopted)
             except Exception as e:
                 errors.append(e)
             tasks.cancel_scope.cancel()
         if errors:
             raise errors[0]
 
-    async def _serve(self, peers: Callable[[], Sequence[Peer]], allow_alone: bool, *, adopted: bool) -> None:
+    async def _serve_as_primary(self, peers: Callable[[], Sequence[Peer]], allow_alone: bool, *, adopted: bool) -> None:
         """Open the primary for commits and manage its synchronous standby.
 
         ``adopted`` means that the server was already the primary under an earlier agent.
         """
         replication = SyncReplication(self._context, self._store, self._sync_names, peers, allow_alone)
         if adopted:
-            await replication.resume()
+            await replication.resume_after_agent_restart()
         else:
             if allow_alone:
-                await self._sync_names.disable()
+                await self._sync_names.allow_commits_without_standby()
                 self._context.set_state(ReplicaState.PRIMARY)
             await repair_access(self._context, peers())
             await self._context.cluster.threads.run(control_data.restore_partial_segments, self._context.cluster)
@@ -119,7 +119,7 @@ class PrimaryRole:
     def _on_write_probe_change(self) -> None:
         self._context.set_state(self._context.status.state, self._context.write_probe.error)
 
-    async def _adopt_primary(self, hosts: Sequence[str]) -> bool:
+    async def _try_adopt_running_primary(self, hosts: Sequence[str]) -> bool:
         """Return whether an earlier agent left the server running as the primary of this epoch.
 
         Stop any other primary.

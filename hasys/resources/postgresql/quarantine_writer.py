@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql import data_copy_for_admin_inspection, data_directories
 from hasys.resources.postgresql.atomic_file_io import write_file
@@ -28,7 +28,7 @@ class QuarantineWriter:
     group: str
     resource: str
 
-    def save_cluster(self, reason: str, timeline: int | None = None) -> None:
+    def save_database_cluster(self, reason: str, timeline: int | None = None) -> None:
         """Save a copy of the whole cluster that can be started."""
         with self._new_entry(
             self.cluster.data, reason, data_copy_for_admin_inspection.required_space(self.cluster)
@@ -79,4 +79,4 @@ class QuarantineWriter:
             raise
         for directory in (parent, entry.location):  # The server's user must be able to reach the data.
             directory.chmod(0o755)
-        self.quarantine.finish(entry)
+        self.quarantine.mark_entry_complete(entry)

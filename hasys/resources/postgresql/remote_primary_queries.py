@@ -15,8 +15,8 @@ from typing import Any
 
 from anyio import to_thread
 
+from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import HasysError
-from hasys.model.text import join_texts, msg
 from hasys.resources.postgresql.control_data import parse_history
 from hasys.resources.postgresql.interfaces import Peer
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster

@@ -8,8 +8,8 @@ from subprocess import SubprocessError
 import anyio
 from anyio import to_thread
 
+from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError
-from hasys.model.text import concat, msg
 from hasys.resources.application.service_interface import ServiceExit, ServicePaths, StartFailed
 from hasys.resources.driver import PermanentError, TemporaryError
 from hasys.resources.postgresql import control_data, data_directories, rewind_and_clone, unlogged_table_preservation
@@ -89,7 +89,7 @@ class PostgresReplica:
         return bool(self._context.write_probe.error)
 
     @property
-    def backup(self) -> BaseBackup:
+    def base_backup(self) -> BaseBackup:
         """The interface for copying the replica's files while it is a standby."""
         return BaseBackup(self._context.cluster, lambda: self.status)
 

@@ -18,8 +18,8 @@ import anyio
 
 from hasys.linux.disks.process_holders import is_hung_after_kill
 from hasys.linux.procfs import read_value, started_at
+from hasys.model.coded_messages import concat, msg, program_output
 from hasys.model.failure_reason_extraction import best_error_line
-from hasys.model.text import concat, msg, program_output
 from hasys.resources.application import output_files, process, script_runner
 from hasys.resources.application.cgroup import HUNG_AFTER_SECONDS
 from hasys.resources.application.process import CommandSpec, Process
@@ -103,7 +103,7 @@ class PostgresServer:
             return False
         return not is_hung_after_kill(postmaster.pid)
 
-    def is_outdated(self) -> bool:
+    def is_executable_replaced(self) -> bool:
         """Return whether an update has replaced the server's executable since its start."""
         try:
             return self._process is not None and os.readlink(f"/proc/{self._process.pid}/exe").endswith(" (deleted)")
@@ -199,7 +199,7 @@ class PostgresServer:
                 await session.query("select")
 
     @property
-    def role(self) -> str:
+    def login_role(self) -> str:
         """The database role that our sessions log in as."""
         return self.session.role
 
@@ -262,7 +262,7 @@ class PostgresServer:
                     "Database cluster state", ""
                 )
             titles = {pid: _process_title(pid) for pid in self.paths.cgroup.pids()}
-            for pid in shutdown.observe(state, titles, anyio.current_time()):
+            for pid in shutdown.find_blockers_to_terminate(state, titles, anyio.current_time()):
                 with suppress(ProcessLookupError):
                     os.kill(pid, signal.SIGTERM)
             if shutdown.is_overdue(anyio.current_time()):
@@ -344,7 +344,7 @@ class PostgresServer:
         Cancellation kills the tool.
         """
         output_file = self.paths.output_file()
-        self.paths.outputs.drain(output_file)
+        self.paths.outputs.drain_pipe_to_file(output_file)
         offset = output_files.file_size(output_file)
         command = self._build_command([self.cluster.program(tool), *args], environment)
         if statements:
@@ -352,7 +352,7 @@ class PostgresServer:
             environment = {**command.environment, "STATEMENTS": statements}
             command = replace(command, argv=(*pipe_prefix, *command.argv), environment=environment)
         result = await script_runner.run(command, self.paths.cgroup, self._output_pipe(), timeout)
-        self.paths.outputs.drain(output_file)
+        self.paths.outputs.drain_pipe_to_file(output_file)
         self.tool_output = output_files.tail(output_file, offset)
         if result.code == 0:
             return ""
@@ -378,7 +378,7 @@ class PostgresServer:
         if self.cluster.log is not None:
             return self.cluster.log
         file = self.paths.output_file()
-        self.paths.outputs.drain(file)
+        self.paths.outputs.drain_pipe_to_file(file)
         return file
 
     def _output_pipe(self) -> Path:

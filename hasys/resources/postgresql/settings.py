@@ -20,7 +20,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from hasys.linux import procfs
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.resources.driver import PermanentError
 from hasys.resources.postgresql import wal_retention
 from hasys.resources.postgresql.atomic_file_io import (
@@ -132,13 +132,13 @@ class ManagedConfig:
         ``recovery_target_timeline`` is read only at startup, and a running server reports a change of it as an error.
         Its value is therefore kept unless it is given.
         """
-        self._write_runtime({**_STANDBY_TIMING, **settings})
+        self._write_runtime_settings({**_STANDBY_TIMING, **settings})
 
     def write_primary_settings(self, standby_names: str) -> None:
         """Replace the runtime settings with those of a primary whose commits wait for ``standby_names``."""
-        self._write_runtime({"synchronous_standby_names": standby_names})
+        self._write_runtime_settings({"synchronous_standby_names": standby_names})
 
-    def _write_runtime(self, settings: dict[str, str]) -> None:
+    def _write_runtime_settings(self, settings: dict[str, str]) -> None:
         if _TIMELINE_SETTING not in settings and (
             match := re.search(rf"^{_TIMELINE_SETTING} = '(.*)'$", self.read_runtime_file(), re.M)
         ):
@@ -175,7 +175,7 @@ class ManagedConfig:
         """The files that hold hasys's settings, under the names by which the server knows them."""
         return [str(self.persistent_file), str(self.runtime_file), str(self._defaults_file)]
 
-    def alter_system_overrides(self) -> list[str]:
+    def find_alter_system_overrides(self) -> list[str]:
         """Return the hasys settings that someone has set with ``ALTER SYSTEM``, which overrides every other file."""
         managed = set(re.findall(r"^(\w+) = ", f"{read_file(self.persistent_file)}{self.read_runtime_file()}", re.M))
         altered = (line.partition("=")[0].strip() for line in read_file(self._auto_conf).splitlines())

@@ -11,8 +11,8 @@ from typing import Any
 
 import anyio
 
+from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
-from hasys.model.text import msg
 from hasys.resources.postgresql.local_instance_discovery import PostgresCluster
 from hasys.resources.postgresql.settings import DATABASE, FALLBACK_DATABASE, ROLE
 

@@ -11,7 +11,7 @@ from typing import NoReturn
 
 import anyio
 
-from hasys.model.text import concat, msg
+from hasys.model.coded_messages import concat, msg
 from hasys.resources.application.service_interface import StartFailed
 from hasys.resources.driver import PermanentError, TemporaryError
 from hasys.resources.postgresql import (
@@ -118,7 +118,7 @@ class StandbyRole:
             try:
                 # Also diagnose a server that died at once.
                 if self._context.server.is_running() or self._context.server.is_starting:
-                    await self._check_running(peer)
+                    await self._check_standby_health(peer)
                 elif peer is not None:
                     await self._rejoin(peer)
                 else:
@@ -156,7 +156,7 @@ class StandbyRole:
     async def _rejoin(self, peer: Peer) -> None:
         """Turn a stopped server into a standby of ``peer``, rewinding or cloning it if necessary."""
         context = self._context
-        await context.cluster.threads.run(self._protect_foreign_server, peer)
+        await context.cluster.threads.run(self._refuse_to_stop_foreign_server, peer)
         await context.server.ensure_stopped()
         await context.cluster.threads.run(unlogged_table_preservation.restore_init_forks, context.cluster)
         await context.cluster.threads.run(rewind_and_clone.restore_local_files, context.cluster)
@@ -170,10 +170,10 @@ class StandbyRole:
                 or marker.note is not ReplicaMarkerKind.NONE
                 or control.was_primary
                 or control.system_id != self._store.record.system
-                or self._is_unmanaged(marker)
+                or self._is_data_unmanaged(marker)
             ):
                 raise
-            await self._start(peer)  # A plain standby may be needed before the primary is back.
+            await self._start_standby_server(peer)  # A plain standby may be needed before the primary is back.
             return
         if primary.version != context.cluster.version:
             raise PermanentError(
@@ -202,10 +202,10 @@ class StandbyRole:
             control = None
         method = RejoinMethod.CLONE if self._wal_removed else choose_rejoin_method(control, marker, primary)
         if self._rebuilt:
-            await self._resume(peer, primary, marker)
+            await self._resume_streaming(peer, primary, marker)
         elif method is RejoinMethod.FOLLOW:
             await self._quarantine_diverged_data(peer, primary, marker, rewrites=False)
-            await self._resume(peer, primary, marker)
+            await self._resume_streaming(peer, primary, marker)
         elif method is RejoinMethod.WAIT:
             context.set_state(
                 ReplicaState.REWINDING,
@@ -224,13 +224,13 @@ class StandbyRole:
         elif await self._request_permission_to_modify(peer, primary):
             await self._rewind_or_clone(peer, primary, method, marker, self._clone_reason(control, marker.note))
 
-    async def _resume(self, peer: Peer, primary: UpstreamState, marker: ReplicaMarker) -> None:
+    async def _resume_streaming(self, peer: Peer, primary: UpstreamState, marker: ReplicaMarker) -> None:
         """Start streaming with the data as it is."""
         cluster = self._context.cluster
         await cluster.threads.run(data_directories.create_tablespace_dirs, cluster, primary.tablespaces)
         if marker.note is ReplicaMarkerKind.PRIMARY:
             await cluster.threads.run(control_data.drop_slots, cluster)
-        await self._start(peer)
+        await self._start_standby_server(peer)
 
     async def _quarantine_diverged_data(
         self, peer: Peer, primary: UpstreamState, marker: ReplicaMarker, *, rewrites: bool
@@ -246,7 +246,9 @@ class StandbyRole:
         preserve = partial(
             divergence_quarantine.preserve, context.quarantine_writer, self._store.record, primary, peer.name
         )
-        return await context.cluster.threads.run(lambda: preserve(is_new=self._is_unmanaged(marker), rewrites=rewrites))
+        return await context.cluster.threads.run(
+            lambda: preserve(is_new=self._is_data_unmanaged(marker), rewrites=rewrites)
+        )
 
     def _shares_history_with_primary(
         self, control: control_data.ControlData, marker: ReplicaMarker, peer: Peer, primary: UpstreamState
@@ -262,12 +264,12 @@ class StandbyRole:
             cluster, control, marker, primary
         )
 
-    def _protect_foreign_server(self, peer: Peer) -> None:
+    def _refuse_to_stop_foreign_server(self, peer: Peer) -> None:
         """Raise ``PermanentError`` before hasys stops a running server whose data it would then refuse to replace."""
         cluster = self._context.cluster
         marker = control_data.read_marker(cluster)
         if (
-            self._is_unmanaged(marker)
+            self._is_data_unmanaged(marker)
             and find_postmasters(cluster.data)
             and (control := control_data.read_control(cluster))
         ):
@@ -281,7 +283,7 @@ class StandbyRole:
         Raise ``PermanentError`` if it has tables.
         """
         cluster = self._context.cluster
-        if control.system_id == system_id and not (control.was_primary and self._is_unmanaged(marker)):
+        if control.system_id == system_id and not (control.was_primary and self._is_data_unmanaged(marker)):
             return False
         if user_object := rewind_and_clone.describe_user_created_object(cluster):
             raise PermanentError(
@@ -296,7 +298,7 @@ class StandbyRole:
             )
         return True
 
-    def _is_unmanaged(self, marker: ReplicaMarker) -> bool:
+    def _is_data_unmanaged(self, marker: ReplicaMarker) -> bool:
         """Return whether hasys has never managed this data, or has since returned it to the distribution."""
         return marker.note is ReplicaMarkerKind.NONE and not self._context.settings.persistent_file.exists()
 
@@ -361,9 +363,9 @@ class StandbyRole:
                 ),
             )
         self._wal_removed, self._rebuilt = False, True
-        await self._start(peer)
+        await self._start_standby_server(peer)
 
-    async def _start(self, peer: Peer) -> None:
+    async def _start_standby_server(self, peer: Peer) -> None:
         context = self._context
         context.set_state(ReplicaState.STARTING)
         self._may_have_marker, self._recovery_activity = True, ("", 0.0)
@@ -388,7 +390,7 @@ class StandbyRole:
         context.server.reload()
         self._followed_peer = peer
 
-    async def _check_running(self, peer: Peer | None) -> None:
+    async def _check_standby_health(self, peer: Peer | None) -> None:
         """Check a running server once, update the status, and stop the server if it needs a restart or a rebuild."""
         context = self._context
         if peer != self._followed_peer:
@@ -568,7 +570,7 @@ class StandbyRole:
 
     def _is_running_replaced_binary(self, now: float) -> bool:
         """Return whether the executable was replaced so long ago that the package update must be complete."""
-        if not self._context.server.is_outdated():
+        if not self._context.server.is_executable_replaced():
             self._outdated_since = None
             return False
         self._outdated_since = now if self._outdated_since is None else self._outdated_since

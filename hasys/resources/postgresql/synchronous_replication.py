@@ -12,9 +12,9 @@ from contextlib import suppress
 
 import anyio
 
+from hasys.model.coded_messages import concat, msg
 from hasys.model.database_replica_record import Pair
 from hasys.model.errors import Refused
-from hasys.model.text import concat, msg
 from hasys.resources.postgresql.config_maintenance import bypass_config_errors, restore_managed_precedence
 from hasys.resources.postgresql.hasys_login_role import ACCESS_DENIED_SQLSTATES, repair_access
 from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, ReplicaState, update_record_with_retry
@@ -112,7 +112,7 @@ class SyncReplication:
         deadline = anyio.current_time() + RECONNECT_TIMEOUT_SECONDS
         while True:
             try:
-                return await self.resume()
+                return await self.resume_after_agent_restart()
             except QueryFailed as e:
                 if not self._context.server.is_running() or (
                     anyio.current_time() > deadline and not e.may_serve_others
@@ -130,7 +130,7 @@ class SyncReplication:
                 self._next_access_check = anyio.current_time() + ACCESS_CHECK_SECONDS
                 await repair_access(self._context, self._peers())
                 self._config_error = await bypass_config_errors(self._context.server, self._context.settings)
-            snapshot = await self._sync_names.snapshot()
+            snapshot = await self._sync_names.query_replication_state()
             if await self._has_settings_drift(snapshot):
                 if self.standby or anyio.current_time() >= self._retry_at:  # Otherwise a repair has just failed.
                     await self._repair_drift(snapshot)
@@ -143,11 +143,11 @@ class SyncReplication:
             self._report_replication_status(snapshot)
             await anyio.sleep(POLL_SECONDS)
 
-    async def resume(self) -> None:
+    async def resume_after_agent_restart(self) -> None:
         """Continue from the state that an earlier agent left, whose last request to the store may still be in
         flight.
         """
-        snapshot = await self._sync_names.snapshot()
+        snapshot = await self._sync_names.query_replication_state()
         self.standby, self._waiting_at_join = self._store.record.partner, snapshot.waiting
         self._sync_names.value = snapshot.standby_names
         if not snapshot.is_overridden and snapshot.standby_names != (
@@ -173,7 +173,9 @@ class SyncReplication:
         eligible.sort(key=lambda name: name != destination)
         if self.standby:
             self._report_unacknowledged_commits(snapshot)
-            self._stall = track_ack_stall(self._stall, bool(snapshot.waiting), snapshot.flushed(self.standby), now)
+            self._stall = track_ack_stall(
+                self._stall, bool(snapshot.waiting), snapshot.get_standby_flush_lsn(self.standby), now
+            )
             candidates = [name for name in eligible if name != self.standby]
             if f"{RELEASE_REQUEST_PREFIX}{self.standby}" in snapshot.session_names:
                 await self._drop_standby(
@@ -212,10 +214,10 @@ class SyncReplication:
         with anyio.move_on_after(CATCH_UP_TIMEOUT_SECONDS):
             position = await self._sync_names.wait_for_flush(self.standby)
         if position:
-            await self._update_record(Pair(self.standby, position))
+            await self._update_replica_record(Pair(self.standby, position))
 
     def _report_unacknowledged_commits(self, snapshot: PrimarySnapshot) -> None:
-        self._commit_samples.append(CommitSample(snapshot.waiting, snapshot.flushed(self.standby)))
+        self._commit_samples.append(CommitSample(snapshot.waiting, snapshot.get_standby_flush_lsn(self.standby)))
         if count := len(unacknowledged_commits(self._commit_samples) - self._waiting_at_join):
             cause = msg(
                 "postgresql.commits_unacknowledged",
@@ -246,10 +248,10 @@ class SyncReplication:
             return False
         # From here on only the store's answer can end the need for this standby, because the request may take effect
         # late.
-        if await self._update_record(Pair(node, position)):
+        if await self._update_replica_record(Pair(node, position)):
             self.standby, self._stall = node, None
             self._commit_samples.clear()
-            self._waiting_at_join = (await self._sync_names.snapshot()).waiting
+            self._waiting_at_join = (await self._sync_names.query_replication_state()).waiting
             self._context.record_event(
                 "PartnerJoined",
                 msg(
@@ -266,7 +268,7 @@ class SyncReplication:
         The store is updated first. As long as it names the standby, that standby may be given the group, and so must
         have every acknowledged commit.
         """
-        if not await self._update_record(Pair("", await self._sync_names.emit_wal_record())):
+        if not await self._update_replica_record(Pair("", await self._sync_names.emit_wal_record())):
             return
         dropped, self.standby, self._stall = self.standby, "", None
         if dropped:
@@ -295,11 +297,11 @@ class SyncReplication:
         )
         self._retry_at = now + self._backoff
         if self._allow_alone:
-            await self._sync_names.disable()
+            await self._sync_names.allow_commits_without_standby()
         else:
-            await self._sync_names.set_value(self._no_standby_value)
+            await self._sync_names.write_and_signal_reload(self._no_standby_value)
 
-    async def _update_record(self, change: Pair) -> bool:
+    async def _update_replica_record(self, change: Pair) -> bool:
         """Apply ``change`` in the store. Return False if this node was superseded and must change nothing more."""
         try:
             await update_record_with_retry(self._store, change)
@@ -323,7 +325,7 @@ class SyncReplication:
                 return False
             self._context.server.reload()
             await anyio.sleep(POLL_SECONDS / 2)
-            snapshot = await self._sync_names.snapshot()
+            snapshot = await self._sync_names.query_replication_state()
         return True
 
     async def _repair_drift(self, snapshot: PrimarySnapshot) -> None:
@@ -332,7 +334,7 @@ class SyncReplication:
         The store is updated first, because commits that were acknowledged since the change may exist only on this
         replica.
         """
-        if not await self._update_record(Pair("", await self._sync_names.emit_wal_record())):
+        if not await self._update_replica_record(Pair("", await self._sync_names.emit_wal_record())):
             return
         dropped, self.standby, self._stall = self.standby, "", None
         cause = (
@@ -370,7 +372,7 @@ class SyncReplication:
             )
         if self._config_error:
             message = concat(message, "; ", self._config_error) if message else self._config_error
-        if not message and self._context.server.is_outdated():
+        if not message and self._context.server.is_executable_replaced():
             message = msg(
                 "postgresql.binaries_outdated",
                 "PostgreSQL was updated, but the old version is still running; a switchover stops it",

@@ -63,7 +63,7 @@ class PrimarySnapshot:
     is_archive_failing: bool
     """Whether the last attempt to archive a segment failed, so that WAL accumulates here."""
 
-    def flushed(self, node: str) -> int:
+    def get_standby_flush_lsn(self, node: str) -> int:
         """Return the position that the standby on ``node`` has flushed, or 0 if it is not connected."""
         return max((standby.flushed for standby in self.standbys if standby.name == node), default=0)
 
@@ -77,7 +77,7 @@ class SyncStandbyNames:
         self.value = BLOCK_COMMITS
         """The value that was set last."""
 
-    async def snapshot(self) -> PrimarySnapshot:
+    async def query_replication_state(self) -> PrimarySnapshot:
         """Return the current replication state. Raise ``QueryFailed`` on failure.
 
         The query returns only text arrays, because a new connection would first have to look up any other array type.
@@ -95,7 +95,7 @@ class SyncStandbyNames:
             is_archive_failing=bool(row["keeps"]),
         )
 
-    async def set_value(self, value: str) -> None:
+    async def write_and_signal_reload(self, value: str) -> None:
         """Write the setting and signal a reload, without waiting for the change to take effect."""
         self._settings.write_primary_settings(value)
         self.value = value
@@ -115,22 +115,22 @@ class SyncStandbyNames:
     async def wait_for_flush(self, standby: str) -> int:
         """Wait until ``standby`` has flushed all WAL up to a new position, and return that position."""
         position = await self.emit_wal_record()
-        while (await self.snapshot()).flushed(standby) < position:
+        while (await self.query_replication_state()).get_standby_flush_lsn(standby) < position:
             await self.emit_wal_record()
             await anyio.sleep(POLL_SECONDS)
         return position
 
-    async def disable(self) -> None:
+    async def allow_commits_without_standby(self) -> None:
         """Let commits proceed without a standby, and wait until one does.
 
         A busy checkpointer can delay this for minutes.
         """
-        await self.set_value("")
+        await self.write_and_signal_reload("")
         while True:
-            snapshot = await self.snapshot()
+            snapshot = await self.query_replication_state()
             if snapshot.is_overridden:  # Commits may be waiting for a standby that never connects.
                 await restore_managed_precedence(self._server, self._settings)
-                await self.set_value("")
+                await self.write_and_signal_reload("")
                 await anyio.sleep(RELOAD_SECONDS)
             elif have_senders_reloaded(snapshot.standbys, "") and not await self.probe_commit_waits():
                 return
@@ -139,7 +139,7 @@ class SyncStandbyNames:
 
     async def block_commits(self, timeout: float) -> bool:
         """Make every commit wait. Return whether a waiting commit was observed within ``timeout`` seconds."""
-        await self.set_value(BLOCK_COMMITS)
+        await self.write_and_signal_reload(BLOCK_COMMITS)
         with anyio.move_on_after(timeout):
             while not await self.probe_commit_waits():  # noqa: ASYNC110  # The server offers no event.
                 await anyio.sleep(POLL_SECONDS)
@@ -151,9 +151,9 @@ class SyncStandbyNames:
 
         Return the position from which that holds, once the standby has all WAL before it. Return None on a timeout.
         """
-        await self.set_value(f'"{standby}"')
+        await self.write_and_signal_reload(f'"{standby}"')
         with anyio.move_on_after(timeout):
-            while not have_senders_reloaded((await self.snapshot()).standbys, standby):
+            while not have_senders_reloaded((await self.query_replication_state()).standbys, standby):
                 await self.emit_wal_record()
                 await anyio.sleep(POLL_SECONDS)
             return await self.wait_for_flush(standby)

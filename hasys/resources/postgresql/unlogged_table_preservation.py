@@ -91,7 +91,7 @@ async def restore_unlogged_after_promotion(server: PostgresServer) -> None:
             "-p",
             str(cluster.port),
             "-U",
-            server.role,
+            server.login_role,
         ]
         environment = {"PGDATABASE": name, "PGOPTIONS": _OPTIONS}
         result = await anyio.run_process([*argv, "-c", _REINDEX_SQL], env=environment, cwd="/", check=False)

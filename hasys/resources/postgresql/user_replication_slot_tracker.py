@@ -13,7 +13,7 @@ import json
 from collections.abc import Callable
 from dataclasses import asdict, dataclass, field
 
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.resources.postgresql.settings import ROLE
 from hasys.resources.postgresql.sql_session import QueryFailed, Session
 

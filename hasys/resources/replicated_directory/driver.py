@@ -12,7 +12,7 @@ from typing import Protocol
 
 from hasys.directories.control_protocol import Role
 from hasys.directories.control_protocol import State as WorkerState
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.resources.application.service_interface import ServicePaths
 from hasys.resources.driver import CgroupTarget, Driver, DriverContext, FenceTarget, FuseTarget, State
 from hasys.v1 import objects_pb2 as pb
@@ -54,7 +54,7 @@ class ReplicatedDirectoryDriver(Driver):
         return FuseTarget(self._path), CgroupTarget(str(self._worker.cgroup))
 
     async def adopt(self) -> bool:
-        return self._paths.is_current(self._paths.load_record())
+        return self._paths.is_record_current(self._paths.load_record())
 
     def can_take_over(self, previous: Driver) -> bool:
         return (

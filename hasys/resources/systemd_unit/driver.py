@@ -25,7 +25,7 @@ from pathlib import Path
 import anyio
 
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
-from hasys.model.text import concat, join_texts, msg
+from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.resources.application.cgroup import Cgroup
 from hasys.resources.application.graceful_stop import DEFAULT_GRACE_SECONDS, signal_and_wait_for_exit
 from hasys.resources.application.service_interface import Service, ServiceExit, ServicePaths, ServiceStatus, StartFailed
@@ -93,7 +93,7 @@ class SystemdService(Service):
         """Whether a drop-in was written that systemd may not have loaded."""
 
     async def adopt(self) -> bool:
-        if self._systemctl.availability_error() or not self.paths.is_current(self.paths.load_record()):
+        if self._systemctl.availability_error() or not self.paths.is_record_current(self.paths.load_record()):
             return False
         if self.paths.cgroup.is_populated():
             return True
@@ -119,7 +119,7 @@ class SystemdService(Service):
         )
         if await self._install_drop_in(status):
             status = await self._query_unit()
-        await self._update_cgroup(status)
+        await self._record_unit_cgroup(status)
         await self._context.wait_for_permit()  # The guard now knows the unit's cgroup.
         self._triggers = await self._triggers_of(status)
         enabled_triggers = [trigger["Id"] for trigger in self._triggers if unit_checks_and_drop_in.is_enabled(trigger)]
@@ -147,7 +147,7 @@ class SystemdService(Service):
                     unit=self._unit,
                 )
             )
-        await self._update_cgroup(status)
+        await self._record_unit_cgroup(status)
         if error := await self._unfenceable_reason(status):
             await self.stop_gracefully()
             raise PermanentError(error)
@@ -208,7 +208,7 @@ class SystemdService(Service):
         self._needs_reload = False
         return True
 
-    async def _update_cgroup(self, status: UnitStatus) -> None:
+    async def _record_unit_cgroup(self, status: UnitStatus) -> None:
         """Record the unit's cgroup. If it has changed, notify the reconciler so that the guard's plan is updated."""
         cgroup = Cgroup(self._cgroup_root / status.cgroup_path(self._unit))
         if cgroup.path != self.paths.cgroup.path:
@@ -280,7 +280,7 @@ class SystemdService(Service):
 
     async def _reconcile_unit(self, status: UnitStatus) -> None:
         """Repair the drop-in and report risks. The unit may have changed: ``systemctl revert`` removes all drop-ins."""
-        await self._update_cgroup(status)
+        await self._record_unit_cgroup(status)
         if await self._install_drop_in(status):
             status = await self._query_unit()
         self._triggers = self._triggers or await self._triggers_of(status)
@@ -317,7 +317,7 @@ class SystemdService(Service):
         with anyio.move_on_after(self._stop_timeout):
             status = await self._query_unit()
             stop_args: tuple[str, ...] = ("stop", "--")
-            if await self._is_node_stopping():
+            if await self._is_node_unit_stopping():
                 # With normal ordering this job would wait for the node's unit to stop, which in turn waits for this
                 # job.
                 stop_args = ("stop", "--job-mode=ignore-dependencies", "--")
@@ -337,7 +337,7 @@ class SystemdService(Service):
             seconds=self._stop_timeout,
         )
 
-    async def _is_node_stopping(self) -> bool:
+    async def _is_node_unit_stopping(self) -> bool:
         """Return whether the unit of this node is being stopped or is about to be."""
         if not self._systemctl.node_unit:
             return False

@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from hasys.model.text import concat, msg
+from hasys.model.coded_messages import concat, msg
 from hasys.resources.driver import TemporaryError
 from hasys.resources.system_commands import CommandHung, CommandRunner
 

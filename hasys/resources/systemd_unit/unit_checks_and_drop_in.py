@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.resources.systemd_unit.systemctl import UnitStatus
 
 DROP_IN_NAME = "zzz-hasys.conf"

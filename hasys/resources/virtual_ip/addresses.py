@@ -25,7 +25,7 @@ from anyio import to_thread
 
 from hasys.linux import netlink
 from hasys.linux.netlink import InterfaceAddress, Link, RouteNetlink
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.resources.driver import PermanentError, TemporaryError
 from hasys.resources.virtual_ip import source_address_avoidance, tcp_reset
 from hasys.resources.virtual_ip.netlink_listener import POLL_SECONDS, POLLS_PER_WAIT, NetlinkListener
@@ -124,7 +124,7 @@ class AddressTable:
         """Return the interface and wall-clock creation time of an address that hasys did not add, or None."""
         return self._native.get(address)
 
-    def native_addresses(self) -> Mapping[str, str]:
+    def unmanaged_address_interfaces(self) -> Mapping[str, str]:
         """Return the interface of every address that hasys did not add, except link-local addresses."""
         return {
             address: interface
@@ -166,22 +166,22 @@ class AddressTable:
                     "virtual_ip.interface_missing", "interface {interface} does not exist", interface=assigned.interface
                 )
             )
-        await self._submit(_AddressWrite(assigned, present=True))
+        await self._submit_write_and_wait(_AddressWrite(assigned, present=True))
 
     async def remove(self, assigned: AssignedAddress, *, reset_connections: bool = False) -> None:
         """Remove the address if it is present. Raise ``PermanentError`` or ``TemporaryError`` on failure.
 
         If ``reset_connections`` is true, first reset its TCP connections so that the peers notice.
         """
-        await self._submit(_AddressWrite(assigned, present=False, reset_connections=reset_connections))
+        await self._submit_write_and_wait(_AddressWrite(assigned, present=False, reset_connections=reset_connections))
 
-    async def _submit(self, write: _AddressWrite) -> None:
+    async def _submit_write_and_wait(self, write: _AddressWrite) -> None:
         """Queue a write, wait until it has been applied, and raise its error if it failed."""
         self._queue.append(write)
         try:
             async with self._track_pending_write(), self._netlink_lock:
                 if write in self._queue:  # Otherwise another task's batch included it.
-                    await self._flush()
+                    await self._flush_queued_writes()
         finally:
             if write in self._queue:
                 self._queue.remove(write)
@@ -193,7 +193,7 @@ class AddressTable:
         if write.error is not None:
             raise write.error
 
-    async def _flush(self) -> None:
+    async def _flush_queued_writes(self) -> None:
         """Apply all queued writes in order, as one batch."""
         batch, self._queue = self._queue, []
         for write in batch:
@@ -255,10 +255,10 @@ class AddressTable:
             write.assigned for write in batch if not write.present
         }
         if removed:
-            self._routes.invalidate()
+            self._routes.forget_known_routes()
         if repaired:
             with suppress(OSError):  # The addresses are back, which matters more.
-                self._routes.restore(rtnetlink, rtnetlink.addresses(), repaired)
+                self._routes.restore_lost_routes(rtnetlink, rtnetlink.addresses(), repaired)
         return codes
 
     @asynccontextmanager

@@ -20,7 +20,7 @@ import anyio
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.api.schema.virtual_ip_interfaces import interface_on
 from hasys.linux.netlink import INFINIBAND, Link
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.resources import spec_defaults
 from hasys.resources.driver import AddressTarget, Driver, DriverContext, FenceTarget, RelayTarget, State, TemporaryError
 from hasys.resources.virtual_ip import announce

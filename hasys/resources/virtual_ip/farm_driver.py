@@ -21,8 +21,8 @@ import anyio
 from hasys.api.schema.virtual_ip_interfaces import interface_on
 from hasys.linux.netlink import ETHERNET, Link
 from hasys.model import compat
+from hasys.model.coded_messages import msg
 from hasys.model.farm_names import is_instance, multicast_mac
-from hasys.model.text import msg
 from hasys.resources import spec_defaults
 from hasys.resources.driver import Driver, DriverContext, FenceTarget, SharedAddressTarget, State, TemporaryError
 from hasys.resources.virtual_ip.addresses import AddressTable, AssignedAddress
@@ -129,7 +129,7 @@ class FarmInstanceIP(Driver):
         async with self._lo_lock:
             self._withdrawn = withdrawn
             with suppress(TemporaryError):  # The next check retries and reports the error.
-                await self._reconcile_lo()
+                await self._reconcile_loopback_address()
 
     def _config_error(self) -> str:
         """Return why the address cannot be served on this node, or "" if it can."""
@@ -150,7 +150,7 @@ class FarmInstanceIP(Driver):
 
     async def _ensure_address(self) -> None:
         async with self._lo_lock:
-            if await self._reconcile_lo() and self.condition.state is State.RUNNING:
+            if await self._reconcile_loopback_address() and self.condition.state is State.RUNNING:
                 self.context.record_event(
                     "DriftRepaired",
                     msg(
@@ -161,7 +161,7 @@ class FarmInstanceIP(Driver):
                     ),
                 )
 
-    async def _reconcile_lo(self) -> bool:
+    async def _reconcile_loopback_address(self) -> bool:
         """Add or remove the address as desired, and return whether it was added.
 
         Only the full prefix length may stay. Any other would put the whole network on ``lo``.

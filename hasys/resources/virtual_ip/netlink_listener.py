@@ -60,11 +60,11 @@ class NetlinkListener:
                     pass
                 if self._idle_polls % POLLS_PER_LINK_DUMP == 0:
                     return True
-                if self.poll_addresses():
+                if self.poll_for_address_changes():
                     return False
             return None
 
-    def poll_addresses(self) -> bool:
+    def poll_for_address_changes(self) -> bool:
         """Dump the addresses and return whether they differ from the previous dump. Raise ``OSError`` on failure.
 
         The raw dumps are compared, because parsing is expensive and most polls find nothing new. An address with a

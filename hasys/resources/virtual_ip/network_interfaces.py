@@ -11,7 +11,7 @@ import os
 from typing import Any
 
 from hasys.linux.netlink import IFF_LOWER_UP, IFF_UP, MAX_DUMP_ATTEMPTS, NLM_F_DUMP_INTR, Link
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 
 MASTER_KINDS = ("bridge", "bond", "team")
 

@@ -115,23 +115,23 @@ class RouteTracker:
         """
         self._process_events()
         if self._recovered:
-            self._restore(rtnetlink, addresses, self._recovered, self._known)
+            self._recreate_missing_routes(rtnetlink, addresses, self._recovered, self._known)
         if self._stale:
             self._link_names = {link.index: link.name for link in rtnetlink.links()}
             self._known, self._deleted, self._stale = dict.fromkeys(_dump_routes(rtnetlink)), {}, False
 
-    def invalidate(self) -> None:
+    def forget_known_routes(self) -> None:
         """Forget the known routes after addresses were removed on purpose, so that their routes are not restored."""
         self._stale = True
 
-    def restore(
+    def restore_lost_routes(
         self, rtnetlink: RouteNetlink, addresses: Iterable[InterfaceAddress], interfaces: Collection[int]
     ) -> None:
         """Recreate the routes that were lost with virtual IPs on these interfaces. Raise ``OSError`` on failure."""
         self._process_events()
-        self._restore(rtnetlink, addresses, interfaces, (*self._known, *self._deleted))
+        self._recreate_missing_routes(rtnetlink, addresses, interfaces, (*self._known, *self._deleted))
 
-    def _restore(
+    def _recreate_missing_routes(
         self,
         rtnetlink: RouteNetlink,
         addresses: Iterable[InterfaceAddress],

@@ -6,9 +6,9 @@ from collections.abc import Awaitable, Callable
 
 from hasys.linux import drbd
 from hasys.linux.drbd import DrbdPaths
+from hasys.model.coded_messages import msg
 from hasys.model.drbd_status import Volume
 from hasys.model.errors import HasysError
-from hasys.model.text import msg
 from hasys.resources.system_commands import CommandHung, CommandRunner
 
 STATUS_TIMEOUT_SECONDS = 10.0
@@ -37,7 +37,7 @@ class DrbdAdmin:
         The change is never forced, because only an operator may decide to lose data. Raise ``HasysError`` if
         ``drbdadm`` cannot be run or times out.
         """
-        code, output = await self._run((self._paths.program("drbdadm"), role, resource), timeout)
+        code, output = await self._run((self._paths.program_path("drbdadm"), role, resource), timeout)
         if code == 0:
             return ""
         lines = [line.strip() for line in output.splitlines()]

@@ -53,10 +53,10 @@ class InSyncRecorder:
         Raise :class:`Refused` if another replica is authoritative.
         """
         with anyio.move_on_after(STORE_TIMEOUT_SECONDS):
-            while not await self._try_update(volume):  # noqa: ASYNC110  # There is no event to wait for.
+            while not await self._try_update_replica_record(volume):  # noqa: ASYNC110  # There is no event to wait for.
                 await anyio.sleep(RETRY_SECONDS)
 
-    async def _try_update(self, volume: Volume) -> bool:
+    async def _try_update_replica_record(self, volume: Volume) -> bool:
         """Send the required changes once. Return False if the attempt should be repeated."""
         generation = self._store.record.generation
         try:

@@ -17,8 +17,8 @@ from hasys.linux.disks import non_process_holders
 from hasys.linux.disks.device import Disk
 from hasys.linux.disks.mounts_holding_disk import is_mount_of
 from hasys.model import compat, mount_table
+from hasys.model.coded_messages import msg
 from hasys.model.mount_table import Mount
-from hasys.model.text import msg
 from hasys.resources.system_commands import CommandHung, CommandRunner
 
 PROBE_TIMEOUT_SECONDS = 1.0
@@ -77,7 +77,7 @@ class MountManager:
             else devices.node_path(disk.current_device_number)
         )
         aliases = map(devices.node_path, devices.aliases(disk.current_device_number))
-        return any(self._mounts_of(disk)) or await self._is_any_used({path, *aliases})
+        return any(self._mounts_of(disk)) or await self._is_any_device_in_use({path, *aliases})
 
     def _mounts_of(self, disk: Disk) -> Iterator[Mount]:
         """Yield the mounts of the disk in this namespace, the most recent first."""
@@ -106,14 +106,14 @@ class MountManager:
             )
         return ""
 
-    async def _is_any_used(self, paths: Collection[str]) -> bool:
+    async def _is_any_device_in_use(self, paths: Collection[str]) -> bool:
         """Return whether any of these devices is in use.
 
         A device that a volume manager has claimed has no mount of its own, so its volumes are checked instead.
         """
         for path in await self._claimed_devices(paths):
             holders = devices.holders(devices.number_of(path))
-            if not holders or await self._is_any_used({devices.node_path(holder) for holder in holders}):
+            if not holders or await self._is_any_device_in_use({devices.node_path(holder) for holder in holders}):
                 return True
         return False
 

@@ -21,9 +21,9 @@ import anyio
 
 from hasys.api.schema.protobuf_time_conversion import duration_field_seconds
 from hasys.linux.drbd import VolumeDown
+from hasys.model.coded_messages import concat, msg
 from hasys.model.drbd_status import FAILED_DISK_STATES, Volume
 from hasys.model.errors import HasysError
-from hasys.model.text import concat, msg
 from hasys.resources.driver import DriverContext, PermanentError, TemporaryError
 from hasys.resources.volume.drbd import DrbdAdmin
 from hasys.resources.volume.in_sync_replicas import InSyncRecorder
@@ -133,7 +133,7 @@ class DrbdReplica:
             )
         return error
 
-    async def check_replication(self) -> str:
+    async def record_and_check_sync_state(self) -> str:
         """Update the store's replica record, and return what keeps the replicas out of sync, or ""."""
         try:
             volume = await self._drbd.status(self.resource, self._device)

@@ -19,8 +19,8 @@ from hasys.linux.disks.device import Disk, is_removed, number_of
 from hasys.linux.disks.mounts_holding_disk import is_mount_of
 from hasys.model import compat
 from hasys.model import mount_table as tables
+from hasys.model.coded_messages import concat, join_texts, msg, program_output
 from hasys.model.mount_table import Mount
-from hasys.model.text import concat, join_texts, msg, program_output
 from hasys.resources import spec_defaults
 from hasys.resources.application import output_files, script_runner
 from hasys.resources.application.process import CommandSpec
@@ -156,7 +156,7 @@ class SharedDiskDriver(Driver):
                 return
             if mount is not None:
                 self._set_running()
-                await self._watch(mount)
+                await self._wait_for_mount_change_or_failure(mount)
             if self._find_mount() is None:
                 self.context.record_event(
                     "DriftRepaired",
@@ -383,16 +383,16 @@ class SharedDiskDriver(Driver):
         result = await script_runner.run(
             CommandSpec(argv), self._paths.helper_cgroup, output_files.pipe_path(file), timeout
         )
-        self._paths.outputs.drain(file)
+        self._paths.outputs.drain_pipe_to_file(file)
         if result.code not in ok_codes:
             output_tail, detail = output_files.tail(file), output_files.last_line(file)
             if "MMP: device currently active" in output_tail:
-                raise PermanentError(self._mmp_message)
+                raise PermanentError(self._multi_mount_protection_message)
             message = concat(argv[0], ": ", result.describe(program_output(detail)))
             raise (DeviceBusy if "already mounted or mount point busy" in output_tail else PermanentError)(message)
 
     @property
-    def _mmp_message(self) -> str:
+    def _multi_mount_protection_message(self) -> str:
         return msg(
             "shared_disk.mmp_active",
             "multi-mount protection reports that {device} is in use on another node",
@@ -415,12 +415,12 @@ class SharedDiskDriver(Driver):
                 if await self._mounts.describe_claim(self._device) or anyio.current_time() > deadline:
                     raise
                 if anyio.current_time() - started_at > MMP_CHECK_SECONDS:
-                    raise PermanentError(self._mmp_message) from None
+                    raise PermanentError(self._multi_mount_protection_message) from None
             await anyio.sleep(BUSY_RETRY_SECONDS)
 
     # ------------------------------------------------------------------------------------------------ monitoring
 
-    async def _watch(self, mount: Mount) -> None:
+    async def _wait_for_mount_change_or_failure(self, mount: Mount) -> None:
         """Wait until the mount changes or the file system fails."""
         polls = 0
         while self._find_mount() == mount:
@@ -428,7 +428,7 @@ class SharedDiskDriver(Driver):
                 self._report_failover_risks()
             if polls % POLLS_PER_PROBE == 0 and await self._mounts.has_failed(mount):
                 return
-            self._set_running(await self._replica.check_replication() if self._replica is not None else "")
+            self._set_running(await self._replica.record_and_check_sync_state() if self._replica is not None else "")
             polls += 1
             await anyio.sleep(POLL_SECONDS)  # The kernel signals changes only through POLLPRI.
 

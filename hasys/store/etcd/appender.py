@@ -7,8 +7,8 @@ import secrets
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
+from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Unavailable, Unknown
-from hasys.model.text import msg
 from hasys.store.etcd.client import QuotaExceeded
 from hasys.store.etcd.election import Election
 from hasys.store.etcd.keys import MAX_VALUE_BYTES, build_absence_check, build_entry_txns, pack_commands
@@ -34,7 +34,7 @@ class Appender:
     """Collects proposals into log entries and writes them to etcd.
 
     It accepts proposals through the same interface as the Raft core. The engine calls :meth:`write` for each entry that
-    :meth:`take_entries` returns.
+    :meth:`take_proposed_entries` returns.
     """
 
     def __init__(self, log: EtcdLog, leadership: Election) -> None:
@@ -53,7 +53,7 @@ class Appender:
         last.callbacks.append(on_done)
         last.size += len(command)
 
-    def take_entries(self) -> list[PendingEntry]:
+    def take_proposed_entries(self) -> list[PendingEntry]:
         """Return the entries that were proposed since the last call, and track them as in flight."""
         entries, self._queued = self._queued, []
         self._in_flight.update((pending.name, pending) for pending in entries)
@@ -69,7 +69,7 @@ class Appender:
     def stop(self) -> None:
         """Fail all entries in flight with an unknown outcome."""
         for pending in tuple(self._in_flight.values()):
-            self._fail(
+            self._fail_pending_entry(
                 pending,
                 Unknown(msg("etcd_engine.stopping", "this member is stopping; the change may have been applied")),
             )
@@ -80,7 +80,7 @@ class Appender:
             async with asyncio.timeout(TXN_TIMEOUT_SECONDS):
                 await self._write_with_retries(pending)
         except TimeoutError:
-            self._fail(
+            self._fail_pending_entry(
                 pending,
                 Unknown(
                     msg(
@@ -104,14 +104,14 @@ class Appender:
                     await self._handle_quota_exceeded(pending, final, e)
                     return
                 if not maybe_written and not isinstance(e, Unknown):
-                    self._fail(pending, ProposalFailure.NOT_ACCEPTED if isinstance(e, Unavailable) else e)
+                    self._fail_pending_entry(pending, ProposalFailure.NOT_ACCEPTED if isinstance(e, Unavailable) else e)
                     return
                 if maybe_written:
                     await asyncio.sleep(self._leadership.timing.heartbeat / 4)
                 maybe_written = True  # retry; a duplicate write has no effect
             else:
                 if not (response.succeeded or maybe_written):  # a snapshot was taken in between
-                    self._fail(pending, ProposalFailure.NOT_ACCEPTED)
+                    self._fail_pending_entry(pending, ProposalFailure.NOT_ACCEPTED)
                 await pending.settled.wait()
 
     async def _handle_quota_exceeded(self, pending: PendingEntry, write: pb.TxnRequest, error: QuotaExceeded) -> None:
@@ -124,16 +124,16 @@ class Appender:
             timeout = self._leadership.timing.leader_fallback
             response = await self._log.txn(build_absence_check(write), timeout=timeout)
         except HasysError:
-            self._fail(
+            self._fail_pending_entry(
                 pending,
                 Unknown(msg("etcd_engine.maybe_applied", "{error}; the change may have been applied", error=error)),
             )
             return
         if response.succeeded:
-            self._fail(pending, error)
+            self._fail_pending_entry(pending, error)
         await pending.settled.wait()
 
-    def _fail(self, pending: PendingEntry, error: ProposalFailure | HasysError) -> None:
+    def _fail_pending_entry(self, pending: PendingEntry, error: ProposalFailure | HasysError) -> None:
         if self._in_flight.pop(pending.name, None) is not None:
             pending.settled.set()
             for on_done in pending.callbacks:

@@ -11,8 +11,8 @@ from pathlib import Path
 
 import grpc
 
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused, Unavailable, Unknown
-from hasys.model.text import msg
 from hasys.model.timing import format_seconds
 from hasys.store.etcd.v3 import rpc_pb2 as pb
 
@@ -201,7 +201,7 @@ class EtcdClient:
         finally:
             call.cancel()
 
-    async def get_version(self, endpoint: str, *, timeout: float) -> str:
+    async def get_server_version(self, endpoint: str, *, timeout: float) -> str:
         """Return the release that a server runs, such as ``3.5.16``. Raises the same errors as :meth:`txn`."""
         call = self._get_channel(endpoint).unary_unary(
             "/etcdserverpb.Maintenance/Status", bytes, pb.StatusResponse.FromString

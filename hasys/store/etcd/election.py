@@ -22,7 +22,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from enum import Enum
 
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.model.timing import Timing
 
 
@@ -230,7 +230,7 @@ class Election:
             and self.is_partitioned(self.leader.name)
         ):
             self._next_txn_at = now + heartbeat / 2
-            return [self.claim(now)]
+            return [self.build_claim_txn(now)]
         if now < deadline - 3 * heartbeat:
             return []
         self._next_txn_at = min(now + heartbeat / 2, deadline) if deadline > now else now + heartbeat / 2
@@ -240,9 +240,9 @@ class Election:
         )
         if now < self._no_claim_before or not may_claim:
             return [ElectionTxn(TxnKind.POLL, now, self.leader)]
-        return [self.claim(now)]
+        return [self.build_claim_txn(now)]
 
-    def claim(self, now: float) -> ElectionTxn:
+    def build_claim_txn(self, now: float) -> ElectionTxn:
         """Return the transaction that takes over from the current leader.
 
         The same claim is resent because its response can be lost, and the first copy to reach etcd is applied. It is
@@ -298,7 +298,7 @@ class Election:
             case TxnKind.UNMARK:
                 pass
 
-    def on_failure(self, now: float, txn: ElectionTxn, *, full: bool = False) -> None:
+    def on_txn_failure(self, now: float, txn: ElectionTxn, *, full: bool = False) -> None:
         """Handle a transaction that failed or got no response. ``full`` means that etcd has reached its quota."""
         self.is_full = self.is_full or full
         if txn is self._claim and full:

@@ -9,9 +9,9 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from hasys.config import Member, NodeConfig
+from hasys.model.coded_messages import join_texts, msg
 from hasys.model.errors import HasysError, Refused, Unavailable, Unknown
 from hasys.model.placement_records import RECOVERY_JUMP
-from hasys.model.text import join_texts, msg
 from hasys.model.timing import Timing, format_seconds
 from hasys.store.etcd import snapshots
 from hasys.store.etcd.appender import Appender
@@ -86,7 +86,7 @@ class EtcdEngine:
         self._progress = asyncio.Event()
         """Set and then replaced whenever an entry is applied or the leader changes."""
         self._peers = PeerMonitor(config, callbacks.get_report, self._on_change)
-        self.membership = EtcdMembership(config.name, config.stores)
+        self.membership = EtcdMembership(config.name, config.store_members)
         self._on_members: Listeners[[]] = Listeners()
         self._election.is_unreachable = lambda name: name not in self.live_voters()
         self._election.is_partitioned = self._is_leader_partitioned
@@ -97,7 +97,7 @@ class EtcdEngine:
         try:
             await retire_local_log(self._config.data_dir, self._etcd, self._keys)
             async with asyncio.TaskGroup() as tasks:
-                tasks.create_task(self._log.follow())
+                tasks.create_task(self._log.load_and_watch())
                 tasks.create_task(self._election_loop(tasks))
                 tasks.create_task(self._append_loop(tasks))
                 tasks.create_task(self._maintenance.run())
@@ -121,7 +121,7 @@ class EtcdEngine:
             await self._proposed.wait()
             self._proposed.clear()
             self._proposals.submit(self._appender, asyncio.get_running_loop().time())
-            for entry in self._appender.take_entries():
+            for entry in self._appender.take_proposed_entries():
                 tasks.create_task(self._appender.write(entry))
 
     async def confirm_leadership(self, *, timeout: float) -> None:
@@ -242,7 +242,7 @@ class EtcdEngine:
 
     def check_removal(self, name: str) -> None:
         self.membership.require_leader(self._election.is_leader)
-        self.membership.without(name, self.live_voters())
+        self.membership.without_member(name, self.live_voters())
 
     async def add_member(self, member: Member, *, timeout: float) -> None:
         self.membership.require_leader(self._election.is_leader)
@@ -260,7 +260,7 @@ class EtcdEngine:
                     node=name,
                 )
             )
-        await self._change_members(self.membership.without(name, self.live_voters()), timeout)
+        await self._change_members(self.membership.without_member(name, self.live_voters()), timeout)
 
     async def _change_members(self, desired: Membership, timeout: float) -> None:
         """Write the new membership, provided that this member still leads and no other change came first."""
@@ -288,7 +288,7 @@ class EtcdEngine:
             ) from None
 
     def _on_members_key(self, kv: pb.KeyValue) -> None:
-        if self.membership.update(kv.mod_revision, kv.value):
+        if self.membership.apply_members_key(kv.mod_revision, kv.value):
             if not self.membership.includes_self:
                 log.warning("%s is no longer a member", self.name)
             self._peers.set_members(self.membership.current.members if self.membership.includes_self else ())
@@ -325,7 +325,7 @@ class EtcdEngine:
             now = loop.time()
             for election_txn in self._election.due_txns(now) if self.membership.includes_self else ():
                 tasks.create_task(self._run_election_txn(election_txn))
-            self._log.check_watch_lag(now)
+            self._log.restart_watch_if_lagging(now)
             self._notify_changes()
             if (
                 self._election.is_leader
@@ -367,7 +367,7 @@ class EtcdEngine:
                 txn_request, timeout=timeout, endpoint=self._etcd.next_endpoint() if is_repeated else ""
             )
         except HasysError as e:
-            election.on_failure(loop.time(), txn, full=isinstance(e, QuotaExceeded))
+            election.on_txn_failure(loop.time(), txn, full=isinstance(e, QuotaExceeded))
             self._election_wakeup.set()
             return
         now, succeeded, revision, marked = loop.time(), response.succeeded, response.header.revision, True
@@ -382,7 +382,7 @@ class EtcdEngine:
         if succeeded:
             election.on_success(now, txn, revision, marked=marked)
         else:
-            election.on_failure(now, txn)
+            election.on_txn_failure(now, txn)
         self._election_wakeup.set()
         if deleted:
             await self._recreate_leader_key()
@@ -437,7 +437,7 @@ class EtcdEngine:
         self._progress = asyncio.Event()
         election = self._election
         leader = election.leader.name if election.has_leader(asyncio.get_running_loop().time()) else None
-        if leader is not None and self._proposals.queued:
+        if leader is not None and self._proposals.queued_count:
             self._proposed.set()
         state = (self.leadership_proof() is not None, election.is_leader, leader, election.term)
         if state != self._notified_state:

@@ -8,7 +8,7 @@ import zlib
 from collections.abc import Iterable, Iterator
 from dataclasses import asdict, dataclass
 
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.store.etcd.election import ElectionTxn, LeaderRecord, TxnKind
 from hasys.store.etcd.v3 import rpc_pb2 as pb
 
@@ -67,7 +67,7 @@ class SnapshotManifest:
                 msg("etcd_log.invalid_snapshot_key", "invalid snapshot key: {output!r}", output=value[:80])
             ) from e
 
-    def verify(self, data: bytes) -> bytes:
+    def verify_snapshot_data(self, data: bytes) -> bytes:
         """Return ``data`` if it matches the recorded size and checksum. Raises :class:`LogCorrupt` otherwise."""
         if (len(data), zlib.crc32(data)) != (self.size, self.crc):
             raise LogCorrupt(

@@ -7,12 +7,12 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
 
+from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
-from hasys.model.text import msg
 from hasys.store.etcd.client import EtcdClient, RevisionCompacted
+from hasys.store.etcd.command_log_applier import LoadedLog, LogReplayer
 from hasys.store.etcd.election import NO_LEADER, Election, LeaderRecord
 from hasys.store.etcd.keys import NO_SNAPSHOT, KeyLayout, LogCorrupt, SnapshotManifest, get, prefix_end
-from hasys.store.etcd.replay import LoadedLog, LogReplayer
 from hasys.store.etcd.v3 import rpc_pb2 as pb
 from hasys.store.interfaces import ApplyResult, StateMachine
 from hasys.util.cancellation import is_task_cancelling
@@ -35,7 +35,7 @@ class LogCallbacks:
 
 
 class EtcdLog:
-    """Keeps the state machine and the election up to date with etcd while :meth:`follow` runs."""
+    """Keeps the state machine and the election up to date with etcd while :meth:`load_and_watch` runs."""
 
     def __init__(
         self, etcd: EtcdClient, keys: KeyLayout, machine: StateMachine, election: Election, callbacks: LogCallbacks
@@ -69,7 +69,7 @@ class EtcdLog:
             )
         return response
 
-    async def follow(self) -> None:
+    async def load_and_watch(self) -> None:
         """Load the log and watch it until cancelled. Load it again only if etcd has compacted the next revision."""
         loaded = False
         while True:
@@ -93,7 +93,7 @@ class EtcdLog:
                 if self._watch is not None:
                     self._watch.cancel()
 
-    def check_watch_lag(self, now: float) -> None:
+    def restart_watch_if_lagging(self, now: float) -> None:
         """Restart the watch on another server if it does not deliver a revision that is known to exist.
 
         The first restart comes early, because a new leader must wait for the watch. The timeout then doubles, because
@@ -123,7 +123,7 @@ class EtcdLog:
         loaded = LoadedLog(
             revision,
             manifest,
-            manifest.verify(b"".join(state)),
+            manifest.verify_snapshot_data(b"".join(state)),
             last.version if last is not None else 0,
             [*parts, *entries],
         )

@@ -14,8 +14,8 @@ from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
 
+from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused, HasysError
-from hasys.model.text import msg
 from hasys.store.etcd.client import EtcdClient, RevisionCompacted
 from hasys.store.etcd.v3 import rpc_pb2 as pb
 from hasys.util.certificate_validity import read_validity

@@ -12,8 +12,8 @@ from dataclasses import replace
 from google.protobuf.message import DecodeError
 
 from hasys.config import Member
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused, Unavailable
-from hasys.model.text import msg
 from hasys.store.etcd.keys import LogCorrupt
 from hasys.store.log.membership import Membership
 
@@ -36,7 +36,7 @@ class EtcdMembership:
     def includes_self(self) -> bool:
         return self.current.get(self._name) is not None
 
-    def update(self, revision: int, value: bytes) -> bool:
+    def apply_members_key(self, revision: int, value: bytes) -> bool:
         """Record the key's value, and return False if the revision was already known. Raises :class:`LogCorrupt`."""
         if revision <= self.revision:
             return False
@@ -61,11 +61,11 @@ class EtcdMembership:
         existing.check_role_and_site_unchanged(member)
         return self.current.with_addresses(member)
 
-    def without(self, name: str, live: Collection[str]) -> Membership:
+    def without_member(self, name: str, live: Collection[str]) -> Membership:
         """Return the membership without the named member. Raises ``Refused``."""
         if self.current.get(name) is None:
             raise Refused(msg("consensus.unknown_member", "{node} is not a member of the store", node=name))
-        remaining = self.current.without(name)
+        remaining = self.current.without_member(name)
         if not set(remaining.names) & set(live):
             raise Refused(
                 msg(

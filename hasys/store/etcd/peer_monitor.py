@@ -58,7 +58,7 @@ class PeerMonitor:
 
     def __init__(self, config: NodeConfig, get_report: Callable[[], bytes], on_change: Callable[[], None]) -> None:
         self._config, self._get_report, self._on_change = config, get_report, on_change
-        self._members = config.stores
+        self._members = config.store_members
         self.transport: Transport | None = None
         self.reports: dict[str, tuple[float, pb.Sight]] = {}
         """For each peer, the arrival time and content of its latest report."""

@@ -6,8 +6,8 @@ import asyncio
 import time
 from pathlib import Path
 
+from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused
-from hasys.model.text import msg
 from hasys.store.etcd.client import EtcdClient
 from hasys.store.etcd.keys import KeyLayout, get
 from hasys.store.etcd.v3 import rpc_pb2 as pb

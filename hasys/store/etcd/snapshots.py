@@ -5,8 +5,8 @@ from __future__ import annotations
 import secrets
 import zlib
 
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Unavailable
-from hasys.model.text import msg
 from hasys.store.etcd.election import LeaderRecord
 from hasys.store.etcd.keys import SnapshotManifest, delete, prefix_end, put, split_into_chunks, value_equals
 from hasys.store.etcd.log_follower import TXN_TIMEOUT_SECONDS, EtcdLog

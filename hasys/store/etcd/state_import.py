@@ -8,9 +8,9 @@ import zlib
 from contextlib import suppress
 
 from hasys.config import EtcdConfig, NodeConfig
+from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused
 from hasys.model.placement_records import RECOVERY_JUMP
-from hasys.model.text import msg
 from hasys.store.backup_restore import Backup, check_all_stopped, prepare_restored_state, store_members
 from hasys.store.etcd.client import EtcdClient, TlsFiles
 from hasys.store.etcd.election import LeaderRecord

@@ -136,7 +136,7 @@ class AssignmentCache:
         group = self._machine.group(name)
         if group is None:
             self._overruns.pop(name, None)
-        if group is None or self._machine.successor:
+        if group is None or self._machine.next_generation_starter:
             return None
         sites = {self._site_of(node.name) for node in group.spec.nodes} if self._awaited else ()
         return self._build_assignment(group) if len(sites) < 2 else None
@@ -160,10 +160,10 @@ class AssignmentCache:
             carried=assignment.carried,
             candidates=_override_candidates(group),
             farm=group.metadata.owner,
-            share=self._bucket_share(group) if group.metadata.owner else 0,
+            share=self._get_hash_bucket_mask(group) if group.metadata.owner else 0,
         )
 
-    def _bucket_share(self, instance: pb.Group) -> int:
+    def _get_hash_bucket_mask(self, instance: pb.Group) -> int:
         """Return, as a bit mask, the client hash buckets that a load-balancing farm assigns to the instance's node."""
         farm = self._machine.group(instance.metadata.owner)
         shares = farm.status.farm.shares if farm is not None else {}
@@ -176,7 +176,7 @@ class AssignmentCache:
         The kernel blocks addresses in time, but a mount remains until the guard has unmounted it.
         """
         unmounted_after = self._get_post_lease_activity(group).unmounted_after
-        return 0.0 if unmounted_after is None else self._max_ttl() + unmounted_after
+        return 0.0 if unmounted_after is None else self._max_lease_ttl() + unmounted_after
 
     def _post_lease_time_by_node(self, group: pb.Group) -> dict[str, float]:
         """Return, for each node, how long the group's resources can stay active there after the node is lost.
@@ -237,7 +237,7 @@ class AssignmentCache:
         obj = self._machine.get(Ref("Fencing", "", node))
         return seconds(obj.fencing.spec.wait) if obj is not None else 0.0
 
-    def _max_ttl(self) -> float:
+    def _max_lease_ttl(self) -> float:
         """Return the longest time that a lease can last after a majority last confirmed the leader that granted it."""
         clusters = [obj.cluster for obj in self._machine.list("Cluster")]
         return max(

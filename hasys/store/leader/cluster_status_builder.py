@@ -19,11 +19,11 @@ from hasys.config import NodeConfig
 from hasys.lease.leader_view_of_guards import NodeFacts
 from hasys.model import compat
 from hasys.model.cluster_view import ClusterView, Group, Node, Operation
+from hasys.model.coded_messages import concat, encode_codes, join_texts, msg
 from hasys.model.farm_names import node_of
 from hasys.model.message_codes import Code
 from hasys.model.network_faults import LostTraffic, PathFault, describe_path_fault
 from hasys.model.placement_records import NodeState, Phase
-from hasys.model.text import concat, encode_codes, join_texts, msg
 from hasys.placement import network_fault_failover
 from hasys.placement.displayed_node_role import ACTIVE, explain_not_standby, role_of
 from hasys.placement.farms import instances_by_node
@@ -84,11 +84,11 @@ class StatusBuilder:
         A follower reports its stored state.
         """
         response = api.StatusResponse()
-        for _ in self.fill(response, group):
+        for _ in self.fill_status_incrementally(response, group):
             pass
         return response
 
-    def fill(self, response: api.StatusResponse, group: str = "") -> Iterator[None]:
+    def fill_status_incrementally(self, response: api.StatusResponse, group: str = "") -> Iterator[None]:
         """Fill in the status, yielding after each short step so that the process can send heartbeats in between."""
         yield from self._controllers.read_changes()
         now = self._clock()
@@ -101,7 +101,7 @@ class StatusBuilder:
             response.nodes.append(self._node_status(obj.node, view, facts))
         if not response.nodes:
             for member in self._config.members:
-                state, message = self._leaderless_state(member.name)
+                state, message = self._member_state_without_leader(member.name)
                 response.nodes.add(
                     name=member.name,
                     role=member.role,
@@ -154,7 +154,7 @@ class StatusBuilder:
             silent=_rounded_duration(status.leaderless_seconds) if status.leaderless_seconds else None,
             home=self._machine.primary_site,
             rival=status.competitor,
-            heir=self._machine.successor,
+            heir=self._machine.next_generation_starter,
             behind=max(status.generations_behind, self._machine.generations_behind),
         )
         if view is not None and not view.uses_tokens:
@@ -171,7 +171,7 @@ class StatusBuilder:
             result.certificate_ends.CopyFrom(node.status.certificate_ends)
         info = view.nodes.get(name) if view is not None else None
         if view is None or info is None:
-            result.state, message = self._leaderless_state(name)
+            result.state, message = self._member_state_without_leader(name)
             set_prose(result, message=message)
             return result
         condition = condition_of(info, view)
@@ -206,7 +206,7 @@ class StatusBuilder:
             self._add_guard_and_lease_status(result, info, facts.get(name, _NO_FACTS))
         return result
 
-    def _leaderless_state(self, name: str) -> tuple[str, str]:
+    def _member_state_without_leader(self, name: str) -> tuple[str, str]:
         """Return a member's state and message as far as they are known without a leader."""
         status = self._engine.status()
         if name == self._name and status.message:

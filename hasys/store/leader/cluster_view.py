@@ -86,7 +86,7 @@ class ViewBuilder:
         """Returns why the author of an operation is no longer allowed to request it, or ""."""
         machine.subscribe(self._on_change)
 
-    def reset(self) -> None:
+    def reset_for_new_term(self) -> None:
         """Discard all observations at the start of a new term, because those of an earlier term prove nothing."""
         self._last_groups, self._last_nodes = {}, {}
         self._operation_since.clear()
@@ -179,7 +179,7 @@ class ViewBuilder:
             elif change.ref.group:
                 self._dirty.add(change.ref.group)
 
-    async def refresh(self) -> None:
+    async def read_changes_incrementally(self) -> None:
         """Read the changes since the last view, yielding to the event loop after each time slice.
 
         After a start the whole state must be read, and the process must send heartbeats meanwhile. Followers refresh

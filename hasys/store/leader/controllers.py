@@ -177,13 +177,13 @@ class Controllers:
         timing, ttl_max = cluster_and_node_object_updates.current_timing(self._config, self._machine)
         view = self._view_builder.build(now, self._track_term(proof, now), timing.relaxed_for_max_ttl(ttl_max))
         policy = self._config.policy
-        supports_farms = self._machine.level >= cluster_level.FARMS
+        supports_farms = self._machine.cluster_level >= cluster_level.FARMS
         return replace(
             view,
             uses_tokens=bool(policy),
             two_node_takeover=policy in TAKEOVER_POLICIES,
             farms=supports_farms,
-            prepares_moves=self._machine.level >= cluster_level.DESTINATIONS,
+            prepares_moves=self._machine.cluster_level >= cluster_level.DESTINATIONS,
             changing_instances=self._farms.restarting_instances,
             primary_site=self._machine.primary_site,
             met_later_site=bool(self._machine.generations_behind or self._engine.status().generations_behind),
@@ -195,7 +195,7 @@ class Controllers:
             cold = not self._has_seen_leader
             self._has_seen_leader = True
             self._leader_term = LeaderTerm(proof.term, now, proof.silent_since, cold)
-            self._view_builder.reset()
+            self._view_builder.reset_for_new_term()
             log.info("became leader in term %d%s", proof.term, " after a cold start" if cold else "")
         return self._leader_term
 
@@ -203,10 +203,10 @@ class Controllers:
         """Run one pass: refresh the view, decide, write the result, and return when the next pass is due."""
         loop = asyncio.get_running_loop()
         started = loop.time()
-        await self._view_builder.refresh()
+        await self._view_builder.read_changes_incrementally()
         now = loop.time()
         proof = self._engine.leadership_proof()
-        if proof is not None and self._machine.successor:
+        if proof is not None and self._machine.next_generation_starter:
             return _NextReconcilePass(now + RESYNC_SECONDS)  # another site has taken over the decisions
         if proof is None:
             leader = self._engine.status().leader
@@ -232,7 +232,7 @@ class Controllers:
         next_at = min(now + RESYNC_SECONDS, decision.next_check or now + RESYNC_SECONDS)
         if self._machine.revision != revision:  # farm updates need a view that matches the state
             return _NextReconcilePass(min(next_at, loop.time() + MAX_DEBOUNCE_SECONDS), debounce=MAX_DEBOUNCE_SECONDS)
-        farm_command = self._farms.next_command(view)
+        farm_command = self._farms.build_next_store_command(view)
         if farm_command is None and self._farms.restarting_instances != view.changing_instances:
             return _NextReconcilePass(now, wrote=True)
         debounce = min(20 * (loop.time() - started), MAX_DEBOUNCE_SECONDS)

@@ -13,9 +13,9 @@ from google.protobuf.timestamp_pb2 import Timestamp
 from hasys.api.schema import protobuf_time_conversion
 from hasys.api.schema.prose_fields import get_prose
 from hasys.model.cluster_view import ClusterView
+from hasys.model.coded_messages import concat, encode_codes, join_texts, msg
 from hasys.model.data_rate_and_size_units import format_bytes
 from hasys.model.in_sync_set import RESYNCING
-from hasys.model.text import concat, encode_codes, join_texts, msg
 from hasys.model.timing import format_seconds
 from hasys.placement.node_conditions import condition_of
 from hasys.v1 import api_pb2 as api

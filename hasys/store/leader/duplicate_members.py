@@ -13,7 +13,7 @@ from dataclasses import dataclass, field, replace
 
 from hasys.lease.leader_view_of_guards import NodeFacts
 from hasys.lease.wire import KeepAlive
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 
 MIN_ALTERNATIONS = 3
 """Number of times that an earlier guard must be heard after another one before the node counts as duplicated."""

@@ -51,7 +51,7 @@ class FarmReconciler:
         """The instances that are undergoing a disruptive change, for the :class:`ClusterView`."""
         return frozenset(self._restarting.values())
 
-    def next_command(self, view: ClusterView) -> store_pb2.Command | None:
+    def build_next_store_command(self, view: ClusterView) -> store_pb2.Command | None:
         """Return the next write, or None if all farms are up to date or an instance must serve again first."""
         machine, self.next_check_at = self._machine, math.inf
         if not view.farms:
@@ -109,7 +109,7 @@ def _remove_orphaned_instance(
     """Delete an instance whose farm is gone, or whose node has left the farm and has been drained of clients."""
     group, farm = view.groups[name], view.groups.get(farm_of(name))
     node = group.candidates[0].node
-    if group.deleting or (farm is not None and farm.farm and not farm.deleting and farm.candidate(node)):
+    if group.deleting or (farm is not None and farm.farm and not farm.deleting and farm.find_candidate(node)):
         return
     if farm is None or not farm.farm or farm.deleting or farms.has_drain_time_elapsed(group, view):
         stored = machine.group(name)

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from hasys.api.schema.prose_fields import get_prose, set_prose
 from hasys.model.cluster_view import ClusterView, Group
-from hasys.model.text import encode_codes, join_texts, msg
+from hasys.model.coded_messages import encode_codes, join_texts, msg
 from hasys.placement.farms import bucket_mask_to_percent, explain_no_clients, instances_by_node
 from hasys.v1 import api_pb2 as api
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from hasys.api.schema.kinds import Ref
-from hasys.model.text import join_texts, msg, restore_codes
+from hasys.model.coded_messages import join_texts, msg, restore_codes
 from hasys.v1 import objects_pb2 as pb
 
 

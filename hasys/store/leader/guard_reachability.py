@@ -244,7 +244,7 @@ class LostPaths:
         self._since = {key: self._since.get(key, (now, wall)) for key in present}
         self.reported = frozenset(key for key, (since, _) in self._since.items() if now - since >= REPORT_DELAY_SECONDS)
 
-    def from_node(self, node: str) -> Iterable[api.WayView]:
+    def iter_paths_from_node(self, node: str) -> Iterable[api.WayView]:
         """Yield the lost paths from a node. The loss of large packets is left out where small packets are lost too."""
         lost = sorted(path for name, path in self.reported if name == node)
         for path in lost:

@@ -131,7 +131,7 @@ class LeaseServer:
         self.grantor.set_timing(timing, ttl_max)
         self._sockets.scale_read_limit_to_heartbeat(timing.heartbeat)
         if self._loop is not None:
-            self._check_suspicion_timeouts()
+            self._check_overdue_keepalives()
 
     def set_members(self, members: Iterable[Member]) -> None:
         """Replace the members whose guards are served and to whose stores datagrams are relayed."""
@@ -161,7 +161,7 @@ class LeaseServer:
         assignments = self._assignments()
         if assignments is not self._last_assignments:
             self._last_assignments = assignments
-            self._broadcast()
+            self._push_grants_and_notify()
 
     # ------------------------------------------------------------------ lifecycle
     async def run(self) -> None:
@@ -185,11 +185,11 @@ class LeaseServer:
     # ------------------------------------------------------------------ datagrams
     def _on_datagram(self, datagram: bytes, route: Route) -> None:
         try:
-            self._dispatch(datagram, route, route[1][0])
+            self._dispatch_datagram(datagram, route, route[1][0])
         except wire.DatagramRefused as e:
             self._count_refusal(e.reason)
 
-    def _dispatch(self, datagram: bytes, route: Route, address: str) -> None:
+    def _dispatch_datagram(self, datagram: bytes, route: Route, address: str) -> None:
         """Handle a duplicate, a probe, a grant to relay or a new keep-alive. Raises ``DatagramRefused``."""
         if (sender := self._by_datagram.get(datagram)) is not None:
             if sender.last_datagram == datagram:
@@ -198,7 +198,7 @@ class LeaseServer:
         if datagram[:4] == connectivity_probe.MAGIC:
             self._on_probe(datagram, route, address)
             return
-        message = wire.decode(datagram, self.config.cluster_id, self._key_of)
+        message = wire.decode(datagram, self.config.cluster_id, self._get_node_key)
         peer = self._peers[message.node]
         if not isinstance(message, wire.KeepAlive) and route[1][:2] in self._store_addresses:
             if isinstance(message, wire.Grant):
@@ -231,17 +231,19 @@ class LeaseServer:
             return
         self._reply(peer, route, wire.encode(grant, peer.key))
         if grant.withheld and not grant.probe:
-            self._schedule_push(self.grantor.next_due(self._now(), assignments, message.node), only_if_sooner=True)
-        if self.grantor.pop_facts_changed():
+            self._schedule_push(
+                self.grantor.next_grantable_at(self._now(), assignments, message.node), only_if_sooner=True
+            )
+        if self.grantor.pop_guard_state_changed():
             self._notify_pending = True
-            self._broadcast()
-        if freed := self.grantor.take_freed():
+            self._push_grants_and_notify()
+        if freed := self.grantor.pop_nodes_with_freed_buckets():
             self._bucket_receivers |= freed
-            self._push_buckets()
+            self._grant_released_hash_buckets()
 
     def _on_probe(self, datagram: bytes, route: Route, address: str) -> None:
         """Record a connectivity probe, and send a reply of the same size."""
-        message = connectivity_probe.decode(datagram, self.config.cluster_id, self._key_of)
+        message = connectivity_probe.decode(datagram, self.config.cluster_id, self._get_node_key)
         peer = self._peers[message.node]
         if not isinstance(message, connectivity_probe.ProbeRequest) or address not in peer.member.addresses:
             raise wire.DatagramRefused("not-a-probe")
@@ -282,7 +284,7 @@ class LeaseServer:
     def _leader_hint(self, message: wire.KeepAlive) -> wire.LeaderHint:
         return wire.LeaderHint(message.cluster, message.node, message.seq, message.nonce, self._leader)
 
-    def _key_of(self, node: str) -> bytes | None:
+    def _get_node_key(self, node: str) -> bytes | None:
         peer = self._peers.get(node)
         return None if peer is None else peer.key
 
@@ -292,7 +294,7 @@ class LeaseServer:
             log.warning("leases: rejected a datagram: %s (further occurrences are only counted)", reason)
 
     # ------------------------------------------------------------------ pushes and callbacks
-    def _broadcast(self) -> None:
+    def _push_grants_and_notify(self) -> None:
         """Push the grants that follow from a change, and notify the callbacks.
 
         This happens at once, but is rate-limited when many guards report changes at the same time, so that the leader
@@ -314,9 +316,9 @@ class LeaseServer:
 
     def _on_broadcast_timer(self) -> None:
         self._broadcast_timer = None
-        self._broadcast()
+        self._push_grants_and_notify()
 
-    def _push_buckets(self) -> None:
+    def _grant_released_hash_buckets(self) -> None:
         """Grant the client hash buckets that farm nodes have released to their next owners, and to no other nodes."""
         if self._loop is None or self._bucket_timer is not None:
             return
@@ -330,14 +332,14 @@ class LeaseServer:
 
     def _on_bucket_timer(self) -> None:
         self._bucket_timer = None
-        self._push_buckets()
+        self._grant_released_hash_buckets()
 
     def _push_due_grants(self) -> None:
         """Send all grants and revocations that are due, and set the timer for the next ones."""
         if self._loop is None:
             return
         self._push_grants_to_nodes(None)
-        self._schedule_push(self.grantor.next_due(self._now(), self._assignments()))
+        self._schedule_push(self.grantor.next_grantable_at(self._now(), self._assignments()))
 
     def _push_grants_to_nodes(self, nodes: Collection[str] | None) -> None:
         for grant in self.grantor.due_grants(self._now(), self._engine.leadership_proof(), self._assignments(), nodes):
@@ -374,11 +376,11 @@ class LeaseServer:
             self._duplicates = DuplicateDetector(self.config.name)
         else:
             self._push_due_grants()
-            self._check_suspicion_timeouts()
-        self.grantor.pop_facts_changed()
+            self._check_overdue_keepalives()
+        self.grantor.pop_guard_state_changed()
         self._notify_listeners()
 
-    def _check_suspicion_timeouts(self) -> None:
+    def _check_overdue_keepalives(self) -> None:
         """Notify the callbacks as soon as a guard's keep-alives are overdue, and schedule the next check.
 
         They are overdue once none has arrived for the suspicion timeout.
@@ -398,7 +400,7 @@ class LeaseServer:
         delay = min(
             (suspicion - silence for name, silence in silences.items() if name not in suspected), default=suspicion
         )
-        self._suspicion_timer = self._loop.call_later(max(delay, 0.001), self._check_suspicion_timeouts)
+        self._suspicion_timer = self._loop.call_later(max(delay, 0.001), self._check_overdue_keepalives)
         if changed:
             self._notify_listeners()
 

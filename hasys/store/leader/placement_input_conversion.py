@@ -13,10 +13,10 @@ from hasys.api.schema.virtual_ip_interfaces import interface_on as interface_on
 from hasys.lease.leader_view_of_guards import NodeFacts
 from hasys.model import cluster_view as model
 from hasys.model import compat
+from hasys.model.coded_messages import msg, restore_codes
 from hasys.model.log_format import escape_to_one_line
 from hasys.model.monitor_failures import MonitorAction, MonitorFailure
 from hasys.model.network_faults import InterfaceLossPolicy
-from hasys.model.text import msg, restore_codes
 from hasys.store.leader import group_move_precondition_check
 from hasys.store.record_conversion import (
     fencing_record,

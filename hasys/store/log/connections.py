@@ -20,8 +20,8 @@ from typing import Protocol, TypeVar, cast
 from google.protobuf.message import DecodeError
 
 from hasys.config import NodeConfig
+from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused
-from hasys.model.text import msg
 from hasys.util.certificate_validity import is_clock_behind, wrong_clock_message
 from hasys.util.files import signature
 from hasys.util.tls import NotANodeCertificate, node_name, tls_context

@@ -17,7 +17,7 @@ import struct
 import zlib
 from dataclasses import dataclass
 
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 
 JOURNAL_MAGIC = b"hasysjr1"
 SNAPSHOT_MAGIC = b"hasyssn1"

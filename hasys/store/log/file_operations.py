@@ -77,7 +77,7 @@ class LogDirectory:
         if old in self._fds:
             self._fds[new] = self._fds.pop(old)
 
-    def remove(self, name: str) -> None:
+    def remove_file(self, name: str) -> None:
         """Remove a file durably."""
         self._close_file(name)
         (self._path / name).unlink()

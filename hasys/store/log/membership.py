@@ -15,7 +15,7 @@ from google.protobuf.message import DecodeError
 
 from hasys.config import Member
 from hasys.config.member_conversion import member_from_proto
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.v1 import raft_pb2 as pb
 
 _SNAPSHOT_MAGIC = b"hasys members 1\n"
@@ -66,11 +66,11 @@ class Membership:
         """Return the membership with the addresses of an existing member replaced."""
         return replace(self, members=tuple(member if m.name == member.name else m for m in self.members))
 
-    def without_votes(self) -> Membership:
+    def with_all_non_voting(self) -> Membership:
         """Return the same members as non-voting replicas, for use until the next generation defines its own."""
         return Membership(tuple(replace(member, copies=True) for member in self.members))
 
-    def without(self, name: str) -> Membership:
+    def without_member(self, name: str) -> Membership:
         return replace(self, members=tuple(m for m in self.members if m.name != name), learners=self.learners - {name})
 
     # ------------------------------------------------------------ encoding

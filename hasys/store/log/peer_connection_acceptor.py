@@ -9,8 +9,8 @@ from collections import Counter
 from collections.abc import Callable, Coroutine, Set
 from weakref import WeakSet
 
+from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
-from hasys.model.text import msg
 from hasys.store.log.connections import PeerRejected, Receiver, TlsContexts
 
 log = logging.getLogger(__name__)

@@ -9,8 +9,8 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Protocol
 
+from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused, Unavailable, Unknown
-from hasys.model.text import msg
 from hasys.model.timing import format_seconds
 from hasys.store.interfaces import ApplyResult
 from hasys.store.log.timer import DeadlineTimer
@@ -67,7 +67,7 @@ class ProposalQueue:
         self._batch_timer = DeadlineTimer(schedule_submit)
 
     @property
-    def queued(self) -> int:
+    def queued_count(self) -> int:
         """The number of proposals that have not been submitted yet."""
         return len(self._queue)
 
@@ -120,7 +120,7 @@ class ProposalQueue:
         if self._in_flight < BATCH_THRESHOLD or now >= self._last_batch_at + MAX_BATCH_DELAY_SECONDS:
             return True
         if self._queue:
-            self._batch_timer.set(self._last_batch_at + MAX_BATCH_DELAY_SECONDS)
+            self._batch_timer.fire_no_later_than(self._last_batch_at + MAX_BATCH_DELAY_SECONDS)
         return False
 
     def submit(self, sink: ProposalSink, now: float) -> None:

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
-from hasys.model.text import msg
 from hasys.store.log.membership import Membership
 
 

@@ -14,7 +14,7 @@ class DeadlineTimer:
         self._callback = callback
         self._timer: asyncio.TimerHandle | None = None
 
-    def set(self, deadline: float) -> None:
+    def fire_no_later_than(self, deadline: float) -> None:
         """Fire no later than ``deadline`` on the loop's clock. An infinite deadline sets no timer."""
         if self._timer is not None and not self._timer.cancelled() and self._timer.when() <= deadline:
             return

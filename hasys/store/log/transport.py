@@ -245,7 +245,7 @@ class Transport:
         self._acceptor.record_refusal(source[0] if source else "?", error)
 
     @property
-    def refusals(self) -> int:
+    def refused_connection_count(self) -> int:
         """The number of connections that were closed because they were not from a member or sent no valid frames."""
         return self._acceptor.refusals
 

@@ -12,8 +12,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 
 from hasys.config import Member
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused, Unavailable
-from hasys.model.text import msg
 from hasys.store.raft.elections import NEVER, Elections
 from hasys.store.raft.leader import Heartbeats
 from hasys.store.raft.log import ENTRY_END
@@ -108,7 +108,11 @@ class CompetingSites:
     def _members_excused_by_site_majority(self) -> frozenset[str]:
         """Return the members that need not answer because a majority of the sites has."""
         term, since = self._site_majority or (0, self._state.now)
-        if term != self._state.term or self._state.now < since + SITE_MAJORITY_WAIT_SECONDS or self.competitor():
+        if (
+            term != self._state.term
+            or self._state.now < since + SITE_MAJORITY_WAIT_SECONDS
+            or self.find_competing_member()
+        ):
             return frozenset()
         members = self._state.membership.members
         sites = voting_sites_if_three_or_more(members)
@@ -128,7 +132,7 @@ class CompetingSites:
         elif self._site_majority is None or self._site_majority[0] != self._state.term:
             self._site_majority = self._state.term, self._state.now
 
-    def check_takeover(self) -> None:
+    def try_rule_out_takeover(self) -> None:
         """On the leader, conclude that no other site has taken over once no remote member still has to respond."""
         if self.takeover_check_age is None:
             self._track_site_majority()
@@ -142,7 +146,7 @@ class CompetingSites:
 
         Return the members that were awaited. Raises ``Refused`` if a competing site is serving.
         """
-        if competitor := self.competitor():
+        if competitor := self.find_competing_member():
             raise Refused(
                 msg(
                     "competing_site.serving",
@@ -159,7 +163,7 @@ class CompetingSites:
         """Return whether this member is or follows a leader that may let groups run."""
         return self.takeover_check_age is not None and self._elections.has_live_leader() and not self.has_successor()
 
-    def competitor(self) -> str:
+    def find_competing_member(self) -> str:
         """Return a recently connected member of a site that serves in another cluster generation, or ""."""
         name, seen_at = self._last_contact
         return name if self._state.now - seen_at < CONTACT_TIMEOUT_SECONDS else ""
@@ -186,7 +190,7 @@ class CompetingSites:
 
         Raises ``Refused`` if there is no competing site, or ``Unavailable``.
         """
-        competitor = self.competitor()
+        competitor = self.find_competing_member()
         if not competitor:
             raise Refused(msg("competing_site.none", "cannot yield: no other serving site is reachable from this one"))
         if self._heartbeats.leadership_proof() is None or self._append(ENTRY_END) is None:
@@ -195,8 +199,10 @@ class CompetingSites:
             )
         return competitor
 
-    def can_exit(self) -> bool:
+    def is_generation_end_delivered(self) -> bool:
         """Return whether this generation has ended and every live follower has been told so."""
         followers = self._tracker.voters().values() if self._state.is_leader else ()
-        informed = (p.sent_commit >= self._state.applied_index or not self._heartbeats.is_live(p) for p in followers)
+        informed = (
+            p.sent_commit >= self._state.applied_index or not self._heartbeats.is_follower_live(p) for p in followers
+        )
         return self.has_ended and all(informed)

@@ -1,7 +1,7 @@
 """One member of the Raft group, as a state machine without any I/O.
 
 The driver (the engine or a simulation) calls an entry point with the current time. It then sends the messages from
-:meth:`RaftCore.take_outgoing`, runs the disk job from :meth:`RaftCore.take_job`, and calls again no later than
+:meth:`RaftCore.take_outgoing`, runs the disk job from :meth:`RaftCore.take_disk_job`, and calls again no later than
 :meth:`RaftCore.next_deadline`. Several inputs may be delivered before one call of :meth:`RaftCore.advance`.
 
 The core changes the role and dispatches each message to the responsible component. The components share the core's
@@ -14,7 +14,7 @@ import math
 from collections.abc import Callable
 
 from hasys.config import Member
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.model.timing import Timing
 from hasys.store.interfaces import ApplyResult, LeadershipProof, StateMachine
 from hasys.store.log.membership import Membership
@@ -46,7 +46,7 @@ class RaftCore(RaftState):
         self, name: str, seed: Membership, *, timing: Timing, opened: OpenedJournal, machine: StateMachine, now: float
     ) -> None:
         """``seed`` is the membership that applies until the log defines one."""
-        super().__init__(name, seed, timing, opened.journal, machine, now, self._apply)
+        super().__init__(name, seed, timing, opened.journal, machine, now, self._apply_committed_entry)
         self._machine = machine
         self.elections = Elections(self)
         self.admission = Admission(self, opened.loss_reason, self._on_admitted)
@@ -77,7 +77,7 @@ class RaftCore(RaftState):
             self.transfer.deadline = None
         self._forget_leader()
         self.raft.become_follower(term)
-        self.elections.postpone()
+        self.elections.postpone_own_election()
 
     def become_candidate(self, *, handed_over: bool = False) -> None:
         """Start an election for the next term."""
@@ -155,7 +155,7 @@ class RaftCore(RaftState):
             case "snapshot_answer" if progress := self._responder_progress_if_current(peer, message):
                 self.replication.on_snapshot_answer(progress, message.snapshot_answer)
             case "proposal":
-                taken = self.forwarder.on_proposal(peer, message.proposal, self._append)
+                taken = self.forwarder.accept_forwarded_proposal(peer, message.proposal, self._append)
                 if taken and peer in self.tracker.progress:
                     self.tracker.progress[peer].wants_commit = True
 
@@ -214,21 +214,21 @@ class RaftCore(RaftState):
     def advance(self, now: float) -> None:
         """Do everything that is due: timers, replication, commit, apply, acknowledgements and compaction."""
         self._set_time_and_check_quorum(now)
-        self.admission.query_peers()
+        self.admission.query_peers_or_become_voter()
         if not self.is_leader and now >= self.elections.deadline:
             self._on_election_timeout()
         if self.is_leader:
             self._run_leader_step()
         self.raft.apply_committed()
-        self.follower.acknowledge()
+        self.follower.acknowledge_durable_entries()
         self.compactor.advance(self.applied_index)
 
     def _run_leader_step(self) -> None:
-        self.changer.admit_followers()
+        self.changer.propose_voting_admissions()
         self.changer.promote_learner()
         self.replication.advance_commit()
         self.heartbeats.confirm_reads()
-        self.competitors.check_takeover()
+        self.competitors.try_rule_out_takeover()
         if self.heartbeats.send(no_takeover=self.competitors.takeover_check_age is not None):
             self.elections.last_ack = self.now
         self.heartbeats.confirm_reads()
@@ -255,7 +255,7 @@ class RaftCore(RaftState):
             return self.now
         if self.is_leader:
             return self.heartbeats.next_round_at
-        if self.admission.is_undecided():
+        if self.admission.is_cluster_start_unknown():
             return self.admission.next_query_at
         return self.elections.deadline if self.is_electable or self.leader is not None else math.inf
 
@@ -267,7 +267,7 @@ class RaftCore(RaftState):
     def can_propose(self) -> bool:
         """Return whether :meth:`propose` would append or forward a command now."""
         if self.is_leader:
-            return self.transfer.deadline is None and self.replication.has_capacity()
+            return self.transfer.deadline is None and self.replication.fits_uncommitted_limit()
         return self.leader in self.tracker.connected
 
     def propose(self, now: float, command: bytes, on_done: ProposalCallback) -> None:
@@ -282,7 +282,7 @@ class RaftCore(RaftState):
         else:
             self.raft.call_when_applied(index, self.term, on_done)
 
-    def _apply(self, command: bytes) -> ApplyResult:
+    def _apply_committed_entry(self, command: bytes) -> ApplyResult:
         """Apply one committed entry. Entries arrive in log order."""
         applied = ApplyResult(self.applied_index + 1, b"")
         if command[:1] == ENTRY_COMMAND:
@@ -322,7 +322,7 @@ class RaftCore(RaftState):
 
     def on_disconnected(self, now: float, peer: str) -> None:
         self._set_time_and_check_quorum(now)
-        self.tracker.disconnect(peer)
+        self.tracker.mark_disconnected(peer)
 
     def on_peer_closed(self, now: float, peer: str) -> None:
         """Handle a peer that has closed all of its connections, which means that its process has exited."""
@@ -331,9 +331,9 @@ class RaftCore(RaftState):
             self._forget_leader()
             self.elections.on_leader_process_exited()
 
-    def take_job(self, now: float) -> WriteJob | None:
+    def take_disk_job(self, now: float) -> WriteJob | None:
         """Return the next disk job, if any. Only one runs at a time; call :meth:`on_persisted` when it is done."""
-        job = self.journal.take_job()
+        job = self.journal.take_disk_job()
         if job is not None:
             self._job_started_at = now
         return job
@@ -341,7 +341,7 @@ class RaftCore(RaftState):
     def on_persisted(self, now: float, job: WriteJob) -> None:
         """Record that a disk job has finished, and release the messages that waited for it."""
         self._job_started_at = None
-        self.journal.complete_job(job)
+        self.journal.complete_disk_job(job)
         self._set_time_and_check_quorum(now)
         self.release_messages_after_sync()
 
@@ -369,7 +369,7 @@ class RaftCore(RaftState):
         self._set_time_and_check_quorum(now)
         return self.changer.remove(name)
 
-    def check_removal(self, now: float, name: str) -> None:
+    def check_member_removable(self, now: float, name: str) -> None:
         """Raise the error with which :meth:`remove_member` would be refused. This also works for the leader itself."""
         self._set_time_and_check_quorum(now)
         self.changer.plan_removal(name)

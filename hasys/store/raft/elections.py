@@ -47,7 +47,7 @@ class Elections:
     def _election_timeout_slot_width(self) -> float:
         return (self._state.timing.election_max - self._state.timing.election_min) / max(1, len(self._state.voters))
 
-    def _slot(self, term: int) -> int:
+    def _election_timeout_slot(self, term: int) -> int:
         """Return this member's position in the order in which the voters' election timeouts expire.
 
         Positions rotate with the term, so that a slow voter is not always first.
@@ -58,12 +58,12 @@ class Elections:
         return (voters.index(self._state.name) + term) % len(voters) + len(voters) * self.is_low_priority()
 
     def _timeout(self, term: int) -> float:
-        return self._state.timing.election_min + self._slot(term) * self._election_timeout_slot_width()
+        return self._state.timing.election_min + self._election_timeout_slot(term) * self._election_timeout_slot_width()
 
     def restart_timer(self) -> None:
         self.deadline = self._state.now + self._timeout(self._state.term)
 
-    def postpone(self) -> None:
+    def postpone_own_election(self) -> None:
         """Give the other members at least one full election timeout from now."""
         self.deadline = max(self.deadline, self._state.now + self._timeout(self._state.term))
 
@@ -85,7 +85,9 @@ class Elections:
         """Bring the election forward, because the leader's process has exited."""
         self._leader_seen_at = NEVER
         soon = (
-            self._state.now + AFTER_CLOSE_SECONDS + self._slot(self._state.term) * self._election_timeout_slot_width()
+            self._state.now
+            + AFTER_CLOSE_SECONDS
+            + self._election_timeout_slot(self._state.term) * self._election_timeout_slot_width()
         )
         self.deadline = min(self.deadline, soon)
 
@@ -103,7 +105,7 @@ class Elections:
         )
         last_index, last_term = self._state.journal.last_index, self._state.journal.last_term
         self._state.broadcast(pre_vote=pb.PreVote(attempt=self._attempt, last_index=last_index, last_term=last_term))
-        return self._would_win()
+        return self._has_won_pre_vote()
 
     def on_pre_vote(self, peer: str, term: int, request: pb.PreVote) -> None:
         """Answer a pre-vote request."""
@@ -121,9 +123,9 @@ class Elections:
         if not answer.granted or answer.attempt != self._attempt or not counts:
             return False
         self._pre_votes.add(peer)
-        return self._would_win()
+        return self._has_won_pre_vote()
 
-    def _would_win(self) -> bool:
+    def _has_won_pre_vote(self) -> bool:
         enough = len(self._pre_votes) >= self._state.members.majority
         return enough and not self.has_live_leader() and not self._state.raft.is_candidate
 

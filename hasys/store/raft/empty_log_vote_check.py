@@ -19,7 +19,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.store.raft.journal import FIRST_INDEX
 from hasys.store.raft.state import RaftState
 from hasys.v1 import raft_pb2 as pb
@@ -45,16 +45,16 @@ class Admission:
         self._unstarted_peers: set[str] = set()
         self.started_at = self.next_query_at = state.now
 
-    def is_undecided(self) -> bool:
+    def is_cluster_start_unknown(self) -> bool:
         """Return whether it is still unknown if the cluster has ever run."""
         return not self._state.is_voting and not self._joining
 
     def _has_cluster_started(self) -> bool:
         return self._state.term > 0 or self._state.journal.last_index > FIRST_INDEX or self._joining
 
-    def query_peers(self) -> None:
+    def query_peers_or_become_voter(self) -> None:
         """Query the other members if that is due, and become a voter once all voters report that they never started."""
-        if not self.is_undecided():
+        if not self.is_cluster_start_unknown():
             return
         if self._has_cluster_started():
             self._joining = True
@@ -73,18 +73,22 @@ class Admission:
 
     def missing_voters(self, now: float) -> tuple[str, ...]:
         """Return the voters that the first election is waiting for, once the wait is long enough to report."""
-        return self._pending_voters() if self.is_undecided() and now >= self.started_at + WARN_AFTER_SECONDS else ()
+        return (
+            self._pending_voters()
+            if self.is_cluster_start_unknown() and now >= self.started_at + WARN_AFTER_SECONDS
+            else ()
+        )
 
     def on_greeting(self, peer: str, greeting: pb.Greeting) -> None:
         if greeting.ask:
             self._state.send(peer, greeting=pb.Greeting(ask=False, started=self._has_cluster_started()))
-        if not self.is_undecided():
+        if not self.is_cluster_start_unknown():
             return
         if greeting.started:
             self._joining = True
         else:
             self._unstarted_peers.add(peer)
-            self.query_peers()
+            self.query_peers_or_become_voter()
 
     def on_leader_contact(self) -> None:
         """Record that a leader exists, which proves that the cluster is running."""

@@ -16,8 +16,8 @@ from pathlib import Path
 from typing import TypeVar
 
 from hasys.config import Member, NodeConfig
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused, Unavailable, Unknown
-from hasys.model.text import msg
 from hasys.model.timing import Timing, format_seconds
 from hasys.store.interfaces import (
     NO_CALLBACKS,
@@ -84,7 +84,7 @@ class RaftEngine:
         self._advance_scheduled = False
         self._cached_proof: tuple[LeadershipProof | None, ...] = ()
         """The leadership proof as of the last event. An empty tuple means that it must be recomputed."""
-        self._timer = DeadlineTimer(self._advance)
+        self._timer = DeadlineTimer(self._advance_core)
         self._failure: asyncio.Future[None] | None = None
         self._on_change: Listeners[[]] = Listeners()
         self._on_applied: Listeners[[int]] = Listeners()
@@ -243,7 +243,7 @@ class RaftEngine:
         return action(core)
 
     def check_removal(self, name: str) -> None:
-        self._require_core().check_removal(asyncio.get_running_loop().time(), name)
+        self._require_core().check_member_removable(asyncio.get_running_loop().time(), name)
 
     def _require_core(self) -> RaftCore:
         if self._core is None:
@@ -274,9 +274,9 @@ class RaftEngine:
             raise Unknown(msg("raft.membership_leader_changed", "the leader changed; the membership may have changed"))
 
     @property
-    def refusals(self) -> int:
+    def refused_connection_count(self) -> int:
         """The number of connections that were refused on the consensus port."""
-        return self._transport.refusals if self._transport is not None else 0
+        return self._transport.refused_connection_count if self._transport is not None else 0
 
     # ------------------------------------------------------------ serving
     def _lock_data_dir(self) -> LogDirectory:
@@ -301,7 +301,7 @@ class RaftEngine:
         assert self._failure is not None
         core = RaftCore(
             self._config.name,
-            startup.members or Membership(self._config.stores),
+            startup.members or Membership(self._config.store_members),
             timing=self._timing,
             opened=opened,
             machine=self._machine,
@@ -314,13 +314,13 @@ class RaftEngine:
             self._config,
             contexts,
             TransportCallbacks(
-                on_message=lambda peer, message, network: self._deliver(
+                on_message=lambda peer, message, network: self._deliver_event_to_core(
                     lambda now: core.receive(now, peer, message, network)
                 ),
-                on_connected=lambda peer: self._deliver(lambda now: core.on_connected(now, peer)),
-                on_disconnected=lambda peer: self._deliver(lambda now: core.on_disconnected(now, peer)),
-                on_peer_closed=lambda peer: self._deliver(lambda now: core.on_peer_closed(now, peer)),
-                on_failure=self._fail,
+                on_connected=lambda peer: self._deliver_event_to_core(lambda now: core.on_connected(now, peer)),
+                on_disconnected=lambda peer: self._deliver_event_to_core(lambda now: core.on_disconnected(now, peer)),
+                on_peer_closed=lambda peer: self._deliver_event_to_core(lambda now: core.on_peer_closed(now, peer)),
+                on_failure=self._stop_with_error,
                 on_paths_change=self._on_change,
                 get_log_identity=core.log_identity,
                 has_membership=lambda: core.membership_stored_in_log is not None,
@@ -333,7 +333,7 @@ class RaftEngine:
         core.elections.is_low_priority = self._callbacks.is_low_priority
         core.competitors.has_successor = self._callbacks.has_successor
         self._core, self._transport, self._members, self._cached_proof = core, transport, None, ()
-        self._sync_peers(core, transport)
+        self._update_transport_peers(core, transport)
         check_task = loop.create_task(self._takeover_check.run(lambda: core.competitors.takeover_check_age))
         try:
             await transport.start()
@@ -347,19 +347,19 @@ class RaftEngine:
     def _on_other_generation(self, peer: str, hello: pb.Hello) -> None:
         """Handle a peer whose log belongs to another cluster generation, and stop if this member must yield."""
         if self._core is not None and self._core.competitors.on_other_generation(peer, hello):
-            self._fail(YieldToSite(peer, self._core.membership))
+            self._stop_with_error(YieldToSite(peer, self._core.membership))
 
-    def _deliver(self, step: Callable[[float], None]) -> None:
+    def _deliver_event_to_core(self, step: Callable[[float], None]) -> None:
         """Deliver one event to the core. Any exception stops the engine."""
         if self._failure is None or self._failure.done():
             return
         try:
             step(asyncio.get_running_loop().time())
         except Exception as e:
-            self._fail(e)
+            self._stop_with_error(e)
         self._schedule_advance()
 
-    def _fail(self, error: BaseException) -> None:
+    def _stop_with_error(self, error: BaseException) -> None:
         if self._failure is not None and not self._failure.done():
             self._failure.set_exception(error)
 
@@ -368,9 +368,9 @@ class RaftEngine:
         self._cached_proof = ()
         if not self._advance_scheduled and self._core is not None:
             self._advance_scheduled = True
-            asyncio.get_running_loop().call_soon(self._advance)
+            asyncio.get_running_loop().call_soon(self._advance_core)
 
-    def _advance(self) -> None:
+    def _advance_core(self) -> None:
         """Let the core do what is due, then send its messages, start its disk job and set its timer."""
         self._advance_scheduled = False
         core, transport, failure = self._core, self._transport, self._failure
@@ -381,16 +381,16 @@ class RaftEngine:
             self._proposals.submit(core, loop.time())
             core.advance(loop.time())
             self._cached_proof = ()
-            self._sync_peers(core, transport)
-            for outgoing in core.take_outgoing():
+            self._update_transport_peers(core, transport)
+            for outgoing in core.take_outgoing_messages():
                 transport.send(outgoing)
             self._start_disk_job(core, loop)
-            self._timer.set(core.next_deadline())
+            self._timer.fire_no_later_than(core.next_deadline())
             self._notify_changes(core)
         except Exception as e:
-            self._fail(e)
+            self._stop_with_error(e)
 
-    def _sync_peers(self, core: RaftCore, transport: Transport) -> None:
+    def _update_transport_peers(self, core: RaftCore, transport: Transport) -> None:
         """Update the transport's peers if the membership in the log has changed."""
         members = core.members_to_contact()
         if members == self._members:
@@ -400,7 +400,7 @@ class RaftEngine:
         self._on_members()
 
     def _start_disk_job(self, core: RaftCore, loop: asyncio.AbstractEventLoop) -> None:
-        job = core.take_job(loop.time())
+        job = core.take_disk_job(loop.time())
         if job is not None:
             self._disk_thread.submit(job.run).add_done_callback(
                 lambda future: _call_threadsafe(loop, lambda: self._on_disk_job_done(job, future.exception()))
@@ -411,17 +411,18 @@ class RaftEngine:
         if core is None:
             return
         if error is not None:
-            self._fail(error)
+            self._stop_with_error(error)
         else:
-            self._deliver(lambda now: core.on_persisted(now, job))
+            self._deliver_event_to_core(lambda now: core.on_persisted(now, job))
             self._on_written()
 
     def _notify_changes(self, core: RaftCore) -> None:
         """Notify the listeners of changes in the core, and stop the engine if its cluster generation has ended."""
-        if core.competitors.can_exit():
-            self._fail(
+        if core.competitors.is_generation_end_delivered():
+            self._stop_with_error(
                 YieldToSite(
-                    core.competitors.competitor() or msg("competing_site.another_site", "another site"), core.membership
+                    core.competitors.find_competing_member() or msg("competing_site.another_site", "another site"),
+                    core.membership,
                 )
             )
         if (missing := core.admission.missing_voters(asyncio.get_running_loop().time())) != self._missing_voters:
@@ -483,7 +484,7 @@ def build_status(
         certificate_errors={p.name: p.certificate_error for p in transport.peers.values() if p.certificate_error},
         awaited_remote=core.competitors.awaited_members() if core.is_leader else (),
         generation=core.membership.generation,
-        competitor=core.competitors.competitor(),
+        competitor=core.competitors.find_competing_member(),
         generations_behind=core.competitors.generations_behind,
         leaderless_seconds=0.0 if core.elections.has_live_leader() else min(silence, now - core.admission.started_at),
     )

@@ -11,7 +11,7 @@ from collections import OrderedDict, deque
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.store.interfaces import ApplyResult
 from hasys.store.log.file_format import SnapshotFile
 from hasys.store.raft.log import ENTRY_COMMAND, ProposalCallback, ProposalFailure
@@ -82,7 +82,7 @@ class Follower:
         """Return the index up to which the local log matches the leader's and is on disk."""
         return min(self.matched_index, self._state.journal.durable_index)
 
-    def acknowledge(self) -> None:
+    def acknowledge_durable_entries(self) -> None:
         """Acknowledge the durable entries to the leader.
 
         This happens once all received entries are on disk, or earlier if there is progress and no disk job is running.
@@ -113,11 +113,11 @@ class Follower:
         self._state.send(peer, network=network, bulk=True, snapshot_answer=response)
         if len(received) == chunk.total:
             self._incoming_snapshot = None
-            self._install(SnapshotFile(chunk.index, chunk.index_term, bytes(received)))
+            self._install_snapshot(SnapshotFile(chunk.index, chunk.index_term, bytes(received)))
 
-    def _install(self, snapshot: SnapshotFile) -> None:
+    def _install_snapshot(self, snapshot: SnapshotFile) -> None:
         try:
-            self._state.log.install(snapshot)
+            self._state.log.install_snapshot(snapshot)
         except ValueError as e:  # nothing has changed; a leader sends it again
             self.error = msg("raft.snapshot_unreadable", "cannot read the leader's snapshot: {error}", error=e)
             return
@@ -182,7 +182,9 @@ class ProposalForwarder:
             forwarded.on_done(applied if term == answer.term else ProposalFailure.NOT_ACCEPTED)
 
     # ------------------------------------------------------------ leader side
-    def on_proposal(self, peer: str, proposal: pb.Proposal, append: Callable[[bytes], int | None]) -> bool:
+    def accept_forwarded_proposal(
+        self, peer: str, proposal: pb.Proposal, append: Callable[[bytes], int | None]
+    ) -> bool:
         """Append a follower's proposal, and return whether it was accepted.
 
         A duplicate gets the first response again.

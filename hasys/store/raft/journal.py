@@ -23,7 +23,7 @@ from dataclasses import dataclass
 
 from google.protobuf.message import DecodeError
 
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.store.log import file_format
 from hasys.store.log.file_format import CorruptData, DurableBatchMarker, SnapshotFile
 from hasys.store.log.file_operations import LogDirectory, replace_atomically
@@ -127,7 +127,7 @@ class Journal:
         if index != self.last_index + 1:
             raise AssertionError(f"entry {index} after {self.last_index}")
         self.items.append((command, index, term))
-        self._record(pb.Record(entry=pb.LogEntry(index=index, term=term, command=command)))
+        self._queue_record(pb.Record(entry=pb.LogEntry(index=index, term=term, command=command)))
         self.bytes_written += len(command)
         self._unsynced.append((self.seq, index))
 
@@ -136,7 +136,7 @@ class Journal:
         if not self.first_index < index <= self.last_index:
             raise AssertionError(f"truncate at {index} of {self.first_index}..{self.last_index}")
         del self.items[index - self.first_index :]
-        self._record(pb.Record(truncate=index))
+        self._queue_record(pb.Record(truncate=index))
         self.durable_index = min(self.durable_index, index - 1)
         self._unsynced = deque((seq, min(last, index - 1)) for seq, last in self._unsynced)
 
@@ -147,15 +147,15 @@ class Journal:
         if term < self.term:
             raise AssertionError(f"term {term} after {self.term}")
         self.term, self.voted_for = term, voted_for
-        self._record(pb.Record(ballot=pb.Ballot(term=term, voted_for=voted_for)))
+        self._queue_record(pb.Record(ballot=pb.Ballot(term=term, voted_for=voted_for)))
         self.ballot_seq = self.seq
 
     def become_voter(self) -> None:
         self.voting = True
-        self._record(pb.Record(standing=pb.Standing(incarnation=self.incarnation, voting=True)))
+        self._queue_record(pb.Record(standing=pb.Standing(incarnation=self.incarnation, voting=True)))
         self.ballot_seq = self.seq
 
-    def compact(self, snapshot: SnapshotFile, keep: int) -> None:
+    def compact_with_snapshot(self, snapshot: SnapshotFile, keep: int) -> None:
         """Store a local snapshot, and drop the entries that precede it by more than ``keep``."""
         self.snapshot = snapshot
         base = max(self.first_index, snapshot.index - keep)
@@ -163,7 +163,7 @@ class Journal:
         self.items = [(b"", base, term), *self.items[base + 1 - self.first_index :]]
         self._request_rewrite()
 
-    def install(self, snapshot: SnapshotFile) -> None:
+    def install_snapshot(self, snapshot: SnapshotFile) -> None:
         """Store a snapshot from the leader. Later entries are kept only if the log agrees with the snapshot."""
         self.snapshot = snapshot
         agrees = self.first_index <= snapshot.index <= self.last_index and self.term_at(snapshot.index) == snapshot.term
@@ -180,12 +180,12 @@ class Journal:
         self.bytes_written = 0
         self._rewrite_due = self._snapshot_due = True
 
-    def _record(self, record: pb.Record) -> None:
+    def _queue_record(self, record: pb.Record) -> None:
         self.seq += 1
         self._pending.append(record)
 
     # ------------------------------------------------------------ disk
-    def take_job(self) -> WriteJob | None:
+    def take_disk_job(self) -> WriteJob | None:
         """Return the next group commit, or None while one is in progress or if there is nothing to write."""
         if self._job is not None or (not self._pending and not self._rewrite_due):
             return None
@@ -195,7 +195,7 @@ class Journal:
             self._serial += 1
             payload = pb.Batch(records=self._pending).SerializeToString()
             data = file_format.encode_batch(self._salt, self._serial, payload)
-            self._job = WriteJob(self.seq, _AppendBatch(self._directory, data, self._current_marker()))
+            self._job = WriteJob(self.seq, _AppendBatch(self._directory, data, self._current_sync_marker()))
         self._pending = []
         return self._job
 
@@ -223,10 +223,10 @@ class Journal:
         )
         before = DurableBatchMarker(2 * self._marker_pair, self._salt, 0)
         return WriteJob(
-            self.seq, _RewriteJournal(self._directory, data, snapshot, before, self._current_marker(), is_first)
+            self.seq, _RewriteJournal(self._directory, data, snapshot, before, self._current_sync_marker(), is_first)
         )
 
-    def _current_marker(self) -> DurableBatchMarker:
+    def _current_sync_marker(self) -> DurableBatchMarker:
         """Return the sync marker that records the journal as durable up to its latest batch.
 
         It goes to the second slot of the pair. The first slot stays as it was synced, whatever a power failure does to
@@ -244,11 +244,11 @@ class Journal:
         self.seq = self.ballot_seq = 1
         self._unsynced.append((1, self.last_index))
 
-    def set_marker_slot(self, slot: int) -> None:
+    def set_sync_marker_slot(self, slot: int) -> None:
         """Record which pair of slots in the sync marker file says how much of the current journal file is durable."""
         self._marker_pair = slot // 2
 
-    def complete_job(self, job: WriteJob) -> None:
+    def complete_disk_job(self, job: WriteJob) -> None:
         """Advance the durable position after a disk job has finished."""
         if job is not self._job:
             raise AssertionError("the completed job is not the running one")
@@ -402,7 +402,7 @@ def _check_no_durable_batch_lost(journal: Journal, batches: int, markers: list[D
                 acknowledged=newest.serial,
             )
         )
-    journal.set_marker_slot(newest.slot)
+    journal.set_sync_marker_slot(newest.slot)
 
 
 def _decode_records(payload: bytes) -> Iterable[pb.Record]:

@@ -153,7 +153,9 @@ class Heartbeats:
 
     def confirm_reads(self) -> None:
         """Complete the reads that a majority has confirmed, and bring the next round forward if more are waiting."""
-        answered = self._tracker.quorum_value(self.round, (p.answered_round for p in self._tracker.admitted_voters()))
+        answered = self._tracker.highest_value_with_quorum(
+            self.round, (p.answered_round for p in self._tracker.admitted_voters())
+        )
         if self.reads.on_round_acked(answered or 0):
             self.next_round_at = self._state.now
 
@@ -166,16 +168,18 @@ class Heartbeats:
         if not state.is_leader or state.applied_index < self.term_start_index:
             return None
         newest = self._sent_at[self.round] if self.round else None
-        t_q = self._tracker.quorum_value(newest, (p.round_sent_at for p in self._tracker.admitted_voters()))
+        t_q = self._tracker.highest_value_with_quorum(
+            newest, (p.round_sent_at for p in self._tracker.admitted_voters())
+        )
         return LeadershipProof(state.term, state.applied_index, t_q, self._silent_since) if t_q is not None else None
 
-    def is_live(self, progress: FollowerProgress) -> bool:
+    def is_follower_live(self, progress: FollowerProgress) -> bool:
         """Return whether the follower is admitted to vote, is connected, and has answered a recent heartbeat."""
         return progress.voting and progress.connected and progress.answered_round >= self.round - 2
 
     def live_voters(self) -> frozenset[str]:
         """Return this member and the voters that are answering."""
-        live = {peer for peer, progress in self._tracker.progress.items() if self.is_live(progress)}
+        live = {peer for peer, progress in self._tracker.progress.items() if self.is_follower_live(progress)}
         return frozenset(live | {self._state.name})
 
 
@@ -188,13 +192,13 @@ class LogReplicator:
         """The size of this term's entries that are not on a majority yet."""
 
     # ------------------------------------------------------------ local log
-    def has_capacity(self, size: int = 1) -> bool:
+    def fits_uncommitted_limit(self, size: int = 1) -> bool:
         """Return whether ``size`` more bytes fit within the limit on uncommitted log entries."""
         return self.uncommitted_bytes + size <= MAX_UNCOMMITTED_BYTES
 
     def append(self, command: bytes) -> int | None:
         """Append an entry and return its index, or None if too much is uncommitted."""
-        if not self.has_capacity(len(command)):
+        if not self.fits_uncommitted_limit(len(command)):
             return None
         self.uncommitted_bytes += len(command)
         index = self._state.log.append(command, self._state.term)
@@ -208,7 +212,7 @@ class LogReplicator:
         Only an entry of the current term is committed by counting replicas. It commits the earlier entries with it.
         """
         journal, committed = self._journal, self._state.commit_index
-        durable = self._tracker.quorum_value(
+        durable = self._tracker.highest_value_with_quorum(
             journal.durable_index, (p.match_index for p in self._tracker.admitted_voters())
         )
         index = min(durable or 0, journal.last_index)
@@ -223,7 +227,7 @@ class LogReplicator:
         for peer, progress in self._tracker.progress.items():
             if progress.has_lost_request(self._state.now, self._state.timing.leader_fallback):
                 progress.restart(self._tracker.last_request)
-            while progress.can_send(self._journal.last_index):
+            while progress.is_append_due(self._journal.last_index):
                 if progress.next_index <= self._journal.first_index:
                     assert self._journal.snapshot is not None, "the log has a base without a snapshot"
                     progress.transfer = SnapshotTransfer(self._journal.snapshot)
@@ -325,7 +329,7 @@ class LeadershipTransfer:
             (progress.answered_round, peer)
             for peer, progress in self._tracker.voters().items()
             if self._successor in ("", peer)
-            and self._heartbeats.is_live(progress)
+            and self._heartbeats.is_follower_live(progress)
             and progress.match_index == self._state.journal.last_index
         ]
         if ready and self._state.now >= self._requested_at + self._state.timing.heartbeat:

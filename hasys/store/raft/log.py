@@ -8,7 +8,7 @@ from itertools import islice
 
 from google.protobuf.message import DecodeError
 
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.store.interfaces import ApplyResult, StateMachine
 from hasys.store.log.file_format import SnapshotFile
 from hasys.store.log.membership import Membership, MembershipTracker, pack_snapshot, unpack_snapshot
@@ -130,13 +130,13 @@ class RaftLog:
             index -= 1
         return index
 
-    def install(self, snapshot: SnapshotFile) -> None:
+    def install_snapshot(self, snapshot: SnapshotFile) -> None:
         """Replace the state and log with a leader's snapshot.
 
         Raises ``ValueError``, with nothing changed, if it is invalid.
         """
         self._restore_from_snapshot(snapshot)
-        self.journal.install(snapshot)
+        self.journal.install_snapshot(snapshot)
         self._replay_membership()
 
 
@@ -178,7 +178,7 @@ class LogCompactor:
             yield
         if index > self._journal.first_index:  # otherwise a leader's snapshot was installed meanwhile
             snapshot = SnapshotFile(index, term, pack_snapshot(members, b"".join(parts)))
-            self._journal.compact(snapshot, self._entries_to_keep(index))
+            self._journal.compact_with_snapshot(snapshot, self._entries_to_keep(index))
 
     def _is_snapshot_due(self, applied_index: int) -> bool:
         """Return whether enough was written and applied since the last snapshot."""

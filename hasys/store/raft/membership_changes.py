@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from hasys.config import Member
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused, Unavailable
-from hasys.model.text import msg
 from hasys.store.log.membership import Membership
 from hasys.store.raft.leader import Heartbeats
 from hasys.store.raft.log import ENTRY_ADMISSION, ENTRY_MEMBERSHIP
@@ -55,7 +55,7 @@ class MembershipChanger:
         If there is nothing to change, that is the latest membership change. Raises ``Refused`` with the reason, or
         ``Unavailable`` without a leadership proof.
         """
-        self._check_ready()
+        self._require_safe_to_change()
         members = self._members.current
         existing = members.get(member.name)
         if existing == member:
@@ -93,15 +93,15 @@ class MembershipChanger:
         The check also works for the leader itself. A leader that transferred the leadership first and was then refused
         by its successor would have caused a needless election and lost the response.
         """
-        self._check_ready()
+        self._require_safe_to_change()
         if name not in self._members.current.names:
             raise Refused(msg("consensus.unknown_member", "{node} is not a member of the store", node=name))
-        desired = self._members.current.without(name)
+        desired = self._members.current.without_member(name)
         if name in self._members.current.voters:
             self._require_live_majority(desired, msg("raft.action_remove", "remove {node}", node=name))
         return desired
 
-    def _check_ready(self) -> None:
+    def _require_safe_to_change(self) -> None:
         """Raise ``Unavailable`` unless a membership change is safe now.
 
         Until an entry of the current term is committed, two leaders could each change the same old membership.
@@ -153,7 +153,7 @@ class MembershipChanger:
         return index
 
     # ------------------------------------------------------------ automatic changes
-    def admit_followers(self) -> None:
+    def propose_voting_admissions(self) -> None:
         """Propose an entry that lets a follower vote, for each one that started with an empty log and has caught up."""
         for peer, progress in self._followers.progress.items():
             if progress.voting or not progress.incarnation or not self._is_caught_up(progress):

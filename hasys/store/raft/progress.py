@@ -91,7 +91,7 @@ class FollowerProgress:
     """Whether the follower waits for one of its own proposals, so that it should learn of the commit at once."""
     sent_commit: int = 0
 
-    def can_send(self, last_index: int) -> bool:
+    def is_append_due(self, last_index: int) -> bool:
         """Return whether an append request is due. The first probe may have no entries."""
         if not self.connected or self.transfer is not None:
             return False
@@ -209,7 +209,7 @@ class ProgressTracker:
             self.progress[peer].connected = True
             self.progress[peer].restart(self.last_request)
 
-    def disconnect(self, peer: str) -> None:
+    def mark_disconnected(self, peer: str) -> None:
         self.connected.discard(peer)
         if peer in self.progress:
             self.progress[peer].connected = False
@@ -225,11 +225,11 @@ class ProgressTracker:
         """
         return [p for p in self.voters().values() if p.voting]
 
-    def quorum_value(self, own: Number | None, others: Iterable[Number | None]) -> Number | None:
+    def highest_value_with_quorum(self, own: Number | None, others: Iterable[Number | None]) -> Number | None:
         """Return the highest value that a majority of the voters has reached, or None if too few values are known."""
         values = sorted((value for value in (own, *others) if value is not None), reverse=True)
         return values[self._members.majority - 1] if len(values) >= self._members.majority else None
 
     def time_since_quorum(self, now: float) -> float:
         """Return the seconds since a majority, including this member, last responded."""
-        return now - (self.quorum_value(now, (p.responded_at for p in self.voters().values())) or now)
+        return now - (self.highest_value_with_quorum(now, (p.responded_at for p in self.voters().values())) or now)

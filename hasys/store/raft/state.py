@@ -141,7 +141,7 @@ class RaftState:
         while self._held and self._held[0][0] <= self.journal.durable_seq:
             self._outbox.append(self._held.popleft()[1])
 
-    def take_outgoing(self) -> list[OutgoingMessage]:
+    def take_outgoing_messages(self) -> list[OutgoingMessage]:
         """Return the messages that are ready to be sent, in order, and clear the outbox."""
         messages, self._outbox = self._outbox, []
         return messages

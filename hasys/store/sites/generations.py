@@ -23,10 +23,10 @@ from hasys.config import NodeConfig
 from hasys.config.member_conversion import member_from_proto
 from hasys.model import cluster_level
 from hasys.model.cluster_view import Group
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.in_sync_set import SITE_GENERATION_STEP
 from hasys.model.placement_records import RECOVERY_JUMP
-from hasys.model.text import msg
 from hasys.store.backup_restore import advance_generation
 from hasys.store.leader.placement_input_conversion import group_of
 from hasys.store.log import file_operations as log_files
@@ -63,13 +63,13 @@ def schedule_takeover(
         raise Refused(
             msg("site_takeover.nothing_replicated", "{node} has not replicated any cluster state yet", node=config.name)
         )
-    if machine.level < cluster_level.SITE_TAKEOVER:
+    if machine.cluster_level < cluster_level.SITE_TAKEOVER:
         raise Refused(
             cluster_level.upgrade_required_message(
                 msg("site_takeover.feature_name", "a site takeover"), cluster_level.SITE_TAKEOVER
             )
         )
-    if planned and machine.successor != config.name:
+    if planned and machine.next_generation_starter != config.name:
         return
     state = build_next_generation_state(
         machine, config.name, config.me.site, unusable_groups, planned=planned, index=journal.last_index
@@ -95,7 +95,7 @@ def replay_log(directory: LogDirectory, config: NodeConfig) -> tuple[ClusterStat
     Raises ``Refused`` if the log is unusable, or ``OSError``.
     """
     journal = _read_journal(directory)
-    members = MembershipTracker(config.name, Membership(config.stores))
+    members = MembershipTracker(config.name, Membership(config.store_members))
     machine = ClusterStateMachine()
     RaftLog(journal, members, machine)
     snapshot_index = journal.snapshot.index if journal.snapshot is not None else 0
@@ -133,7 +133,7 @@ def run_pending_transition(directory: LogDirectory) -> StartupInfo:
         _write_new_generation_journal(directory, transition.begin)
     else:
         log_files.replace_atomically(directory, KNOWN_MEMBERS_FILE, transition.join)
-    directory.remove(PENDING_FILE)
+    directory.remove_file(PENDING_FILE)
     return _startup_info(directory)
 
 
@@ -143,7 +143,7 @@ def _startup_info(directory: LogDirectory) -> StartupInfo:
     if encoded is None:
         return StartupInfo()
     return StartupInfo(
-        Membership.decode(encoded).without_votes(),
+        Membership.decode(encoded).with_all_non_voting(),
         join_reason=msg("site_takeover.site_yielded", "its site yielded to another site"),
     )
 
@@ -194,8 +194,8 @@ def archive_log(directory: LogDirectory, suffix: str) -> None:
 def _write_new_generation_journal(directory: LogDirectory, generation: pb.History) -> None:
     journal = Journal(directory, secrets.randbits(64), voting=True)
     journal.set_term_and_vote(generation.term, "")
-    journal.install(SnapshotFile(generation.index, generation.term, generation.snapshot))
-    job = journal.take_job()
+    journal.install_snapshot(SnapshotFile(generation.index, generation.term, generation.snapshot))
+    job = journal.take_disk_job()
     assert job is not None
     job.run()
 

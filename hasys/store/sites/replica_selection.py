@@ -13,7 +13,7 @@ _UNUSABLE_STATES = ("Broken", "Copying", "Rewinding")
 def is_in_sync(group: Group, node: str) -> bool:
     """Return whether the store records every replica of the group on this node as in sync."""
     members = group.record.directories.members
-    return not group.outdated_reason(node) and (not group.has_directories or not members or node in members)
+    return not group.outdated_data_reason(node) and (not group.has_directories or not members or node in members)
 
 
 def has_no_directory_replica(group: Group, node: str) -> bool:

@@ -30,7 +30,7 @@ class TakeoverCheck:
         """Record that no other site had taken over ``age`` seconds ago. Raises ``OSError``."""
         replace_file(self._path, f"{procfs.boot_id()} {_now() - age:.1f}\n".encode())
 
-    def clear(self) -> None:
+    def delete_record(self) -> None:
         """Delete the record, because another site has taken over."""
         self._path.unlink(missing_ok=True)
 

@@ -14,7 +14,7 @@ from hasys.api.schema.kinds import Ref, copy_object, wrap
 from hasys.api.schema.protobuf_time_conversion import now
 from hasys.model import event_catalog
 from hasys.model.cluster_view import ClusterView, Group
-from hasys.model.text import concat, join_texts, msg
+from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.placement import directory_replica_eligibility, node_selection, pre_switchover_sync
 from hasys.placement.decision import Event
 from hasys.placement.node_conditions import condition_of
@@ -75,7 +75,7 @@ def choose_destination(group: Group, site: str, view: ClusterView) -> str:
 
     def rank(node: str) -> tuple[bool, bool]:
         incomplete = bool(
-            group.outdated_reason(node) or directory_replica_eligibility.explain_missing_writes(node, group, view)
+            group.outdated_data_reason(node) or directory_replica_eligibility.explain_missing_writes(node, group, view)
         )
         return node != group.record.destination, incomplete
 

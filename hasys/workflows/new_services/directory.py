@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from hasys.config import ALONE_ALLOWED
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.workflows.new_group_node_selection import check_server_requirements, format_nodes_with_priorities
 from hasys.workflows.per_site_virtual_ips import GroupAddresses
 
@@ -107,6 +107,6 @@ def render_manifest(
     if addresses is None:
         return text
     text += _ADDRESS_MANIFEST.format(
-        group=group, address=addresses.address, last=last_resource, only=addresses.nodes_clause(nodes)
+        group=group, address=addresses.address, last=last_resource, only=addresses.render_nodes_field(nodes)
     )
     return text + addresses.render_site_objects(group, nodes, last_resource)

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.workflows.new_group_node_selection import check_server_requirements
 from hasys.workflows.per_site_virtual_ips import GroupAddresses
 from hasys.workflows.volumes.remote_steps import VolumeInfo, get_volume
@@ -65,6 +65,6 @@ def render_manifest(file: Path, volume: VolumeInfo, directory: Path, addresses: 
     """Return the manifest of the resources that are added to the volume's group."""
     text = _MANIFEST.format(
         file=file, volume=volume.name, group=volume.group, folder=directory, host=addresses.address.ip,
-        address=addresses.address, only=addresses.nodes_clause(volume.nodes),
+        address=addresses.address, only=addresses.render_nodes_field(volume.nodes),
     )  # fmt: skip
     return text + addresses.render_site_objects(volume.group, volume.nodes)

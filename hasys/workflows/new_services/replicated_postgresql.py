@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.workflows.new_group_node_selection import check_server_requirements, format_nodes_with_priorities
 from hasys.workflows.per_site_virtual_ips import GroupAddresses, VirtualAddress
 
@@ -101,7 +101,7 @@ def render_manifest(
         address=virtual_ip,
         networks=", ".join(str(address.network) for address in (virtual_ip, *addresses.site_addresses.values())),
         alone=alone,
-        only=addresses.nodes_clause(nodes),
+        only=addresses.render_nodes_field(nodes),
     )
     if read_ip is not None:
         text += _READERS_MANIFEST.format(

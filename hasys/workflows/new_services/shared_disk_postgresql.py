@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.workflows.new_group_node_selection import (
     check_server_requirements,
     eligible_nodes,

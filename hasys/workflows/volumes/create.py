@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 from hasys.api.schema.errors import Invalid
 from hasys.api.schema.kinds import wrap
+from hasys.model.coded_messages import join_texts, msg
 from hasys.model.drbd_volume_config import (
     IMAGE_DIR,
     ReplicaPlan,
@@ -24,7 +25,6 @@ from hasys.model.drbd_volume_config import (
     loop_device,
 )
 from hasys.model.errors import Refused
-from hasys.model.text import join_texts, msg
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.new_group_node_selection import eligible_nodes
 from hasys.workflows.progress import ProgressCallback, ignore_progress

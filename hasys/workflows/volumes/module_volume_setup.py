@@ -6,9 +6,9 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from hasys.model.coded_messages import msg
 from hasys.model.drbd_volume_config import DEFAULT_RECONNECT_SECONDS, VolumePlan, format_size
 from hasys.model.errors import Refused
-from hasys.model.text import msg
 from hasys.workflows.progress import ProgressCallback, ignore_progress
 from hasys.workflows.volumes import create
 from hasys.workflows.volumes.remote_steps import MAX_STEP_SECONDS, run_remote_step

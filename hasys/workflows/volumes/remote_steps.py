@@ -12,8 +12,8 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from hasys.api.schema.prose_fields import get_prose
+from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import NotFound, Refused
-from hasys.model.text import concat, msg
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.operations import TIMEOUT_MARGIN_SECONDS, run_operation
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Any
 
+from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.model.drbd_status import PRIMARY, STAND_ALONE, Peer
 from hasys.model.drbd_volume_config import SPLIT_BRAIN, format_size
 from hasys.model.errors import Refused, TimedOut
-from hasys.model.text import concat, join_texts, msg
 from hasys.workflows.progress import ProgressCallback, ignore_progress
 from hasys.workflows.volumes.remote_steps import (
     MAX_STEP_SECONDS,

@@ -16,8 +16,8 @@ from dataclasses import dataclass
 import pytest
 
 from hasys.lab.cluster import CommandFailed, application_manifest, group_manifest, group_of
+from hasys.model.coded_messages import CodedText, iter_coded_messages, restore_codes
 from hasys.model.in_sync_set import RESYNCING
-from hasys.model.text import CodedText, iter_coded_messages, restore_codes
 from tests.support.lab import replicated_directory
 from tests.support.lab.environment import lab_or_skip
 from tests.support.lab.instrumented import Cluster
@@ -40,7 +40,7 @@ from hasys.api.client import Client, load_context
 from hasys.api.schema.prose_fields import all_prose
 from hasys.model.errors import HasysError
 from hasys.model.in_sync_set import RESYNCING
-from hasys.model.text import encode_codes
+from hasys.model.coded_messages import encode_codes
 from hasys.v1 import api_pb2 as api, objects_pb2 as pb
 
 async def main():

@@ -118,7 +118,7 @@ def _signature(method: RpcMethod) -> tuple[str, Any, Any]:
 
 
 async def is_allowed(authorizer: Authorizer, caller: Caller, call: str, subject: str) -> bool:
-    method = authorizer.wrap(stub_method(METHODS[call]))
+    method = authorizer.wrap_with_authorization(stub_method(METHODS[call]))
     try:
         if method.serve is not None:
             await method.serve(request_for(call, subject), CallContext(caller, None))
@@ -347,7 +347,7 @@ async def test_editor_gets_filtered_inventory_and_cannot_try_script_monitor(two_
 
     kim = CallContext(Caller(USER, "kim", user=UserIdentity("kim")), None)
     get_inventory, try_monitor = (
-        authorizer.wrap(RpcMethod(*_signature(METHODS[f"Nodes/{call}"]), serve=serve)).serve
+        authorizer.wrap_with_authorization(RpcMethod(*_signature(METHODS[f"Nodes/{call}"]), serve=serve)).serve
         for call in ("Inventory", "TryMonitor")
     )
     assert get_inventory is not None
@@ -396,13 +396,13 @@ async def test_scheduled_operation_is_authorized_again_when_it_starts(
     spec.author.person = "another user"
     scheduled = await office.on_behalf("kim").create_operation(spec)
     server = two_groups.members["n1"].server
-    assert server.denial_reason(scheduled) == ""
+    assert server.operation_denial_reason(scheduled) == ""
     await admin.apply(later_access) if later_access else None
     await admin.delete(Ref("Access", "", "first"))
-    assert reason in server.denial_reason(scheduled)
-    assert bool(reason) == bool(server.denial_reason(scheduled))
+    assert reason in server.operation_denial_reason(scheduled)
+    assert bool(reason) == bool(server.operation_denial_reason(scheduled))
     await admin.delete(Ref("Manager", "", "office"))
-    assert has_message(server.denial_reason(scheduled), "authorization.manager_not_enrolled", name="'office'")
+    assert has_message(server.operation_denial_reason(scheduled), "authorization.manager_not_enrolled", name="'office'")
     spec.ClearField("author")
     assert not (await admin.create_operation(spec)).spec.HasField("author"), "a certificate alone gives these rights"
 
@@ -643,7 +643,9 @@ async def test_status_delta_watch_is_filtered_and_relists_when_permissions_chang
 
     watch = RpcMethod(*_signature(METHODS["Status/Watch"]), stream=stream_changes)
     kim = Caller(USER, "kim", user=UserIdentity("kim"))
-    responses = authorizer.wrap(watch).stream(api.StatusRequest(changes_only=True), CallContext(kim, None))  # type: ignore[misc]
+    responses = authorizer.wrap_with_authorization(watch).stream(
+        api.StatusRequest(changes_only=True), CallContext(kim, None)
+    )  # type: ignore[misc]
     filtered = await anext(responses)
     assert (filtered.changes, list(filtered.gone_groups), list(filtered.gone_nodes)) == (True, ["web"], ["n9"])
     assert [view.name for view in filtered.groups] == ["web"]

@@ -131,7 +131,7 @@ async def test_replicated_volume_has_replica_record_that_resets_when_recreated(c
     assert (record.primary, record.partner) == ("n1", "")
 
     def outdated_reason():
-        return group_view(cluster.machine.group("web"), cluster.machine.members_of("web")).outdated_reason("n2")
+        return group_view(cluster.machine.group("web"), cluster.machine.members_of("web")).outdated_data_reason("n2")
 
     assert outdated_reason() == "db: " + english("placement.only_replica_in_sync", node="n1")
     earlier = pb.Object(group=cluster.machine.group("web"))

@@ -12,8 +12,8 @@ from hasys.api.schema.kinds import Ref
 from hasys.api.schema.max_supported_cluster_level import LEVEL
 from hasys.api.schema.protobuf_time_conversion import duration, timing_of
 from hasys.model.cluster_level import BASE_LEVEL
+from hasys.model.coded_messages import iter_coded_messages
 from hasys.model.errors import Conflict, NotFound
-from hasys.model.text import iter_coded_messages
 from hasys.model.timing import PROFILES, Timing
 from hasys.v1 import api_pb2
 from hasys.v1 import monitors_pb2 as mpb

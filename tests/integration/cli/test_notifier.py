@@ -16,8 +16,8 @@ from tests.support.messages import english
 
 
 def _invite(hasys: Run, data_dir: DataDirectory) -> str:
-    (data_dir.clusters / "shop").mkdir(parents=True)
-    for file in (data_dir.clusters / "shop/client.yaml", data_dir.clusters / "shop/ca.crt", data_dir.url_file):
+    (data_dir.clusters_dir / "shop").mkdir(parents=True)
+    for file in (data_dir.clusters_dir / "shop/client.yaml", data_dir.clusters_dir / "shop/ca.crt", data_dir.url_file):
         file.write_text("https://manager:7443")
     return hasys("manager", "notifier", "invite", "n2", "--data", str(data_dir.path)).stdout.splitlines()[-1]
 

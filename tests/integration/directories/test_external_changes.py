@@ -22,7 +22,7 @@ def make_boot(start: int, stamped: int | None = None) -> Boot:
 
 
 def classify(cutoff: Cutoff, ctime: int) -> str:
-    return "foreign" if ctime > cutoff.certain else "doubtful" if cutoff.is_suspect(ctime) else "own"
+    return "foreign" if ctime > cutoff.certain else "doubtful" if cutoff.may_be_external_change(ctime) else "own"
 
 
 @pytest.mark.parametrize(

@@ -306,7 +306,13 @@ class FakeMount:
         if fast:
             syncs: Any = self.loop.syncs
             self.ready = native.extension.Requests(
-                connection, tree.nodes, disk.written, self.primary, self.primary.stream, self.primary.pending, syncs
+                connection,
+                tree.nodes,
+                disk.unsynced_files,
+                self.primary,
+                self.primary.stream,
+                self.primary.pending,
+                syncs,
             ).ready
 
     def request(self, data: bytes) -> object:

@@ -44,7 +44,7 @@ def test_ordinary_resync_deletes_replicated_files_and_backs_up_foreign_ones(disk
     (tmp_path / "interrupted").touch()
     receiver = ResyncReceiver(disk, LocatedObjects(disk), preserve_all=False)
     receiver.handle_listing(Listing(ROOT, ListingStep.CLEAR, DigestDepth.NONE, (), first=True, more=False))
-    (directory,) = receiver.finish("line")
+    (directory,) = receiver.finish_and_empty_staging("line")
     assert _backed_up_files(tmp_path) == {"uploads/photo": b"foreign"}
     assert disk.has_backup(directory)
     assert disk.is_empty()

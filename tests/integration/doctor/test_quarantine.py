@@ -22,7 +22,7 @@ def entry(cluster_dir, tmp_path, monkeypatch):
     (data / "2026" / "송장.txt").write_text("invoice")
     (data / "bell\a[red]").write_text("")
     origin = Origin("ReplicatedDirectory", "shop", "files", "/srv/shop", "only this replica had these files")
-    return Quarantine(load(cluster_dir / "n1").quarantine_index).move(origin, {"orders": data}, tmp_path / "kept")
+    return Quarantine(load(cluster_dir / "n1").quarantine_index_dir).move(origin, {"orders": data}, tmp_path / "kept")
 
 
 def test_list_shows_the_entries_of_the_chosen_node_only(hasys, entry, cluster_dir):

@@ -74,7 +74,7 @@ def test_grant_that_omits_held_group_does_not_pet() -> None:
     harness.guard.plan(Plan("db", 1, 7, ()))
     harness.grant(web=(1, 7), db=(1, 7))
     harness.advance(0.5, web=(1, 7), db=(1, 7))
-    assert harness.guard.persistent.held == {"web", "db"}
+    assert harness.guard.persistent_state.held == {"web", "db"}
     last_pet = harness.watchdog_device.pets[-1]
     harness.machine.unkillable.add(APP.path)
     harness.advance(1.0, db=(1, 7))  # web is revoked and does not die
@@ -85,7 +85,7 @@ def test_node_without_quorum_is_not_reset_once_all_groups_are_released() -> None
     harness = start_guard()
     hold_group(harness)
     harness.loop.advance(60.0)
-    assert not harness.guard.persistent.held
+    assert not harness.guard.persistent_state.held
     assert harness.watchdog_device.resets_at > harness.loop.time
 
 
@@ -117,11 +117,11 @@ def test_plan_is_refused_with_reason_when_required_watchdog_is_missing() -> None
 def test_inherited_groups_are_fenced_when_required_watchdog_is_missing() -> None:
     previous = start_guard("off")
     hold_group(previous)
-    harness = GuardHarness(previous.guard.persistent, {"web": 0.9}, mode="required")
+    harness = GuardHarness(previous.guard.persistent_state, {"web": 0.9}, mode="required")
     harness.watchdog_device.present = False
     harness.machine.existing |= {IP.address, APP.path}
     harness.guard.start()
-    assert not harness.guard.persistent.held
+    assert not harness.guard.persistent_state.held
     assert not harness.machine.existing
 
 
@@ -130,7 +130,7 @@ def test_losing_required_watchdog_fences_all_groups_until_it_returns() -> None:
     hold_group(harness)
     harness.watchdog_device.present = False
     harness.advance(0.5, web=(1, 7))
-    assert not harness.guard.persistent.held
+    assert not harness.guard.persistent_state.held
     assert not harness.guard.health().armed
     harness.watchdog_device.present = True
     harness.loop.advance(11.0)

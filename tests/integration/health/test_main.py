@@ -45,7 +45,7 @@ async def health_server(directory: Path, guard: FakeGuard) -> AsyncIterator[tupl
     change = api.Change(type=api.WatchResponse.ADDED)
     change.object.group.CopyFrom(make_group("web", "n1"))
     health.on_watch_response(api.WatchResponse(changes=[change]))
-    endpoint = HttpServer(health.handle, "127.0.0.1", 0, "health")
+    endpoint = HttpServer(health.handle_http_request, "127.0.0.1", 0, "health")
     task = asyncio.create_task(endpoint.run())
     await endpoint.ready.wait()
     try:

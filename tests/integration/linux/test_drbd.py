@@ -72,7 +72,11 @@ def test_b2_drbd_8_status_is_parsed_for_each_device() -> None:
     assert model_drbd_status.parse_proc_drbd(PROC_DRBD, 1, 0) is None
     disconnected = model_drbd_status.parse_proc_drbd(PROC_DRBD, 2, 0)
     assert disconnected is not None
-    assert (disconnected.is_primary, disconnected.peers[0].is_connected, disconnected.out_of_sync) == (True, False, 4)
+    assert (disconnected.is_primary, disconnected.peers[0].is_connected, disconnected.out_of_sync_kib) == (
+        True,
+        False,
+        4,
+    )
     assert model_drbd_status.parse_proc_drbd(PROC_DRBD, 3, 0) is None
     assert model_drbd_status.major_version(PROC_DRBD) == 8
 
@@ -111,7 +115,7 @@ def test_malformed_status_raises_only_status_parse_error(text: str) -> None:
 def test_sync_percentage_is_in_range_and_startable_volume_is_safe_to_promote(v: Volume) -> None:
     """A volume may start only if it is up to date, no connected peer is Primary, and no replica is StandAlone."""
     assert 0.0 <= v.percent_in_sync <= 100.0
-    assert (v.percent_in_sync == 100.0) <= (v.out_of_sync == 0 or v.size > 0)
+    assert (v.percent_in_sync == 100.0) <= (v.out_of_sync_kib == 0 or v.size > 0)
     if not v.start_blocker():
         assert v.disk == "UpToDate"
         assert all(peer.state != "StandAlone" for peer in v.replicas)

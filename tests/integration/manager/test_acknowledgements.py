@@ -121,15 +121,15 @@ async def test_acknowledgement_survives_restart_unless_problem_was_resolved(harn
     harness.state.__init__()  # type: ignore[misc]
     harness.start()
     await harness.store.load()
-    await harness.store._sync()
+    await harness.store._restore_and_save_changes()
     harness.set_phases(web="Running alone")
     assert harness.acknowledged_by() == "kim"
     harness.set_phases(web="Running")
-    await harness.store._sync()
+    await harness.store._restore_and_save_changes()
     harness.state.__init__()  # type: ignore[misc]
     harness.start()
     await harness.store.load()
-    await harness.store._sync()
+    await harness.store._restore_and_save_changes()
     harness.set_phases(web="Running alone")
     assert harness.acknowledged_by() == ""
 

@@ -110,7 +110,7 @@ async def test_watermark_advances_only_for_reachable_clusters(database: Database
     for cluster in (reachable, unreachable):
         await recorder.on_events(cluster, cluster.add_events())  # type: ignore[arg-type]
     await recorder.update_watermarks()
-    coverage = await EventStore(database).coverage(["a", "b", "c"])
+    coverage = await EventStore(database).stored_time_ranges(["a", "b", "c"])
     spans = {name: tuple(time // 10**6 - T0 for time in times) for name, times in coverage.items()}
     assert spans == {"a": (1, 100), "b": (1, 1)}
 
@@ -149,9 +149,9 @@ def test_watch_reports_event_with_reused_number_after_restore() -> None:
 
 def test_restarted_watch_sends_no_duplicate_events_to_browser() -> None:
     state, sent = ClusterState(), SentRevisions()
-    state.apply_changes(_watch_response(event(1), event(2)).changes)
+    state.apply_object_changes(_watch_response(event(1), event(2)).changes)
     state.take_unsent_changes(sent, lambda _: True)
-    state.apply_changes(_watch_response(event(1), event(2), event(3)).changes)
+    state.apply_object_changes(_watch_response(event(1), event(2), event(3)).changes)
     update = state.take_unsent_changes(sent, lambda _: True)
     assert update is not None
     assert [item.metadata.name for item in update.events] == ["e3"]

@@ -47,10 +47,10 @@ class Senders:
 
     def __init__(self, directory: Path, template: Path) -> None:
         self.data_directory = DataDirectory(directory / "manager")
-        (self.data_directory.clusters / "c1").mkdir(parents=True)
+        (self.data_directory.clusters_dir / "c1").mkdir(parents=True)
         for file in (
-            self.data_directory.clusters / "c1/client.yaml",
-            self.data_directory.clusters / "c1/ca.crt",
+            self.data_directory.clusters_dir / "c1/client.yaml",
+            self.data_directory.clusters_dir / "c1/ca.crt",
             self.data_directory.url_file,
         ):
             file.write_text("https://manager")
@@ -117,15 +117,15 @@ class Senders:
             alive = [(name, process) for name, process in self.notifiers.items() if name not in self.dead]
             for name, notifier in alive:
                 if MANAGER_SENDER in self.dead:
-                    notifier.on_failure("no answer")
+                    notifier.on_manager_failure("no answer")
                 else:
-                    notifier.on_response(
+                    notifier.on_manager_response(
                         await self.sync(self.invitations[name], notifier.state()), self.manager.monotonic
                     )
                 for other, peer in alive if self.peers_connected else ():
                     if other != name:
-                        notifier.coordinator.update_sender(peer.state(), self.manager.monotonic)
-                await notifier.save()
+                        notifier.coordinator.record_peer_state(peer.state(), self.manager.monotonic)
+                await notifier.save_peers_and_checkpoint()
         return [(name, subject) for name, harness in self.harnesses.items() for subject in harness.take_subjects()]
 
 

@@ -69,7 +69,7 @@ class MetricsHarness:
     async def advance(self, seconds: float, **cpu: float) -> None:
         for _ in range(round(seconds / SAMPLE_INTERVAL_SECONDS)):
             self.cluster.report_metrics(**cpu)
-            await self.store.sample()
+            await self.store.record_samples()
             self.now += SAMPLE_INTERVAL_SECONDS
 
     async def query(

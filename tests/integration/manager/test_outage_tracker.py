@@ -54,10 +54,10 @@ class TrackerHarness:
             self.run(0.5, without_majority(member, held=True, held_for=self.now + 0.5 - since, **options))
 
     def restart_after(self, seconds: float) -> None:
-        checkpoint = self.tracker.checkpoint()
+        checkpoint = self.tracker.serialize_checkpoint()
         self.now += seconds
         self.tracker = OutageTracker(self.now, T0)
-        self.tracker.restore(checkpoint)
+        self.tracker.restore_checkpoint(checkpoint)
 
     def report(self, events: Sequence[objects.Event] = ()) -> AvailabilityRecord:
         periods = [self._stored[begin] for begin in sorted(self._stored)]
@@ -231,7 +231,7 @@ def test_frozen_manager_raises_no_alert_when_it_resumes() -> None:
     harness = TrackerHarness()
     harness.now += 600
     harness.run(3)
-    assert not harness.tracker.is_lost
+    assert not harness.tracker.is_quorum_lost
     harness.run(1, with_majority())
     assert harness.totals() == (0, 0)
 
@@ -243,8 +243,8 @@ async def test_periods_and_checkpoint_survive_restart(database: Database) -> Non
     await OutageLog(database, [cast(Any, SimpleNamespace(id="a", outages=harness.tracker))]).save()
     cluster = cast(Any, SimpleNamespace(id="a", outages=OutageTracker(500.0, T0)))
     log = OutageLog(database, [cluster])
-    await log.load()
-    log.restore(cluster)
+    await log.load_checkpoints()
+    log.restore_tracker(cluster)
     assert [item.state for item in (await log.periods("a", ALL_TIME))["web"]] == ["down", "unknown"]
     cluster.outages.observe(with_majority(), 501.0)
     assert await log.periods("a", ALL_TIME) == {}

@@ -28,7 +28,7 @@ async def test_open_alerts_and_event_cursor_survive_startup(database: Database, 
     )
     data_dir.create()
     servers = [f"127.0.0.1:{free_port()}"]
-    write_client_dir(data_dir.clusters / "shop", ca, ca.issue_manager_certificate("office"), "shop", servers)
+    write_client_dir(data_dir.clusters_dir / "shop", ca, ca.issue_manager_certificate("office"), "shop", servers)
     before = NotificationState(database, vault)
     before.add_events("shop", "shop", [event("GroupFailed")], MONDAY, 0.0)
     await before.flush()

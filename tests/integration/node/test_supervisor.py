@@ -140,14 +140,14 @@ def test_killed_child_is_restarted(nodes: SupervisorFactory) -> None:
     node.expect("ended by SIGKILL")
     node.expect("hello from store")
     assert node.pid("store") != before
-    assert [RoleLock(node.run_dir, role).starts() for role in ("store", "guard")] == [2, 1]
+    assert [RoleLock(node.run_dir, role).read_acquisition_count() for role in ("store", "guard")] == [2, 1]
 
 
 def test_child_that_exited_before_inspection_still_has_an_identity() -> None:
     """Its exit status can still be reported, and its start is counted once."""
     child = subprocess.Popen(["/bin/true"])
     os.waitid(os.P_PID, child.pid, os.WEXITED | os.WNOWAIT)
-    assert ProcessIdentity.of(child.pid) is None
+    assert ProcessIdentity.of_live_process(child.pid) is None
     identity = ProcessIdentity.of_child(child.pid)
     assert identity.pid == child.pid
     assert not identity.alive
@@ -239,7 +239,7 @@ def test_second_interrupt_aborts_hanging_handover(nodes: SupervisorFactory) -> N
     node.send_signal(signal.SIGINT)
     node.expect("stopping immediately")
     assert node.wait() == 0
-    assert ProcessIdentity.of(node.process.pid) is None
+    assert ProcessIdentity.of_live_process(node.process.pid) is None
     assert RoleLock(node.run_dir, "store").holder() is None
 
 
@@ -301,30 +301,30 @@ def test_notifications_of_adopted_children_are_still_received(
 def test_hanging_vital_child_is_not_reported_alive(tmp_path: Path) -> None:
     listener = NotifyListener(tmp_path / "guard.notify")
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as child:
-        child.connect(listener.environment["NOTIFY_SOCKET"])
-        listener.receive(100.0, is_running=True)
-        assert not listener.is_alive(100.0)
+        child.connect(listener.child_environment["NOTIFY_SOCKET"])
+        listener.process_notifications(100.0, is_running=True)
+        assert not listener.is_child_responsive(100.0)
         child.send(b"READY=1")
         child.send(b"WATCHDOG=1\nSTATUS=fine")
-        listener.receive(101.0, is_running=True)
+        listener.process_notifications(101.0, is_running=True)
         assert (
             listener.ready,
-            listener.is_alive(101.0 + WATCHDOG_SECONDS - 0.1),
-            listener.is_alive(101.0 + WATCHDOG_SECONDS),
+            listener.is_child_responsive(101.0 + WATCHDOG_SECONDS - 0.1),
+            listener.is_child_responsive(101.0 + WATCHDOG_SECONDS),
         ) == (True, True, False)
-        listener.on_exit()
-        assert not listener.is_alive(101.0)
+        listener.on_child_exit()
+        assert not listener.is_child_responsive(101.0)
     listener.close()
     assert not listener.path.exists()
 
 
 def test_running_child_counts_as_alive_when_socket_cannot_be_created(tmp_path: Path) -> None:
     listener = NotifyListener(tmp_path / ("x" * 120))
-    assert "NOTIFY_SOCKET" not in listener.environment
-    listener.receive(5.0, is_running=True)
-    assert listener.is_alive(5.0)
-    listener.receive(6.0, is_running=False)
-    assert not listener.is_alive(6.0)
+    assert "NOTIFY_SOCKET" not in listener.child_environment
+    listener.process_notifications(5.0, is_running=True)
+    assert listener.is_child_responsive(5.0)
+    listener.process_notifications(6.0, is_running=False)
+    assert not listener.is_child_responsive(6.0)
 
 
 def test_role_lock_names_its_holder_and_is_released_when_holder_dies(tmp_path: Path) -> None:
@@ -338,11 +338,11 @@ def test_role_lock_names_its_holder_and_is_released_when_holder_dies(tmp_path: P
     ) as other:
         assert other.stdout is not None
         assert other.stdout.readline() == b"held\n"
-        assert lock.holder() == ProcessIdentity.of(other.pid)
+        assert lock.holder() == ProcessIdentity.of_live_process(other.pid)
         with pytest.raises(AlreadyRunning, match=f"pid {other.pid}"):
             lock.acquire()
         other.kill()
         other.wait()
         assert lock.holder() is None
     lock.acquire()
-    assert lock.holder() == ProcessIdentity.of(os.getpid())
+    assert lock.holder() == ProcessIdentity.of_live_process(os.getpid())

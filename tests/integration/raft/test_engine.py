@@ -307,7 +307,7 @@ async def test_timing_set_during_snapshot_restore_applies_from_start(
 async def assert_rejected(cluster: Cluster, data: bytes, context: ssl.SSLContext | None) -> None:
     """Send ``data`` to n1's consensus port and assert that n1 closes the connection and counts a refusal."""
     engine = cluster.running["n1"].engine
-    before = engine.refusals
+    before = engine.refused_connection_count
     reader, writer = await asyncio.open_connection("127.0.0.1", cluster.members[0].raft_port, ssl=context)
     writer.write(data)
     async with asyncio.timeout(waiting.LIMIT_SECONDS):
@@ -316,7 +316,7 @@ async def assert_rejected(cluster: Cluster, data: bytes, context: ssl.SSLContext
     writer.close()
     with contextlib.suppress(OSError):
         await writer.wait_closed()
-    assert engine.refusals == before + 1
+    assert engine.refused_connection_count == before + 1
     assert (await engine.propose(b"still here", timeout=waiting.LIMIT_SECONDS)).index
 
 

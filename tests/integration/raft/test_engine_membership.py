@@ -140,9 +140,9 @@ async def test_removed_member_stops_dialing_and_reconnects_when_added_again(
     await cluster.wait_until(lambda: cluster.leader() is not None)  # a leader steps down if the test disk stalls
     leader = cluster.leader_engine()
     assert leader.status().is_member
-    refusals = leader.refusals
+    refusals = leader.refused_connection_count
     await asyncio.sleep(0.3)
-    assert leader.refusals == refusals, "it dialled six times in this time before"
+    assert leader.refused_connection_count == refusals, "it dialled six times in this time before"
     await cluster.add_fourth()
     await cluster.wait_until(lambda: "n4" in cluster.voters())
     await cluster.wait_until(lambda: not transport.rejected_by and set(removed.engine.status().connected) == set(NAMES))

@@ -111,7 +111,7 @@ def _finish_resync_without_sync(self: ReceiverSession, message: StartCheckpoint)
     if message.resync_failures < 0:
         return _original_on_checkpoint(self, message)
     if message.resync_failures == self._failure_count and self._resync is not None:
-        self._resync.finish("")
+        self._resync.finish_and_empty_staging("")
         self._resync = None
         self._replica.log.open(message.checkpoint)
         self._on_checkpoint_synced(message, "")

@@ -33,7 +33,7 @@ class TwoSiteWorld(World):
 
     def on_primary_created(self, node: Node, primary: Primary) -> None:
         replicas = primary._replicas
-        replicas.checkpoint_for_batch = partial(self._record_checkpoint, node, replicas.checkpoint_for_batch)  # type: ignore[method-assign]
+        replicas.start_batch_checkpoint = partial(self._record_checkpoint, node, replicas.start_batch_checkpoint)  # type: ignore[method-assign]
 
     def _record_checkpoint(self, node: Node, take_checkpoint: object) -> Checkpoint:
         checkpoint: Checkpoint = take_checkpoint()  # type: ignore[operator]

@@ -174,9 +174,9 @@ class Node:
 
     def _apply_batches(self, process: Process, receiver: Receiver) -> None:
         """Drive a remote replica as it applies the next batch."""
-        busy = receiver.work()
+        busy = receiver.run_batch_step()
         if not busy and receiver.async_receiver is not None:
-            receiver.async_receiver.retry()
+            receiver.async_receiver.retry_failed_batch()
         pause = self.world.rng.choice((0.0, 0.001, 0.05)) if busy else 0.1
         process.later(pause, partial(self._apply_batches, process, receiver))
 
@@ -204,7 +204,7 @@ class Node:
 
     def drive_resync(self, process: Process, primary: Primary) -> None:
         """Continue the resync for as long as it has work to do."""
-        if primary.work():
+        if primary.run_background_step():
             process.later(self.world.resync_interval, partial(self.drive_resync, process, primary))
 
     def _run_application(self, process: Process) -> None:
@@ -373,7 +373,7 @@ class World:
             and last_primary.receiver is not None
         ):
             store.gave_back.add(last_primary.name)
-            change = copy_set.give_back(last_primary.metadata_dir.current.metadata)
+            change = copy_set.build_give_back_request(last_primary.metadata_dir.current.metadata)
             delay = 0 if store.reliable else self.rng.choice((0, 0, 0.3, 3))
             commit = partial(store.commit, last_primary.process, last_primary.name, 0, change, 0)
             self.clock.at(self.clock.now + delay, lambda: None if store.alone else commit())

@@ -63,11 +63,11 @@ class AggressiveLocks(ArbiterLocks):
     def _can_take_over(self, group: str, now: float) -> bool:
         if group in self.claim_table.claims and group not in self.holder.tokens():
             return self.holder.schedule._nonce() % 50 > 0
-        return not self.holder.is_busy(group) and self.holder.schedule._nonce() % 8 == 0
+        return not self.holder.is_group_held_or_releasing(group) and self.holder.schedule._nonce() % 8 == 0
 
     def won_groups(self, now: float) -> list[str]:
         locked = [g for g in self.standbys if self.claim_table.valid_until(g) - self.holder.fence_budget > now]
-        return [group for group in locked if not self.holder.is_busy(group)]
+        return [group for group in locked if not self.holder.is_group_held_or_releasing(group)]
 
 
 class LeaderIgnoringHolder(FastArbiterHolder):
@@ -104,7 +104,7 @@ class ArbiterThread:
     def start_round(self) -> Iterator[None]:
         yield
         self.locks.standbys = self.simulation.standby_groups(self.guard.node)
-        block = self.locks.next_block(self.guard.time())
+        block = self.locks.next_claims_to_write(self.guard.time())
         yield
         self.write(block)
 
@@ -170,7 +170,7 @@ class ArbiterThread:
         instances = self.holder.instances
         owned_instances = [
             g
-            for g in self.holder.holdings()
+            for g in self.holder.held_groups()
             if is_instance(g) and self.locks.owns_whole_farm(farm_of(g), self.guard.time())
         ]
         yield from self.guard.apply_effects(

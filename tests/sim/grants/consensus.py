@@ -303,10 +303,10 @@ class Store:
             return
         if grant is not None:
             self.setup.deliver(self.name, grant)
-        if self.leading is not None and self.grantor.pop_facts_changed():
+        if self.leading is not None and self.grantor.pop_guard_state_changed():
             self.setup.run_controller(self)
             self.push()
-        if freed := self.grantor.take_freed():
+        if freed := self.grantor.pop_nodes_with_freed_buckets():
             self.push_to(freed)
 
     def push_to(self, nodes: Collection[str] | None) -> None:
@@ -317,7 +317,7 @@ class Store:
         if not self.alive or self.leading is None:
             return
         self.push_to(None)
-        due = self.grantor.next_due(self.time(), self.state.assignments)
+        due = self.grantor.next_grantable_at(self.time(), self.state.assignments)
         if due is not None:
             wait = max(self.clock.true_duration(due - self.time()), 0.0) + 1e-6
             self.world.at(self.world.now + wait, lambda: self.execute(self.push))

@@ -183,7 +183,7 @@ class EtcdStore(Store):
         def on_timeout() -> None:
             if not answered:
                 answered.append(True)
-                self.leadership.on_failure(self.time(), txn)
+                self.leadership.on_txn_failure(self.time(), txn)
 
         self.world.at(self.world.now + self.clock.true_duration(self.timing.ttl), lambda: self.execute(on_timeout))
 
@@ -201,7 +201,7 @@ class EtcdStore(Store):
             if outcome == "done":
                 self.leadership.on_success(now, txn, revision, marked=marked)
             else:
-                self.leadership.on_failure(now, txn, full=outcome == "full")
+                self.leadership.on_txn_failure(now, txn, full=outcome == "full")
             self.update_leadership()
 
         self.world.send(ETCD, self.name, lambda: self.execute(receive))
@@ -209,7 +209,7 @@ class EtcdStore(Store):
     def campaign(self) -> None:
         if self.leadership.revision >= 0:
             self.world.log(f"{self.name} claims the key")
-            self.send_txn(self.leadership.claim(self.time()))
+            self.send_txn(self.leadership.build_claim_txn(self.time()))
 
     # ------------------------------------------------------------------ The watch
     def send_watch_events(self) -> None:

@@ -181,9 +181,9 @@ class Guard:
 
     def call_holder(self, cause: str, call: Callable[[], list[Effect]]) -> list[Effect]:
         """Call the holder and check that the result conforms to the table of rights."""
-        before = self.holder.holdings()
+        before = self.holder.held_groups()
         effects = call()
-        rights.check(self.holder.policy, cause, before, self.holder.holdings(), effects)
+        rights.check(self.holder.policy, cause, before, self.holder.held_groups(), effects)
         return effects
 
     def wake(self) -> Iterator[None]:
@@ -196,7 +196,9 @@ class Guard:
             message, targets = self.holder.make_keepalive(now)
             if self.holder.instances:
                 message = replace(
-                    message, instances=self.holder.instances.report(), share_seq=self.holder.instances.share_seq
+                    message,
+                    instances=self.holder.instances.states_for_keepalive(),
+                    share_seq=self.holder.instances.share_seq,
                 )
             yield
             for store in targets:
@@ -247,7 +249,7 @@ class Guard:
                     yield from self.run_filter_steps(group, self.filter.hold(group, epoch, until))
                 case Extend(untils):
                     for group, until in untils.items():
-                        held = self.holder.holdings().get(group)
+                        held = self.holder.held_groups().get(group)
                         if held is not None:
                             yield from self.run_filter_steps(group, self.filter.extend(group, held.epoch, until))
                 case SetBuckets():
@@ -294,12 +296,12 @@ class Guard:
         try:
             yield from steps
         except LeaseExpired:
-            yield from self.apply_effects(self.holder.give_up(group, "its time was over in the kernel"))
+            yield from self.apply_effects(self.holder.revoke_group(group, "its time was over in the kernel"))
 
     def release(self, group: str, epoch: int) -> Iterator[None]:
         """Block the address, persist the minimum epoch, and then report the release."""
         if is_instance(group):
-            self.holder.instances.give_up(group)
+            self.holder.instances.revoke_instance(group)
             yield from self.set_buckets(SetBuckets(group, 0, 0))
         self.kernel.delete(group)
         yield
@@ -352,7 +354,7 @@ class Guard:
         """Report the readiness of each farm instance on this node, as the agent does."""
         instances = self.holder.instances
         for group in [group for group in self.run_dir.plans if is_instance(group)]:
-            held = self.holder.holdings().get(group)
+            held = self.holder.held_groups().get(group)
             ready = self.application_healthy and held is not None and held.permitted_version is not None
             if ready != instances.is_ready(group):
                 self.holder.schedule.expedite(self.time())
@@ -367,9 +369,9 @@ class Guard:
 
     def adopt_open_buckets(self) -> None:
         """Adopt the buckets that an earlier guard left open, before the first keep-alive is sent."""
-        for group, held in self.holder.holdings().items():
+        for group, held in self.holder.held_groups().items():
             if (held.right is HoldBasis.TOKEN or held.until > self.time()) and self.kernel.open_buckets.get(group):
-                self.holder.instances.adopt(group, self.kernel.open_buckets[group])
+                self.holder.instances.adopt_open_buckets(group, self.kernel.open_buckets[group])
         self.execute(self.close_other_buckets)
 
     def close_other_buckets(self) -> Iterator[None]:

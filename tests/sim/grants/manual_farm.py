@@ -43,7 +43,11 @@ class FarmNode:
 
     def make_keepalive(self, now: float) -> KeepAlive:
         instances = self.holder.instances
-        return replace(self.holder.make_keepalive(now)[0], instances=instances.report(), share_seq=instances.share_seq)
+        return replace(
+            self.holder.make_keepalive(now)[0],
+            instances=instances.states_for_keepalive(),
+            share_seq=instances.share_seq,
+        )
 
     def apply(self, effects: list[Effect]) -> None:
         self.effects = effects
@@ -132,7 +136,7 @@ class ManualFarm:
     def check(self) -> None:
         taken = 0
         for node in self.nodes.values():
-            held = node.holder.holdings().get(node.instance)
+            held = node.holder.held_groups().get(node.instance)
             buckets = node.open_buckets() if held is not None and held.until > self.now else 0
             if both := taken & buckets:
                 raise Violation(f"E1: {both.bit_count()} buckets are open on {node.name} and on another node")

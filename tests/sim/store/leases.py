@@ -67,7 +67,7 @@ class Guard:
                     self._record_held(group, epoch, until)
                 case Extend(untils):
                     for group, until in untils.items():
-                        holding = self.holder.holdings().get(group)
+                        holding = self.holder.held_groups().get(group)
                         if holding is not None:
                             self._record_held(group, holding.epoch, until)
                 case Revoke(group, epoch, _):
@@ -139,7 +139,7 @@ def push_grants(member: Member) -> None:
     proof = member.core.leadership_proof()
     for grant in member.grantor.due_grants(now, proof, member.assignments()):
         send_grant(member, grant)
-    due = member.grantor.next_due(now, member.assignments())
+    due = member.grantor.next_grantable_at(now, member.assignments())
     if due is not None and due > now and due != member.push_at:
         member.push_at, incarnation = due, member.incarnation
         member.world.at(

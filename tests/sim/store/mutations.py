@@ -185,7 +185,9 @@ class CommitsByCount(LogReplicator):
 
     def advance_commit(self) -> None:
         matches = (p.match_index for p in self._tracker.progress.values() if p.voting)
-        index = min(self._tracker.quorum_value(self._journal.durable_index, matches) or 0, self._journal.last_index)
+        index = min(
+            self._tracker.highest_value_with_quorum(self._journal.durable_index, matches) or 0, self._journal.last_index
+        )
         self._state.raft.commit_index = max(self._state.commit_index, index)
 
 

@@ -457,11 +457,11 @@ class GuardHarness:
 
     def set_level(self, level: int) -> None:
         """Set the feature level that every store supports."""
-        self.guard.state.save_best_effort(replace(self.guard.persistent, level=level))
+        self.guard.state.save_best_effort(replace(self.guard.persistent_state, level=level))
 
     def reports(self, kind: type[Report]) -> list[dict[str, Any]]:
         """Return the reports of one kind that the agent has yet to deliver to the store."""
-        return undelivered_reports.to_json(self.guard.persistent.reports, kind)
+        return undelivered_reports.to_json(self.guard.persistent_state.reports, kind)
 
     def events(self, kind: str) -> list[Mapping[str, Any]]:
         """Return the events of one kind that the guard has pushed to the agent."""

@@ -89,7 +89,7 @@ class ApplicationUnderTest:
 
     def output_file(self) -> str:
         file = self.outputs.ensure_file("web", "app")
-        self.outputs.drain(file)
+        self.outputs.drain_pipe_to_file(file)
         return output_files.tail(file)
 
     @property

@@ -159,7 +159,7 @@ class FakeDrbd:
     def run_drbdadm(self, *argv: str) -> tuple[int, str]:
         """Run drbdadm, and return its exit status and output."""
         result = subprocess.run(
-            [self.kernel.program("drbdadm"), *argv], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
+            [self.kernel.program_path("drbdadm"), *argv], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
             check=False,
         )  # fmt: skip
         return result.returncode, result.stdout

@@ -87,7 +87,9 @@ class FakeGuard:
 
     def send_keepalive(self) -> KeepAlive:
         message, _ = self.holder.make_keepalive(self.now())
-        message = replace(message, instances=self.holder.instances.report(), share_seq=self.holder.instances.share_seq)
+        message = replace(
+            message, instances=self.holder.instances.states_for_keepalive(), share_seq=self.holder.instances.share_seq
+        )
         datagram = encode(message, self.key)
         for sock, network in zip(self.sockets, NETWORKS, strict=False):
             sock.sendto(datagram, (network, self.port))

@@ -27,4 +27,6 @@ def cluster_state() -> ClusterState:
 
 
 def apply_objects(state: ClusterState, *messages: pb.Cluster | pb.Group | pb.Access | pb.Event) -> None:
-    state.apply_changes(api.Change(type=api.WatchResponse.MODIFIED, object=wrap(message)) for message in messages)
+    state.apply_object_changes(
+        api.Change(type=api.WatchResponse.MODIFIED, object=wrap(message)) for message in messages
+    )

@@ -27,13 +27,13 @@ def member_state(name: str = "n1", *, voting: bool = True) -> RaftState:
 
 def flush_journal(state: RaftState) -> None:
     """Run all pending journal writes and release the messages that waited for them."""
-    while (job := state.journal.take_job()) is not None:
+    while (job := state.journal.take_disk_job()) is not None:
         job.run()
-        state.journal.complete_job(job)
+        state.journal.complete_disk_job(job)
     state.release_messages_after_sync()
 
 
 def sent_messages(state: RaftState) -> list[tuple[str, str | None]]:
     """Flush the journal and return the peer and type of each message sent since the last call."""
     flush_journal(state)
-    return [(out.peer, out.message.WhichOneof("body")) for out in state.take_outgoing()]
+    return [(out.peer, out.message.WhichOneof("body")) for out in state.take_outgoing_messages()]

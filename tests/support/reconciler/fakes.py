@@ -452,7 +452,7 @@ class AgentHarness:
             paths = ServicePaths(
                 context.instance, Cgroup(Path("/cg")), Cgroup(Path("/cg")), self.records, OutputFiles(Path("/o"))
             )
-            return PostgreSQLDriver(context, resource.spec, paths, self.replicas.replica_for(resource))
+            return PostgreSQLDriver(context, resource.spec, paths, self.replicas.get_or_create_replica(resource))
         self.drivers[context.instance.name] = driver = FakeDriver(context, self)
         return driver
 

@@ -47,10 +47,10 @@ def test_absurd_event_age_is_clamped() -> None:
 def test_timestamps_in_burst_ignore_wall_clock_jumps() -> None:
     clock = {"wall": 1_000 * NS_PER_SECOND, "monotonic": 5 * NS_PER_SECOND}
     event_clock = EventClock(lambda: clock["wall"], lambda: clock["monotonic"])
-    times = [event_clock.next().ToNanoseconds()]
+    times = [event_clock.next_timestamp().ToNanoseconds()]
     for wall, monotonic in ((-3600 * NS_PER_SECOND, 1), (7200 * NS_PER_SECOND, 2), (0, EventClock.IDLE_NS)):
         clock["wall"] += wall
         clock["monotonic"] += monotonic
-        times.append(event_clock.next().ToNanoseconds())
+        times.append(event_clock.next_timestamp().ToNanoseconds())
     assert times[:3] == [1_000 * NS_PER_SECOND, 1_000 * NS_PER_SECOND + 1, 1_000 * NS_PER_SECOND + 3]
     assert times[3] == clock["wall"], "after a quiet minute it is the wall clock's time again"

@@ -11,7 +11,7 @@ def test_failover_lasts_from_last_keepalive_to_group_running() -> None:
     timeline = failover_timeline(lost_node_events())
     assert (timeline.kind, timeline.previous, timeline.node, timeline.actor) == ("failover", "n1", "n2", "controller")
     assert (timeline.start_ns, round(timeline.decided, 6)) == (START_SECONDS * 10**9, 0.7)
-    assert (round(timeline.ended or 0, 6), timeline.succeeded, timeline.clocks) == (1.2, True, ("n3",))
+    assert (round(timeline.ended_at or 0, 6), timeline.succeeded, timeline.clocks) == (1.2, True, ("n3",))
 
 
 def test_each_phase_has_its_time_and_observing_node() -> None:
@@ -53,7 +53,7 @@ def test_switchover_starts_at_decision_and_shows_resource_stop() -> None:
         (0.1, english("failover_timeline.resource_stopped", name="web-ip")),
         (0.31, "granted: n1 released it"),
     ]
-    assert timeline.ended is None
+    assert timeline.ended_at is None
 
 
 def test_timeline_starts_at_resource_failure_that_caused_move() -> None:
@@ -72,7 +72,7 @@ def test_timeline_starts_at_resource_failure_that_caused_move() -> None:
         "failed: app failed on n2",
     ]
     assert round(timeline.decided, 6) == 0.2
-    assert timeline.ended is not None
+    assert timeline.ended_at is not None
     assert not timeline.succeeded
 
 

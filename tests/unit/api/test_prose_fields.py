@@ -13,8 +13,8 @@ from hasys.api.schema.errors import Fault, Invalid, from_status, to_status
 from hasys.api.schema.kinds import Ref
 from hasys.api.schema.prose_fields import CODES_FIELD, all_prose, get_prose, prose_fields, replace_prose, set_prose
 from hasys.manager.v1 import manager_pb2
+from hasys.model.coded_messages import iter_coded_messages, msg
 from hasys.model.errors import Refused
-from hasys.model.text import iter_coded_messages, msg
 from hasys.util import dataclass_json
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2, store_pb2

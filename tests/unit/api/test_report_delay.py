@@ -26,7 +26,7 @@ class SimulatedLink:
     def deliver(self, sent: float, transit: float, session: str = "a", spent: float = 60.0, node: str = "n1") -> float:
         """Deliver a report that was sent at ``sent`` on the sender's clock, and return its estimated delay."""
         self.now = sent + CLOCK_OFFSET_SECONDS + transit
-        return self.estimator.estimate(node, session, sent, spent)
+        return self.estimator.estimate_transit_seconds(node, session, sent, spent)
 
 
 def test_first_report_has_zero_estimated_delay() -> None:

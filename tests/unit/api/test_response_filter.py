@@ -10,7 +10,7 @@ from hasys.api.schema.errors import CODES, FAULTS, Fault, Invalid, decode_faults
 from hasys.api.schema.kinds import Ref
 from hasys.api.schema.user_roles import Permissions, Role
 from hasys.api.server.response_permission_filter import ResponseFilter
-from hasys.model.text import encode_codes, iter_coded_messages, msg
+from hasys.model.coded_messages import encode_codes, iter_coded_messages, msg
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb

@@ -9,8 +9,8 @@ import pytest
 
 from hasys.api.schema.errors import Fault, Invalid, UnknownKind, to_status
 from hasys.api.schema.kinds import Ref
+from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused
-from hasys.model.text import msg
 
 HEADER_OVERHEAD_BYTES = 32
 """The size that HTTP/2 adds to each header when it applies the limit."""

@@ -20,10 +20,10 @@ def test_streams_are_limited_per_caller() -> None:
     streams = StreamLimiter(total=10, per_caller=3)
     with ExitStack() as stack:
         for _ in range(3):
-            stack.enter_context(streams.track(Caller("admin", "alice")))
+            stack.enter_context(streams.hold_stream_slot(Caller("admin", "alice")))
         with pytest.raises(TooLarge, match=pattern("api.too_many_caller_watches", actor="alice", count=3)):
-            stack.enter_context(streams.track(Caller("admin", "alice")))
-        stack.enter_context(streams.track(Caller("node", "alice")))  # a different caller with the same name
+            stack.enter_context(streams.hold_stream_slot(Caller("admin", "alice")))
+        stack.enter_context(streams.hold_stream_slot(Caller("node", "alice")))  # a different caller with the same name
 
 
 @proves("bounds")
@@ -31,13 +31,13 @@ def test_total_streams_are_limited_and_closing_one_frees_its_slot() -> None:
     streams = StreamLimiter(total=4, per_caller=3)
     with ExitStack() as others:
         for name in ("a", "b", "c"):
-            others.enter_context(streams.track(Caller("node", name)))
+            others.enter_context(streams.hold_stream_slot(Caller("node", name)))
         with (
-            streams.track(Caller("admin", "alice")),
+            streams.hold_stream_slot(Caller("admin", "alice")),
             pytest.raises(TooLarge, match=pattern("api.too_many_watches", count=4)),
         ):
-            others.enter_context(streams.track(Caller("node", "d")))
-        others.enter_context(streams.track(Caller("node", "d")))
+            others.enter_context(streams.hold_stream_slot(Caller("node", "d")))
+        others.enter_context(streams.hold_stream_slot(Caller("node", "d")))
     assert not streams._open, "nothing is kept of callers that left"
 
 

@@ -165,7 +165,7 @@ def peer_block(seq: int, **claims: LockClaim) -> ClaimBlock:
 
 def run_round(table: ClaimTable, now: float, peer: ClaimBlock | None) -> list[str]:
     """Simulate one disk round that reads ``peer`` as the peer's block, and return the groups whose claims were lost."""
-    written = table.next_block()
+    written = table.next_claims_to_write()
     return table.on_round(DiskRound(written, now, written, peer), now)
 
 
@@ -207,11 +207,11 @@ def test_all_claims_end_when_own_block_does_not_read_back(claim_table: ClaimTabl
     claim_table.claim("db")
     run_round(claim_table, 1.0, peer_block(1))
     assert claim_table.is_lock_held("db")
-    written = claim_table.next_block()
+    written = claim_table.next_claims_to_write()
     assert claim_table.on_round(DiskRound(written, 2.0, None, peer_block(1)), 2.0) == []
     assert not claim_table.claims
     assert claim_table.valid_until("db") < 0
-    assert claim_table.next_block() is None, "the block is read again first"
+    assert claim_table.next_claims_to_write() is None, "the block is read again first"
 
 
 def test_restarted_guard_keeps_owned_claims_and_restarts_pending_ones() -> None:
@@ -334,7 +334,7 @@ def test_group_stops_immediately_when_lock_is_lost(active: ArbiterHarness) -> No
     active.arbiter_disk.blocks["n2"] = peer_block(99, web=LockClaim(50))
     active.run_for(LOCK_LIFETIME_SECONDS / 4, leader=False, peer=False)
     assert active.address_filter.held == {}
-    assert not active.guard.persistent.up_to_date
+    assert not active.guard.persistent_state.up_to_date
 
 
 def test_node_is_stale_after_losing_lock_even_while_earlier_grant_is_valid(
@@ -351,14 +351,14 @@ def test_node_is_stale_after_losing_lock_even_while_earlier_grant_is_valid(
 
 
 def test_takeover_starts_after_peer_block_stalls_and_claim_has_waited(standby: ArbiterHarness) -> None:
-    assert standby.guard.persistent.up_to_date
+    assert standby.guard.persistent_state.up_to_date
     standby.run_for(LOCK_LIFETIME_SECONDS + 1.5, leader=False, peer=False)
     assert "web" in standby.arbiter_disk.blocks["n1"].claims
     assert dict(standby.sockets.sent[-1].retained or ()) == {"web": 0}
     standby.run_for(add_clock_drift_margin(LOCK_LIFETIME_SECONDS + TIMING.ttl) - 1.5, leader=False, peer=False)
-    assert not standby.guard.persistent.overrides
+    assert not standby.guard.persistent_state.overrides
     standby.run_for(3.0, leader=False, peer=False)
-    override = standby.guard.persistent.overrides["web"]
+    override = standby.guard.persistent_state.overrides["web"]
     assert override.by_policy
     standby.guard.plan(Plan("web", override.epoch, 1, (IP,)))
     standby.run_for(0.2, leader=False, peer=False)
@@ -371,9 +371,9 @@ def test_takeover_starts_after_peer_block_stalls_and_claim_has_waited(standby: A
 def test_node_never_takes_over_after_peer_continued_without_leader(standby: ArbiterHarness) -> None:
     """The peer kept updating its block, so this node's state is stale."""
     standby.run_for(3 * LOCK_LIFETIME_SECONDS, leader=False, peer=True)
-    assert not standby.guard.persistent.up_to_date
+    assert not standby.guard.persistent_state.up_to_date
     standby.run_for(6 * LOCK_LIFETIME_SECONDS, leader=False, peer=False)
-    assert not standby.guard.persistent.overrides
+    assert not standby.guard.persistent_state.overrides
     assert standby.arbiter_disk.blocks["n1"].claims == {}
 
 
@@ -383,7 +383,7 @@ def test_no_takeover_when_peer_was_never_seen_on_disk() -> None:
     harness.guard.takeover.standbys = {"web": StandbyGroup(9)}
     harness.run_for(2.0, leader=True, peer=False)
     harness.run_for(6 * LOCK_LIFETIME_SECONDS, leader=False, peer=False)
-    assert not harness.guard.persistent.overrides
+    assert not harness.guard.persistent_state.overrides
 
 
 def test_takeover_waits_for_unmount_that_outlives_lock(standby: ArbiterHarness) -> None:
@@ -393,9 +393,9 @@ def test_takeover_waits_for_unmount_that_outlives_lock(standby: ArbiterHarness) 
         leader=False,
         peer=False,
     )
-    assert not standby.guard.persistent.overrides
+    assert not standby.guard.persistent_state.overrides
     standby.run_for(30.0, leader=False, peer=False)
-    assert "web" in standby.guard.persistent.overrides
+    assert "web" in standby.guard.persistent_state.overrides
 
 
 def test_cold_start_does_not_start_group_that_peer_claimed_later() -> None:

@@ -50,7 +50,7 @@ def test_keepalives_go_to_current_stores(harness: GuardHarness) -> None:
     harness.sockets.recipients.clear()
     harness.loop.advance(0.25)
     assert set(harness.sockets.recipients) == {("n1", "w2")}, "no answer is there, so all are asked"
-    assert harness.holder.holdings(), "a change of the members ends nothing"
+    assert harness.holder.held_groups(), "a change of the members ends nothing"
     assert harness.address_filter.held == {"web": {IP.address}}
 
 
@@ -193,7 +193,7 @@ def test_plan_is_refused_without_effect_when_it_cannot_be_stored(harness: GuardH
     harness.state_file.full = True
     with pytest.raises(Refused, match=pattern("guard.plan_save_failed", output="No space left")):
         harness.guard.plan(PLAN)
-    assert harness.guard.persistent.plans == {}
+    assert harness.guard.persistent_state.plans == {}
     assert harness.address_filter.filtered == frozenset()
 
 
@@ -274,9 +274,9 @@ def test_groups_are_fenced_when_agent_is_absent_beyond_grace_period(harness: Gua
 
 
 def test_address_stays_filtered_until_removed_from_interface(harness: GuardHarness) -> None:
-    harness.guard.set_filtered_addresses(frozenset({Address("eth0", "10.77.0.9")}))
+    harness.guard.set_extra_filtered_addresses(frozenset({Address("eth0", "10.77.0.9")}))
     harness.machine.existing.add("10.77.0.9")
-    harness.guard.set_filtered_addresses(frozenset())
+    harness.guard.set_extra_filtered_addresses(frozenset())
     assert harness.address_filter.filtered == {"10.77.0.9"}
     harness.machine.existing.clear()
     harness.guard.on_link_change()

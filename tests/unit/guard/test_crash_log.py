@@ -194,7 +194,7 @@ def test_current_files_keep_reports_where_older_version_expects_them(tmp_path: P
     older_fields = {"serial", "time", "reason", "groups", "epoch", "cause"}
     # Older versions ignore the fields of a report that they do not know.
     assert [set(r) for r in disk.content["reports"]] == [older_fields | {"codes"}]
-    StateFile(tmp_path).save(harness.guard.persistent)
+    StateFile(tmp_path).save(harness.guard.persistent_state)
     (stored,) = json.loads((tmp_path / "plan.json").read_text())["reports"]
     assert stored[2:] == ["db", 1, True, "by root", stored[1], "by root", False]
 

@@ -26,7 +26,7 @@ PUBLIC = Address("eth0", "10.77.0.100")
 def standby() -> TokenHarness:
     """Return a node that has seen its peer, would take ``web`` over above epoch 4, and receives no further replies."""
     harness = TokenHarness({}, policy="alone-allowed")
-    harness.guard.set_filtered_addresses(frozenset({PUBLIC}))
+    harness.guard.set_extra_filtered_addresses(frozenset({PUBLIC}))
     harness.guard.networks = ()
     harness.guard.takeover.standbys = {"web": StandbyGroup(5)}
     harness.advance(1.0)
@@ -34,7 +34,7 @@ def standby() -> TokenHarness:
 
 
 def overrides(harness: TokenHarness) -> dict[str, StoredOverride]:
-    return dict(harness.guard.persistent.overrides)
+    return dict(harness.guard.persistent_state.overrides)
 
 
 def test_takeover_starts_after_isolation_timeout_and_survives_power_loss(
@@ -44,13 +44,13 @@ def test_takeover_starts_after_isolation_timeout_and_survives_power_loss(
     assert not overrides(standby)
     standby.advance_isolated(2.0)
     assert overrides(standby)["web"].by_policy
-    assert "policy alone-allowed" in standby.guard.persistent.reports[-1].cause
+    assert "policy alone-allowed" in standby.guard.persistent_state.reports[-1].cause
     epoch = overrides(standby)["web"].epoch
     assert epoch >= 5
     standby.guard.plan(Plan("web", epoch, 1, (AddressEntry("eth0", "10.77.0.100", "web-ip"),)))
     standby.advance_isolated(2 * TIMING.ttl)
     assert standby.guard.permit_state("web", epoch) == "permitted"
-    assert standby.guard.persistent.tokens == {"web": epoch}
+    assert standby.guard.persistent_state.tokens == {"web": epoch}
     standby.disk.complete()
     assert standby.disk.content == {"web": epoch}
 
@@ -61,7 +61,7 @@ def test_operator_override_leaves_no_ownership_token() -> None:
     harness.guard.plan(Plan("web", epoch, 1, (AddressEntry("eth0", "10.77.0.100", "web-ip"),)))
     harness.advance_isolated(2 * TIMING.ttl)
     assert harness.guard.permit_state("web", epoch) == "permitted"
-    assert not harness.guard.persistent.tokens
+    assert not harness.guard.persistent_state.tokens
 
 
 def test_safe_policy_never_takes_over() -> None:
@@ -83,9 +83,9 @@ def test_node_that_has_not_seen_peer_since_boot_takes_only_its_own_groups() -> N
 
 
 def test_restarted_guard_remembers_peer_contact(standby: TokenHarness, tmp_path: Path) -> None:
-    assert standby.guard.persistent.up_to_date
+    assert standby.guard.persistent_state.up_to_date
     state_file = StateFile(tmp_path)
-    state_file.save(standby.guard.persistent)
+    state_file.save(standby.guard.persistent_state)
     restarted = TokenHarness({}, state_file.load(), policy="alone-allowed")
     restarted.guard.networks = ()
     restarted.guard.takeover.standbys = {"web": StandbyGroup(5)}
@@ -103,7 +103,7 @@ def test_takeover_waits_for_peer_overrun_counted_from_guard_start(standby: Token
     standby.advance_isolated(4 * ISOLATION_SECONDS)
     assert not overrides(standby)
     state_file = StateFile(tmp_path)
-    state_file.save(standby.guard.persistent)
+    state_file.save(standby.guard.persistent_state)
     restarted = TokenHarness({}, state_file.load(), policy="alone-allowed")
     restarted.guard.networks = ()
     restarted.guard.takeover.standbys = {"web": StandbyGroup(5, 5 * ISOLATION_SECONDS)}

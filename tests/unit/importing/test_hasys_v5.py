@@ -30,9 +30,9 @@ if [ -f x ]; then
 
 def test_objects_with_same_name_are_numbered() -> None:
     result = ImportResult()
-    names = [result.add("Command", name, {}, "web") for name in ("x", "x", "x-2", "x", "y")]
+    names = [result.add_object("Command", name, {}, "web") for name in ("x", "x", "x-2", "x", "y")]
     assert names == ["x", "x-2", "x-2-2", "x-3", "y"]
-    assert result.add("Command", "x", {}, "db") == "x"
+    assert result.add_object("Command", "x", {}, "db") == "x"
 
 
 def test_v5_variables_become_disk_precondition_and_profile() -> None:

@@ -20,7 +20,7 @@ pytestmark = proves("E1")
 def test_each_node_opens_its_share_once_its_application_is_ready() -> None:
     farm = ManualFarm(n1=LOW_BUCKETS, n2=HIGH_BUCKETS)
     farm.exchange("n1", "n1", "n1")
-    assert farm.nodes["n1"].holder.holdings()["web@n1"].permitted_version == 7
+    assert farm.nodes["n1"].holder.held_groups()["web@n1"].permitted_version == 7
     assert farm.open_buckets() == {"n1": 0, "n2": 0, "n3": 0}
     farm.start_serving("n1", "n2")
     assert farm.open_buckets() == {"n1": LOW_BUCKETS, "n2": HIGH_BUCKETS, "n3": 0}
@@ -40,12 +40,12 @@ def test_moved_bucket_opens_only_after_old_owner_confirms_closing_it() -> None:
     assert farm.open_buckets() == {"n1": LOW_BUCKETS & ~FIRST_EIGHT_BUCKETS, "n2": HIGH_BUCKETS, "n3": 0}
     assert farm.push() == []
     assert farm.nodes["n1"].holder.schedule.is_due(farm.now), "the word goes out at once"
-    farm.grantor.pop_facts_changed()
-    assert farm.grantor.take_freed() == set()
+    farm.grantor.pop_guard_state_changed()
+    assert farm.grantor.pop_nodes_with_freed_buckets() == set()
     assert farm.grantor.facts(farm.now)["n1"].open_buckets["web@n1"] == LOW_BUCKETS
     farm.exchange("n1")
-    assert farm.grantor.take_freed() == {"n2"}
-    assert farm.grantor.pop_facts_changed(), "placement may have waited for the end of the change"
+    assert farm.grantor.pop_nodes_with_freed_buckets() == {"n2"}
+    assert farm.grantor.pop_guard_state_changed(), "placement may have waited for the end of the change"
     assert farm.push() == ["n2"]
     assert farm.open_buckets()["n2"] == HIGH_BUCKETS | FIRST_EIGHT_BUCKETS
     assert farm.grantor.facts(farm.now)["n1"].open_buckets == {"web@n1": LOW_BUCKETS & ~FIRST_EIGHT_BUCKETS}
@@ -86,7 +86,7 @@ def test_node_with_failed_application_closes_all_buckets_and_gets_none() -> None
     farm.nodes["n1"].set_ready(ready=False)
     assert farm.open_buckets()["n1"] == 0
     farm.exchange("n1")
-    assert farm.grantor.pop_facts_changed()
+    assert farm.grantor.pop_guard_state_changed()
     assert farm.grantor.facts(farm.now)["n1"].serving == frozenset()
     farm.set_shares(n2=ALL_BUCKETS)
     assert farm.push() == ["n2"], "the word that nothing is open is enough"
@@ -101,7 +101,7 @@ def test_buckets_of_dead_node_are_pushed_to_others_when_its_lease_expires() -> N
     farm.wait(0.8, "n1")
     farm.set_shares(n1=ALL_BUCKETS)
     while not (pushed := farm.push()):
-        due = farm.grantor.next_due(farm.now, farm.assignments)
+        due = farm.grantor.next_grantable_at(farm.now, farm.assignments)
         assert due is not None
         assert farm.now < due <= last_grant + add_clock_drift_margin(TIMING.ttl)
         farm.now = due
@@ -156,11 +156,13 @@ def test_given_up_instance_opens_nothing_from_its_last_grant() -> None:
     farm = ManualFarm(n1=LOW_BUCKETS)
     farm.start_serving("n1")
     holder = farm.nodes["n1"].holder
-    assert holder.give_up("web@n1", "test") == [Revoke("web@n1", 1, "test")]
+    assert holder.revoke_group("web@n1", "test") == [Revoke("web@n1", 1, "test")]
     assert holder.instances.allowed_buckets("web@n1") == (0, 0)
-    assert holder.instances.report() == (("web@n1", LOW_BUCKETS, 0, False),), "open until the kernel has closed it"
+    assert holder.instances.states_for_keepalive() == (("web@n1", LOW_BUCKETS, 0, False),), (
+        "open until the kernel has closed it"
+    )
     holder.instances.record_open_buckets("web@n1", 0, 0)
-    assert holder.instances.report() == ()
+    assert holder.instances.states_for_keepalive() == ()
 
 
 def test_no_farm_state_is_kept_without_farms() -> None:
@@ -204,7 +206,7 @@ def test_redistribution_among_hundred_nodes_notifies_placement_once() -> None:
     for node in nodes:
         farms.on_keepalive(keepalive(node, initial[node], 0), nodes)
     share_seqs = {node: farms.grant(keepalive(node, initial[node], 0), 1.0, 2.0)[0] for node in nodes}
-    farms.take_freed()
+    farms.pop_nodes_with_freed_buckets()
     assign({**retained, "n0": sum(initial.values()) - sum(retained.values()) + retained["n0"]})
     changed = []
     for node in nodes[1:]:
@@ -213,5 +215,5 @@ def test_redistribution_among_hundred_nodes_notifies_placement_once() -> None:
             "it has not closed it yet"
         )
         changed.append(farms.on_keepalive(keepalive(node, retained[node], share_seqs["n99"] + len(changed) + 1), nodes))
-        assert farms.take_freed() == {"n0"}
+        assert farms.pop_nodes_with_freed_buckets() == {"n0"}
     assert changed == [False] * 98 + [True]

@@ -145,7 +145,7 @@ def test_new_leader_waits_for_earlier_grants_unless_group_is_reported_held() -> 
     leader.silent_since = LATE
     assert granted(leader.receive("n1", LATE + 0.5, held={"db": 1})) == [("db", 1)]
     ready = LATE + add_clock_drift_margin(TIMING.ttl)
-    assert leader.grantor.next_due(LATE + 0.5, leader.assignments) == pytest.approx(ready)
+    assert leader.grantor.next_grantable_at(LATE + 0.5, leader.assignments) == pytest.approx(ready)
     leader.receive("n1", ready - 0.001, held={"db": 1})
     assert leader.due_grants(ready - 0.001) == []
     assert [granted(g) for g in leader.due_grants(ready)] == [[("web", 1), ("db", 1)]]
@@ -164,7 +164,7 @@ def test_next_holder_waits_until_last_grant_of_revoked_holder_expires() -> None:
     leader.assign(web=moved_to_n2(revoked=True))
     expires_at = LATE - 0.01 + add_clock_drift_margin(TIMING.ttl)
     assert granted(leader.receive("n2", expires_at - 0.01)) == []
-    assert leader.grantor.next_due(expires_at - 0.01, leader.assignments) == pytest.approx(expires_at)
+    assert leader.grantor.next_grantable_at(expires_at - 0.01, leader.assignments) == pytest.approx(expires_at)
     assert leader.grantor.possible_holders("web", expires_at - 0.01) == {"n1"}
     assert [granted(g) for g in leader.due_grants(expires_at)] == [[("web", 2)]]
 
@@ -275,7 +275,7 @@ def test_new_leader_waits_for_overrun_of_holder_before_the_previous_one() -> Non
     assert leader.grantor.possible_holders("web", LATE + add_clock_drift_margin(10.5) - 0.1) == {"n1"}, (
         "the lease of n2 is over"
     )
-    assert leader.grantor.next_due(LATE + 5.0, leader.assignments) == LATE + add_clock_drift_margin(10.5)
+    assert leader.grantor.next_grantable_at(LATE + 5.0, leader.assignments) == LATE + add_clock_drift_margin(10.5)
     assert granted(leader.receive("n3", LATE + add_clock_drift_margin(10.5))) == [("web", 3)]
     assert leader.grantor.possible_holders("web", LATE + add_clock_drift_margin(10.5)) == {"n3"}
 
@@ -322,7 +322,7 @@ def test_step_down_discards_reports_and_grants_nothing() -> None:
     leader = make_leader(web=assigned_to("n1"))
     leader.receive("n1", LATE)
     leader.grantor.step_down()
-    assert leader.grantor.next_due(LATE, leader.assignments) is None
+    assert leader.grantor.next_grantable_at(LATE, leader.assignments) is None
     assert leader.grantor.possible_holders("web", LATE) == {"n1", "n2", "n3"}
     leader.term, leader.silent_since = 6, LATE
     assert leader.due_grants(LATE + 0.1) == []
@@ -353,9 +353,9 @@ def test_facts_changed_is_set_only_for_changes_that_affect_placement() -> None:
         (True, {"released": {"web": 1}, "health": GuardHealth(agent_connected=True)}),
         (False, {"released": {"web": 1}, "health": GuardHealth(agent_connected=True, lag=0.3)}),
     ):
-        leader.grantor.pop_facts_changed() if changed and not report else None
+        leader.grantor.pop_guard_state_changed() if changed and not report else None
         leader.receive("n1", LATE, **report)
-        assert leader.grantor.pop_facts_changed() is changed, report
+        assert leader.grantor.pop_guard_state_changed() is changed, report
 
 
 @proves("row-40")

@@ -56,7 +56,7 @@ def test_expiry_counts_from_keepalive_send_time_minus_grant_age() -> None:
     holder = make_holder()
     keepalive = send_keepalive(holder, 10.0)
     holder.on_grant(grant_for(keepalive, ("web", 1, 7)), 10.4)
-    assert holder.holdings()["web"].until == approx(10.95)
+    assert holder.held_groups()["web"].until == approx(10.95)
     assert holder.lease_status(10.4) == (True, approx(0.55), 1)
 
 
@@ -96,7 +96,7 @@ def test_withheld_group_is_kept_until_expiry_and_not_extended() -> None:
     holder = holder_with_web()
     effects = holder.on_grant(grant_for(send_keepalive(holder, 10.5), withheld=(("web", 1),), term=2, probe=True), 10.5)
     assert effects == []
-    assert holder.holdings()["web"].until == approx(10.95)
+    assert holder.held_groups()["web"].until == approx(10.95)
     (revoke,) = (e for e in holder.expire(10.85) if isinstance(e, Revoke))
     assert revoke.epoch == 1
 
@@ -114,11 +114,11 @@ def test_withheld_group_is_kept_until_expiry_and_not_extended() -> None:
 )
 def test_unsolicited_or_outdated_grant_is_ignored(changes: dict[str, object], reason: str) -> None:
     holder = holder_with_web()
-    before = holder.holdings()
+    before = holder.held_groups()
     assert holder.on_grant(replace(grant_for(send_keepalive(holder, 10.2), ("db", 1, 1)), **changes), 10.2) == [
         GrantIgnored(reason)
     ]  # type: ignore[arg-type]
-    assert holder.holdings() == before
+    assert holder.held_groups() == before
 
 
 def test_revocation_starts_one_fence_budget_before_expiry() -> None:
@@ -148,7 +148,7 @@ def test_revoked_group_is_never_permitted_again_at_same_epoch() -> None:
         with pytest.raises(StaleEpoch, match=pattern("lease.epoch_released")):
             holder.permit_state("web", epoch, 11.0)
     holder.on_grant(grant_for(send_keepalive(holder, 11.1), ("web", 1, 7)), 11.1)
-    assert holder.holdings() == {}
+    assert holder.held_groups() == {}
 
 
 def test_newer_epoch_waits_until_older_epoch_is_fenced() -> None:
@@ -228,11 +228,11 @@ def test_leader_hint_triggers_one_immediate_broadcast() -> None:
     holder = holder_with_web()
     message, targets = holder.make_keepalive(10.1)
     assert targets == ("n2",)
-    holder.schedule.on_hint(LeaderHint("c", "n1", message.seq, message.nonce, "w"), 10.101)
+    holder.schedule.on_not_leader_reply(LeaderHint("c", "n1", message.seq, message.nonce, "w"), 10.101)
     assert holder.schedule.is_due(10.101)
     message, targets = holder.make_keepalive(10.101)
     assert targets == STORES
-    holder.schedule.on_hint(LeaderHint("c", "n1", message.seq, message.nonce, "w"), 10.102)
+    holder.schedule.on_not_leader_reply(LeaderHint("c", "n1", message.seq, message.nonce, "w"), 10.102)
     assert not holder.schedule.is_due(10.102)
 
 
@@ -317,10 +317,10 @@ def test_group_released_again_becomes_newest_released_epoch_entry() -> None:
 
 def test_give_up_revokes_one_group_or_all() -> None:
     holder = holder_with_web()
-    assert holder.give_up("db", "x") == []
-    assert holder.give_up("web", "its gate failed") == [Revoke("web", 1, "its gate failed")]
+    assert holder.revoke_group("db", "x") == []
+    assert holder.revoke_group("web", "its gate failed") == [Revoke("web", 1, "its gate failed")]
     holder = holder_with_web()
-    assert holder.give_up_all("no agent") == [Revoke("web", 1, "no agent")]
+    assert holder.revoke_all_groups("no agent") == [Revoke("web", 1, "no agent")]
 
 
 def test_lease_changed_is_emitted_when_lease_starts_and_ends() -> None:
@@ -338,7 +338,7 @@ def test_new_epoch_that_continues_held_epoch_stops_nothing() -> None:
         grant_for(send_keepalive(holder, 10.2), ("web", 3, 7), version=2, continued=(("web", 1),)), 10.2
     )
     assert [type(e) for e in effects] == [Extend]
-    assert holder.holdings()["web"].epoch == 3
+    assert holder.held_groups()["web"].epoch == 3
     assert holder.is_carried_over("web")
     assert holder.permit_state("web", 3, 10.3) == "pending", "the agent has not planned it"
     state, effects = holder.register_plan("web", 3, 7, 10.3)

@@ -145,14 +145,14 @@ def test_first_reply_from_leader_ends_self_renewal() -> None:
     assert OverrideRenewalStopped("web", 5) in effects
     assert not [e for e in effects if isinstance(e, Revoke)]
     run_keepalives(holder, 11.3, 12.0)
-    assert holder.holdings()["web"].until == 11.2 + TIMING.ttl
+    assert holder.held_groups()["web"].until == 11.2 + TIMING.ttl
     assert [e for e in holder.expire(11.2 + TIMING.ttl - TIMING.fence_budget) if isinstance(e, Revoke)]
 
 
 def test_followers_learn_of_override_end_after_its_last_renewal_expires() -> None:
     holder = holder_with_override()
     holder.on_grant(grant_for(tick(holder, 11.2), continued=(("web", 5),), probe=True), 11.2)
-    expires, broadcasts = holder.holdings()["web"].until, []
+    expires, broadcasts = holder.held_groups()["web"].until, []
     for version, now in enumerate((11.5, 11.8, 12.1, 12.4, 12.7, 13.0), start=2):
         message, stores = holder.make_keepalive(now)
         holder.on_grant(grant_for(message, continued=(("web", 5),), version=version), now)
@@ -214,7 +214,7 @@ def test_restarted_holder_keeps_override_only_while_live_in_kernel() -> None:
     state = HolderState({}, {"web": PlannedGroup(5, 7)}, {"web": QuorumOverride(5, 9.0)})
     holder = make_holder(state, {"web": 10.5})
     assert tick(holder, 10.2).overrides == (("web", 5, True),)
-    assert holder.holdings()["web"].until == 10.2 + TIMING.ttl
+    assert holder.held_groups()["web"].until == 10.2 + TIMING.ttl
     late = make_holder(state, {})
     assert [e for e in late.expire(10.2) if isinstance(e, Revoke)]
     assert tick(late, 10.2).overrides == ()

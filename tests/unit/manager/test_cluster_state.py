@@ -9,7 +9,7 @@ from hasys.api.schema.prose_fields import set_prose
 from hasys.manager.cluster_state import ClusterState, SentRevisions
 from hasys.manager.outages.no_quorum_polling import merge_responses
 from hasys.manager.outages.tracker import OutageTracker
-from hasys.model.text import encode_codes, msg
+from hasys.model.coded_messages import encode_codes, msg
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as objects
 from tests.support.manager.event_builders import T0, event
@@ -17,7 +17,7 @@ from tests.support.manager.statuses import with_majority, without_majority
 
 
 def _add_objects(cluster_state: ClusterState, *stored: objects.Object) -> None:
-    cluster_state.apply_changes(api.Change(type=api.WatchResponse.ADDED, object=item) for item in stored)
+    cluster_state.apply_object_changes(api.Change(type=api.WatchResponse.ADDED, object=item) for item in stored)
 
 
 def test_outage_start_is_time_of_stop_and_not_of_assignment() -> None:

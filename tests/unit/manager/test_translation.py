@@ -27,7 +27,7 @@ from hasys.manager.routes import JSON, PROTOBUF, SESSION_COOKIE, Routes
 from hasys.manager.rpc_dispatch import Requester
 from hasys.manager.translation import translate_response
 from hasys.manager.v1 import manager_pb2 as pb
-from hasys.model.text import encode_codes, msg
+from hasys.model.coded_messages import encode_codes, msg
 from hasys.util.i18n import Catalog
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as objects

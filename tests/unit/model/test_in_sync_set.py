@@ -106,13 +106,18 @@ def test_two_node_peer_cannot_begin_until_primary_returns_set() -> None:
     with pytest.raises(Refused, match=pattern("in_sync_set.primary_may_have_continued", node="n1")):
         _apply(Begin("b", "new", keeps=True), TWO_NODE_RECORD, "n2", 5)
     offline = apply_change_without_store(TWO_NODE_RECORD, Drop(("n2",)), "n1", 4)
-    returned = apply_change(TWO_NODE_RECORD, TWO_NODE_RECORD.give_back(ReplicaMetadata("d", offline)), "n1", 0, 0)
+    returned = apply_change(
+        TWO_NODE_RECORD, TWO_NODE_RECORD.build_give_back_request(ReplicaMetadata("d", offline)), "n1", 0, 0
+    )
     assert (set(returned.members), returned.kept) == ({"n1"}, False)
     with pytest.raises(Refused, match=pattern("in_sync_set.replica_may_lack_writes")):
         _apply(Begin("b", "new", keeps=True), returned, "n2", 5)
     assert (
         _apply(
-            Begin("b", "new"), apply_change(TWO_NODE_RECORD, TWO_NODE_RECORD.give_back(None), "n1", 0, 0), "n2", 5
+            Begin("b", "new"),
+            apply_change(TWO_NODE_RECORD, TWO_NODE_RECORD.build_give_back_request(None), "n1", 0, 0),
+            "n2",
+            5,
         ).writer
         == "n2"
     )
@@ -120,7 +125,7 @@ def test_two_node_peer_cannot_begin_until_primary_returns_set() -> None:
 
 def test_late_return_of_set_is_refused_after_primary_has_begun_again() -> None:
     late, restarted = (
-        TWO_NODE_RECORD.give_back(ReplicaMetadata("d", TWO_NODE_RECORD)),
+        TWO_NODE_RECORD.build_give_back_request(ReplicaMetadata("d", TWO_NODE_RECORD)),
         _apply(Begin("a", "new", keeps=True), TWO_NODE_RECORD, "n1", 6),
     )
     with pytest.raises(Refused, match=pattern("in_sync_set.nothing_to_return")):

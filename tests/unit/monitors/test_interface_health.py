@@ -30,7 +30,7 @@ def fault_after_probes(
             health.record_probe(neighbor)
         for neighbor in replying:
             health.record_packet_from(neighbor.address)
-    return health.evaluate("", neighbors, 10.0)
+    return health.evaluate_fault("", neighbors, 10.0)
 
 
 @pytest.mark.parametrize(
@@ -68,35 +68,35 @@ def test_reply_clears_missed_probes_only_for_its_address() -> None:
     for _ in range(MAX_MISSED_PROBES + 1):
         health.record_probe(N2)
     health.record_packet_from("10.9.9.9")
-    assert health.evaluate("", [N2], 10.0) is not None
+    assert health.evaluate_fault("", [N2], 10.0) is not None
     health.record_packet_from(N2.address)
-    assert health.evaluate("", [N2], 20.0) is None
+    assert health.evaluate_fault("", [N2], 20.0) is None
 
 
 def test_link_fault_takes_precedence_and_resets_missed_probes() -> None:
     health = InterfaceHealth("eth0")
     for _ in range(MAX_MISSED_PROBES + 1):
         health.record_probe(N2)
-    result = health.evaluate("interface eth0 is down", [N2], 1.0)
+    result = health.evaluate_fault("interface eth0 is down", [N2], 1.0)
     assert result == InterfaceFault("eth0", FaultLevel.LINK, "interface eth0 is down")
-    assert health.evaluate("", [N2], 2.0) is None  # It was never healthy, so there is no hold-down.
+    assert health.evaluate_fault("", [N2], 2.0) is None  # It was never healthy, so there is no hold-down.
 
 
 def test_removed_neighbor_is_forgotten() -> None:
     health = InterfaceHealth("eth0")
     for _ in range(MAX_MISSED_PROBES + 1):
         health.record_probe(GATEWAY)
-    assert health.evaluate("", [N2], 1.0) is None
+    assert health.evaluate_fault("", [N2], 1.0) is None
 
 
 def test_recovered_interface_is_unsteady_during_hold_down() -> None:
     health = InterfaceHealth("eth0")
-    assert health.evaluate("", [], 0.0) is None
-    health.evaluate("no carrier", [], 100.0)
-    result = health.evaluate("", [], 101.0)
+    assert health.evaluate_fault("", [], 0.0) is None
+    health.evaluate_fault("no carrier", [], 100.0)
+    result = health.evaluate_fault("", [], 101.0)
     assert result is not None
     assert result.fault is FaultLevel.UNSTEADY
-    assert health.evaluate("", [], 101.0 + MIN_HOLD_DOWN_SECONDS) is None
+    assert health.evaluate_fault("", [], 101.0 + MIN_HOLD_DOWN_SECONDS) is None
 
 
 def test_hold_down_of_flapping_link_grows_up_to_maximum() -> None:

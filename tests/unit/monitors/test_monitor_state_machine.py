@@ -105,7 +105,10 @@ def test_success_within_start_time_ends_restart() -> None:
 
 
 def test_restart_count_resets_only_after_stable_period() -> None:
-    for stable_seconds, restarts in ((RESTART_POLICY.stable_after, 1), (RESTART_POLICY.stable_after - 1, 2)):
+    for stable_seconds, restarts in (
+        (RESTART_POLICY.restart_count_reset_after, 1),
+        (RESTART_POLICY.restart_count_reset_after - 1, 2),
+    ):
         evaluator = restarting_evaluator()
         states(evaluator, "xx")
         evaluator.evaluate(GOOD, 2.0)

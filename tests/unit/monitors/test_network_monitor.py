@@ -87,7 +87,7 @@ class MonitorHarness:
     def run_round(self, *, probe_conflicts: bool = False) -> list[tuple[str, str]]:
         """Run one probe round and return the target and the sender of each ARP query."""
         FakeArpListener.queries.clear()
-        self.monitor._refresh(0.0, send_probes=True, probe_conflicts=probe_conflicts)
+        self.monitor._refresh_interface_health(0.0, send_probes=True, probe_conflicts=probe_conflicts)
         return list(FakeArpListener.queries)
 
 
@@ -152,7 +152,7 @@ def test_conflict_probes_are_sent_only_while_address_is_defended(listener: type[
     harness = MonitorHarness()
     harness.targets = monitored()
     assert harness.run_round(probe_conflicts=True) == []
-    with harness.monitor.defend("eth0", "10.0.0.100", lambda mac: None):
+    with harness.monitor.watch_address_conflicts("eth0", "10.0.0.100", lambda mac: None):
         assert harness.run_round(probe_conflicts=True) == [("10.0.0.100", "")]
         assert harness.run_round() == []
     assert harness.run_round(probe_conflicts=True) == []
@@ -164,6 +164,6 @@ def test_claim_from_own_interface_is_no_conflict(listener: type[FakeArpListener]
     listener.claims = [
         ArpClaim("10.0.0.100", mac) for mac in ("02:00:00:00:00:01", "02:00:00:00:00:02", "02:00:00:00:00:99")
     ]
-    with harness.monitor.defend("eth0", "10.0.0.100", conflicts.append):
+    with harness.monitor.watch_address_conflicts("eth0", "10.0.0.100", conflicts.append):
         harness.run_round()
     assert conflicts == ["02:00:00:00:00:99"]

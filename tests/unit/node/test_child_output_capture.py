@@ -53,11 +53,11 @@ def _append(log: Path, text: bytes) -> None:
 def test_each_complete_line_is_printed_once_with_prefix(log: Path, pipe: PipeTerminal) -> None:
     tail = LogTail(log, "store | ", pipe.terminal)
     _append(log, b"one\ntwo\nhal")
-    tail.follow()
-    tail.follow()
+    tail.print_new_lines_and_rotate()
+    tail.print_new_lines_and_rotate()
     assert pipe.read() == b"store | one\nstore | two\n"
     _append(log, b"f\n")
-    tail.follow()
+    tail.print_new_lines_and_rotate()
     assert pipe.read() == b"store | half\n"
 
 
@@ -65,7 +65,7 @@ def test_existing_content_is_not_printed(log: Path, pipe: PipeTerminal) -> None:
     _append(log, b"old\n")
     tail = LogTail(log, "", pipe.terminal)
     _append(log, b"new\n")
-    tail.follow()
+    tail.print_new_lines_and_rotate()
     assert pipe.read() == b"new\n"
 
 
@@ -75,7 +75,7 @@ def test_full_terminal_neither_blocks_nor_loses_output(log: Path, pipe: PipeTerm
     _append(log, b"".join(lines))
     received = b""
     while len(received) < sum(map(len, lines)):
-        tail.follow()
+        tail.print_new_lines_and_rotate()
         chunk = pipe.read()
         assert chunk
         received += chunk
@@ -87,7 +87,7 @@ def test_overlong_line_is_split_and_does_not_block_later_lines(log: Path, pipe: 
     _append(log, b"y" * 10_000 + b"\nend\n")
     received = b""
     for _ in range(10):
-        tail.follow()
+        tail.print_new_lines_and_rotate()
         received += pipe.read()
     assert received.replace(b"\n", b"") == b"y" * 10_000 + b"end"
     assert received.endswith(b"end\n")
@@ -99,7 +99,7 @@ def test_output_is_disabled_when_reader_closes_pipe(log: Path) -> None:
     tail = LogTail(log, "", terminal)
     os.close(read_fd)
     _append(log, b"one\n")
-    tail.follow()
+    tail.print_new_lines_and_rotate()
     terminal.print(b"two\n")
     assert not terminal.is_writable
     os.close(write_fd)
@@ -109,7 +109,7 @@ def test_oversized_log_is_rotated(log: Path, pipe: PipeTerminal) -> None:
     tail = LogTail(log, "", pipe.terminal)
     descriptor = tail.open_for_child()
     os.write(descriptor, b"z" * 4 * LogConfig().max_bytes + b"\n")
-    tail.follow()
+    tail.print_new_lines_and_rotate()
     assert log.stat().st_size == 0
     assert log.with_name("store.log.1").stat().st_size == 4 * LogConfig().max_bytes + 1
     os.write(descriptor, b"after\n")
@@ -121,7 +121,7 @@ def test_rotation_keeps_configured_number_of_files(log: Path, pipe: PipeTerminal
     tail = LogTail(log, "", pipe.terminal, LogConfig(max_bytes=64 << 10, keep=2))
     for number in range(4):
         _append(log, b"%d" % number * (4 * 64 << 10) + b"\n")
-        tail.follow()
+        tail.print_new_lines_and_rotate()
     assert sorted(path.name for path in log.parent.iterdir()) == ["store.log", "store.log.1", "store.log.2"]
     assert [log.with_name(f"store.log.{n}").read_bytes()[:1] for n in (1, 2)] == [b"3", b"2"]
     assert log.stat().st_size == 0

@@ -43,14 +43,14 @@ async def test_burst_of_changes_is_one_report_of_last_status() -> None:
     store = FakeStoreClient()
     async with running_reporter(store) as reporter:
         for state in ("Stopped", "Starting", "Running"):
-            reporter.set_status(VIP_REF, status(state), EMPTY_STATUS)
+            reporter.queue_status_if_changed(VIP_REF, status(state), EMPTY_STATUS)
     assert store.reported_states("ip") == ["Running"]
 
 
 async def test_status_already_in_store_is_not_sent() -> None:
     store = FakeStoreClient()
     async with running_reporter(store) as reporter:
-        reporter.set_status(VIP_REF, status("Running"), status("Running"))
+        reporter.queue_status_if_changed(VIP_REF, status("Running"), status("Running"))
     assert store.reports == []
 
 
@@ -58,7 +58,7 @@ async def test_forced_resend_reports_unchanged_status() -> None:
     store = FakeStoreClient()
     async with running_reporter(store) as reporter:
         reporter.force_resend(VIP_REF)
-        reporter.set_status(VIP_REF, status("Running"), status("Running"))
+        reporter.queue_status_if_changed(VIP_REF, status("Running"), status("Running"))
     assert store.reported_states("ip") == ["Running"]
 
 
@@ -66,7 +66,7 @@ async def test_report_is_retried_until_accepted() -> None:
     store = FakeStoreClient()
     store.failures_left = 5
     async with running_reporter(store) as reporter:
-        reporter.set_status(VIP_REF, status("Running"), EMPTY_STATUS)
+        reporter.queue_status_if_changed(VIP_REF, status("Running"), EMPTY_STATUS)
         reporter.record_event("ResourceStarted", VIP_REF, 1, "")
     assert store.reported_states("ip") == ["Running"]
     assert store.events() == ["ResourceStarted"]
@@ -76,9 +76,9 @@ async def test_change_during_pending_report_is_sent() -> None:
     store = FakeStoreClient()
     store.failures_left = 1
     async with running_reporter(store) as reporter:
-        reporter.set_status(VIP_REF, status("Starting"), EMPTY_STATUS)
+        reporter.queue_status_if_changed(VIP_REF, status("Starting"), EMPTY_STATUS)
         await anyio.sleep(0.05)
-        reporter.set_status(VIP_REF, status("Running"), EMPTY_STATUS)
+        reporter.queue_status_if_changed(VIP_REF, status("Running"), EMPTY_STATUS)
     assert store.reported_states("ip") == ["Running"]
 
 
@@ -90,16 +90,16 @@ async def test_refused_report_is_not_retried() -> None:
 
     store = RefusingStoreClient()
     async with running_reporter(store) as reporter:
-        reporter.set_status(VIP_REF, status("Running"), EMPTY_STATUS)
+        reporter.queue_status_if_changed(VIP_REF, status("Running"), EMPTY_STATUS)
     assert len(store.reports) == 1
 
 
 async def test_state_timestamp_is_kept_when_only_message_changes() -> None:
     store = FakeStoreClient()
     async with running_reporter(store) as reporter:
-        reporter.set_status(VIP_REF, status("Starting"), EMPTY_STATUS)
+        reporter.queue_status_if_changed(VIP_REF, status("Starting"), EMPTY_STATUS)
         await anyio.sleep(5)
-        reporter.set_status(VIP_REF, status("Starting", message="waiting"), EMPTY_STATUS)
+        reporter.queue_status_if_changed(VIP_REF, status("Starting", message="waiting"), EMPTY_STATUS)
     first, second = (r.statuses[VIP_REF] for r in store.reports)
     assert first.since == second.since
 

@@ -193,7 +193,7 @@ def test_standby_receives_until_deleted_group_has_stopped() -> None:
     assert not started
     del cache.groups["web"]
     manager.reconcile_standby("web")
-    assert started == [manager._remove]
+    assert started == [manager._remove_worker]
 
 
 async def test_agent_restarts_group_itself_when_worker_dies_without_leader(tmp_path: Path) -> None:

@@ -34,7 +34,7 @@ async def readiness_updates(*states: FakeRunner, group: str = "web@n1") -> list[
     guard = RecordingGuard()
     readiness = FarmReadiness(group, guard)
     for runner in states:
-        await readiness.update(3, [cast("ResourceRunner", runner)])
+        await readiness.report_readiness(3, [cast("ResourceRunner", runner)])
     return guard.updates
 
 

@@ -20,7 +20,7 @@ pytestmark = pytest.mark.anyio
 
 
 def _identity_of(pid: int) -> ProcessIdentity:
-    identity = ProcessIdentity.of(pid)
+    identity = ProcessIdentity.of_live_process(pid)
     assert identity is not None
     return identity
 
@@ -114,4 +114,4 @@ def test_own_processes_are_listed_with_pid_uptime_restarts_and_memory(tmp_path: 
 def test_unreadable_pid_file_has_no_holder(tmp_path: Path, content: str) -> None:
     (tmp_path / "guard.pid").write_text(content)
     lock = RoleLock(tmp_path, "guard")
-    assert (lock.recorded_holder(), lock.starts()) == (None, 0)
+    assert (lock.recorded_holder(), lock.read_acquisition_count()) == (None, 0)

@@ -68,7 +68,7 @@ class MemberHarness:
         await self.run_sender()
 
     async def run_sender(self) -> None:
-        self.sender.notify()
+        self.sender.schedule_send()
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(self.sender.run)
             await anyio.sleep(5.0)  # Virtual time: all pending work completes.

@@ -44,7 +44,7 @@ class CommonStartHarness:
         config = BootCommand(("prepare",), **changes)  # type: ignore[arg-type]
         records = RuntimeRecords(self.directory / "r")
         await node_boot_hook.run_common_start(config, Cgroup(self.directory), records, outputs, self.causes.append)
-        outputs.remove_group(node_boot_hook.RECORD_GROUP)
+        outputs.remove_group_files(node_boot_hook.RECORD_GROUP)
         return anyio.current_time() - before
 
 

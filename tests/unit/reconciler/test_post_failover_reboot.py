@@ -42,7 +42,7 @@ class RebootHarness:
         self.cache.apply(WatchBatch(changes=[(node, False)], synced=True))
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(self.handler.run)
-            self.handler.notify()
+            self.handler.schedule_send()
             await anyio.sleep(1)
             tasks.cancel_scope.cancel()
 

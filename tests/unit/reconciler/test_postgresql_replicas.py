@@ -66,7 +66,7 @@ async def test_switchover_checkpoint_precedes_stop_of_every_resource(tmp_path):
         agent.put(node("n2"), assigned_group(), database(), app(after=["db"]))
         agent.permit("web", 1)
         await anyio.sleep(1)
-        managed = agent.replicas.replica_for(database())
+        managed = agent.replicas.get_or_create_replica(database())
         replica = await managed.get_replica()
         replica.status, replica.checkpoint_time = ReplicaStatus(ReplicaState.PRIMARY), 20
         managed.on_change()
@@ -90,7 +90,7 @@ async def test_replica_is_stopped_and_unmanaged_when_resource_is_deleted(tmp_pat
 async def test_replica_record_is_refreshed_after_refused_change(tmp_path):
     async with running_agent(tmp_path) as agent:
         agent.put(assigned_group(), database())
-        record_store = agent.replicas.replica_for(database()).record_store(1)
+        record_store = agent.replicas.get_or_create_replica(database()).record_store(1)
         assert record_store.record.generation == 1
 
         async def refuse(request):
@@ -135,7 +135,7 @@ async def test_replica_is_unmanaged_when_group_was_deleted_while_agent_was_down(
     before = ObjectCache()
     before.apply(WatchBatch([(wrap(o), False) for o in (assigned_group(primary="n1"), database())], synced=True))
     async with running_agent(tmp_path) as agent:
-        for name in agent.replicas.restore(before):
+        for name in agent.replicas.resume_tracking_replicas(before):
             agent.queue.wake(name)
         await anyio.sleep(1)
         assert agent.take_log()[-2:] == ["stop db", "db is the distribution's, writable"]
@@ -146,7 +146,7 @@ async def test_replica_of_previous_agent_is_kept_while_still_desired(tmp_path):
     before.apply(WatchBatch([(wrap(o), False) for o in (assigned_group("n2"), database())], synced=True))
     async with running_agent(tmp_path) as agent:
         agent.put(node("n2"), assigned_group("n2"), database())
-        for name in agent.replicas.restore(before):
+        for name in agent.replicas.resume_tracking_replicas(before):
             agent.queue.wake(name)
         await anyio.sleep(1)
         assert agent.take_log() == ["gate", "db follows n2"]
@@ -185,7 +185,7 @@ async def test_primary_is_failed_while_its_disk_hangs(tmp_path):
         agent.put(node("n2"), assigned_group(), database())
         agent.permit("web", 1)
         await anyio.sleep(1)
-        managed = agent.replicas.replica_for(database())
+        managed = agent.replicas.get_or_create_replica(database())
         replica = await managed.get_replica()
         for hangs, state in ((False, "Running"), (True, "Failed: no write"), (False, "Running")):
             replica.is_disk_hung, replica.status = (

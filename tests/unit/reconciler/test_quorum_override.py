@@ -196,7 +196,7 @@ async def test_guard_report_is_acknowledged_only_after_store_accepts_it(tmp_path
         reporter = GuardReporter(source, agent.store.report, NODE)
         agent.context.tasks.start_soon(reporter.run)
         agent.store.failures_left = 2
-        reporter.notify()
+        reporter.schedule_send()
         await settle(RETRY_SECONDS * 1.5)
         assert source.acked_override == 0
         await settle(RETRY_SECONDS)

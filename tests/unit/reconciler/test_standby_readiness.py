@@ -46,7 +46,7 @@ class ReadinessHarness:
         self.reports.append(self.readiness.problems)
 
     async def run(self, seconds: float) -> None:
-        self.readiness.notify()
+        self.readiness.schedule_check()
         with anyio.move_on_after(seconds):
             await self.readiness.run()
 
@@ -69,7 +69,7 @@ async def test_a30_manifest_change_triggers_prompt_check() -> None:
         tasks.start_soon(harness.run, FULL_CHECK_SECONDS / 2)
         await anyio.sleep(1)
         harness.apply(app("other"))
-        harness.readiness.notify()
+        harness.readiness.schedule_check()
     assert [round(at - harness.check_times[0]) for at in harness.check_times] == [0, 1]
 
 

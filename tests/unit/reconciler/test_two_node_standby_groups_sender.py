@@ -120,18 +120,18 @@ async def test_standby_groups_are_sent_on_change_and_to_new_guard() -> None:
     guard.failures_left = 1
     async with anyio.create_task_group() as tasks:
         tasks.start_soon(sender.run)
-        sender.notify()
+        sender.schedule_send()
         await anyio.sleep(0.1)
         assert not guard.updates, "nothing is known yet"
         cache.apply(WatchBatch([(kinds.wrap(group_on_n2()), False)], synced=True))
-        sender.notify()
+        sender.schedule_send()
         await anyio.sleep(RETRY_SECONDS * 1.5)
         assert guard.updates == [{"web": StandbyGroup(5)}]
-        sender.notify()
+        sender.schedule_send()
         await anyio.sleep(0.1)
         assert guard.updates == [{"web": StandbyGroup(5)}]
         guard.session = 2
-        sender.notify()
+        sender.schedule_send()
         await anyio.sleep(0.1)
         assert guard.updates == [{"web": StandbyGroup(5)}, {"web": StandbyGroup(5)}]
         tasks.cancel_scope.cancel()
@@ -145,7 +145,7 @@ async def test_drained_node_is_standby_for_no_group() -> None:
     sender = StandbyGroupsSender(cache, guard, NODE)
     async with anyio.create_task_group() as tasks:
         tasks.start_soon(sender.run)
-        sender.notify()
+        sender.schedule_send()
         await anyio.sleep(0.1)
         tasks.cancel_scope.cancel()
     assert guard.updates == [{}]
@@ -203,7 +203,7 @@ async def test_guard_receives_how_long_group_can_outlive_lease_of_lost_active(
     sender = StandbyGroupsSender(cache, guard, NODE)
     async with anyio.create_task_group() as tasks:
         tasks.start_soon(sender.run)
-        sender.notify()
+        sender.schedule_send()
         await anyio.sleep(0.1)
         tasks.cancel_scope.cancel()
     assert guard.updates == [{"web": StandbyGroup(5, outlives)}]
@@ -259,7 +259,7 @@ async def reported_messages(tmp_path: Path, *reports: OverrideReport) -> list[st
             FakeReportSource(*reports), report, NODE, SplitBrainRecorder(tmp_path / "aside", cache_file, NODE)
         )
         tasks.start_soon(reporter.run)
-        reporter.notify()
+        reporter.schedule_send()
         await done.wait()
         tasks.cancel_scope.cancel()
     return messages

@@ -85,12 +85,12 @@ def test_truncated_output_keeps_complete_lines_from_the_end(tmp_path: Path) -> N
         for start in range(0, len(lines), 1000):
             pipe.writelines(lines[start : start + 1000])
             pipe.flush()
-            outputs.drain(file)
+            outputs.drain_pipe_to_file(file)
             assert file.stat().st_size <= output_files.TRUNCATE_AT_BYTES
     retained = file.read_text().splitlines()
     assert retained[-1] == f"{output_files.TRUNCATE_AT_BYTES - 1:07}"
     assert all(len(line) == 7 for line in retained)
-    outputs.remove_group("web")
+    outputs.remove_group_files("web")
 
 
 def test_removed_pipe_is_recreated(tmp_path: Path) -> None:
@@ -100,9 +100,9 @@ def test_removed_pipe_is_recreated(tmp_path: Path) -> None:
     file = outputs.ensure_file("web", "app")
     with output_files.pipe_path(file).open("w") as pipe:
         pipe.write("here\n")
-    outputs.drain(file)
+    outputs.drain_pipe_to_file(file)
     assert output_files.tail(file) == "here\n"
-    outputs.remove_group("web")
+    outputs.remove_group_files("web")
 
 
 def test_record_from_another_boot_is_ignored(tmp_path: Path) -> None:

@@ -88,7 +88,7 @@ async def test_peer_may_take_over_only_while_in_sync() -> None:
     assert failover_candidates(store) == ["n1", "n2"]
     for volume, expected in ((DISCONNECTED, ["n1"]), (RESYNCING, ["n1"]), (IN_SYNC, ["n1", "n2"])):
         drbd.volume = volume
-        await replica.check_replication()
+        await replica.record_and_check_sync_state()
         assert failover_candidates(store) == expected
     assert events == [
         "PartnerDropped: "
@@ -102,7 +102,7 @@ async def test_peer_may_take_over_only_while_in_sync() -> None:
         "PartnerJoined: " + english("replicated_volume.replica_in_sync", node="n2"),
     ]
     count = len(store.changes)
-    await replica.check_replication()
+    await replica.record_and_check_sync_state()
     assert len(store.changes) == count, "only changes are sent to the store"
 
 

@@ -258,7 +258,7 @@ async def test_temporary_kernel_error_is_retried(node: FakeNode, monkeypatch: py
 async def test_rules_left_by_fence_are_removed_by_next_agent(node: FakeNode) -> None:
     async with running(node.balancer()):
         pass
-    await clean_up_after_fence(node.ipvs, node.records.read_group("web"))
+    await clean_up_after_fence(node.ipvs, node.records.read_group_records("web"))
     assert (node.ipvs.services, node.ipvs.enabled_sysctls) == ({}, set())
 
 

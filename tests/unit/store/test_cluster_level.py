@@ -96,18 +96,18 @@ def test_documentation_lists_features_of_each_level() -> None:
 
 
 def test_level_is_raised_once_when_last_member_reports_it(log: CommandLog) -> None:
-    assert log.machine.level == cluster_level.BASE_LEVEL
+    assert log.machine.cluster_level == cluster_level.BASE_LEVEL
     assert not try_raise_level(log, {})
     assert not try_raise_level(log, {**ALL_UPGRADED, "w": cluster_level.BASE_LEVEL})
     assert not try_raise_level(
         log, {name: member_level for name, member_level in ALL_UPGRADED.items() if name != "w"}
     ), "w is unreachable"
     assert try_raise_level(log, ALL_UPGRADED)
-    assert log.machine.level == max_supported_cluster_level.LEVEL
+    assert log.machine.cluster_level == max_supported_cluster_level.LEVEL
     assert [o.event.reason for o in log.machine.list("Event")] == ["LevelRaised"]
     assert not try_raise_level(log, ALL_UPGRADED)
     assert not try_raise_level(log, {**ALL_UPGRADED, "w": cluster_level.BASE_LEVEL}), "it never falls"
-    assert log.machine.level == max_supported_cluster_level.LEVEL
+    assert log.machine.cluster_level == max_supported_cluster_level.LEVEL
 
 
 def test_level_depends_on_members_in_log_not_in_node_yaml(log: CommandLog) -> None:
@@ -125,7 +125,7 @@ def test_new_cluster_starts_at_lowest_level_of_reachable_members() -> None:
         command = cluster_and_node_object_updates.build_object_sync_command(config(), machine, None, levels)
         assert command is not None
         machine.apply(1, command.SerializeToString())
-        assert machine.level == expected
+        assert machine.cluster_level == expected
 
 
 def test_state_machine_rule_applies_only_from_its_level(log: CommandLog) -> None:
@@ -140,4 +140,4 @@ def test_level_is_restored_from_snapshot(log: CommandLog) -> None:
     assert try_raise_level(log, ALL_UPGRADED)
     other = ClusterStateMachine()
     other.restore(log.index, log.machine.snapshot())
-    assert other.level == max_supported_cluster_level.LEVEL
+    assert other.cluster_level == max_supported_cluster_level.LEVEL

@@ -278,7 +278,7 @@ async def test_new_leader_reads_large_store_in_time_slices(monkeypatch: pytest.M
 
         heartbeat_task = asyncio.create_task(heartbeat())
         fresh = cluster_view.ViewBuilder("n1", env.machine, env.engine, env.leases)
-        await fresh.refresh()
+        await fresh.read_changes_incrementally()
         heartbeat_task.cancel()
         assert heartbeats >= 20
         assert list(fresh.read_changes()) == []
@@ -353,7 +353,7 @@ async def test_farm_rebalance_does_not_trigger_another_pass_by_itself(
         def rebalance(builder: DecisionBuilder) -> Iterator[None]:
             passes.append(builder.view)
             if len(passes) == 1:
-                builder.set_group("web", replace(builder.groups["web"].record, shares={"n1": 1}))
+                builder.set_group_record("web", replace(builder.groups["web"].record, shares={"n1": 1}))
                 builder.add_group_event("web", "ClientsShared", cause="n1 1 %")
             return iter(())
 

@@ -50,7 +50,7 @@ class Farm(CommandLog):
 
     def reconcile(self) -> list[str]:
         """Apply the reconciler's next command and return the names of the groups that it changed."""
-        command = self.reconciler.next_command(self.view())
+        command = self.reconciler.build_next_store_command(self.view())
         if command is None:
             return []
         self.index += 1

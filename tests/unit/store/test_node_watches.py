@@ -130,9 +130,9 @@ async def test_watches_end_and_are_cleaned_up_when_leadership_ends() -> None:
 def test_node_watches_are_not_needed_in_small_cluster() -> None:
     log, watches = cluster()
     log.must_put(*(node(f"o{i}") for i in range(SMALL_CLUSTER_MEMBERS - 5)))
-    assert not watches.is_needed
+    assert not watches.is_required_by_cluster_size
     log.must_put(node("one-more"))
-    assert watches.is_needed
+    assert watches.is_required_by_cluster_size
 
 
 @pytest.mark.parametrize("seed", range(2))

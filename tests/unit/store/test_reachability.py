@@ -230,12 +230,12 @@ def test_lasting_path_loss_is_reported_with_its_start_time() -> None:
     """A member that becomes the leader meanwhile reports it too, because it received the earlier reports."""
     paths = LostPaths(lambda: 1_700_000_000.5)
     paths.update({"n1": lost_paths("n2", networks=(1,))}, 10.0)
-    assert list(paths.from_node("n1")) == []
+    assert list(paths.iter_paths_from_node("n1")) == []
     paths.update(
         {"n1": lost_paths("n2", "w", networks=(1,)), "n2": lost_paths("w", networks=(0,), sizes=(True,))}, 11.5
     )
-    (view,) = paths.from_node("n1")
+    (view,) = paths.iter_paths_from_node("n1")
     assert (view.node, view.network, view.large, view.since.seconds) == ("n2", 1, False, 1_700_000_000)
     paths.update({"n1": lost_paths(), "n2": lost_paths("w", networks=(0,), sizes=(True,))}, 13.0)
-    assert list(paths.from_node("n1")) == []
-    assert [(view.node, view.large) for view in paths.from_node("n2")] == [("w", True)]
+    assert list(paths.iter_paths_from_node("n1")) == []
+    assert [(view.node, view.large) for view in paths.iter_paths_from_node("n2")] == [("w", True)]

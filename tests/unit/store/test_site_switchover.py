@@ -30,7 +30,7 @@ def test_final_entry_is_refused_while_a_node_may_hold_a_group(log: CommandLog) -
     for assignment in ({"node": "n1", "epoch": 1}, {"epoch": 2, "previous_node": "n1", "previous_epoch": 1}):
         log.assign(**assignment)
         outcome = log.apply(*build_end_of_generation_entry(log.machine, "dr1", "kim"))
-        assert (outcome.code, outcome.message, log.machine.successor) == (
+        assert (outcome.code, outcome.message, log.machine.next_generation_starter) == (
             "Conflict",
             english("transaction.group_still_held", node="n1", group="web"),
             "",
@@ -41,7 +41,7 @@ def test_no_writes_or_grants_after_final_entry(log: CommandLog) -> None:
     cache = AssignmentCache(log.machine)
     assert set(cache().groups) == {"web"}
     assert log.apply(*build_end_of_generation_entry(log.machine, "dr1", "kim")).done
-    assert log.machine.successor == "dr1"
+    assert log.machine.next_generation_starter == "dr1"
     assert cache().groups == {}
     assert has_message(log.put(group("other")).message, "transaction.site_switchover", node="dr1")
 

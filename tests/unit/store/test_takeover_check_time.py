@@ -23,7 +23,7 @@ def test_age_of_check_survives_process_restart(tmp_path: Path, now: list[float])
     TakeoverCheck(tmp_path / "alone").record(5.0)
     now[0] += 20.0
     assert TakeoverCheck(tmp_path / "alone").read_age() == 25.0
-    TakeoverCheck(tmp_path / "alone").clear()
+    TakeoverCheck(tmp_path / "alone").delete_record()
     assert TakeoverCheck(tmp_path / "alone").read_age() is None
 
 

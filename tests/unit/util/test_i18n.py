@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from hasys.model.text import encode_codes, join_texts, msg, program_output, restore_codes
+from hasys.model.coded_messages import encode_codes, join_texts, msg, program_output, restore_codes
 from hasys.util.i18n import Catalog, korean_catalog
 
 CATALOG = Catalog(

@@ -103,7 +103,7 @@ class Kind:
 class ResourceKind(Kind, Generic[ResourceT]):
     """The description of one kind of resource. Every function is pure.
 
-    :class:`hasys.resources.implementation.Implementation` describes how a node runs the kind.
+    :class:`hasys.resources.kind_registration.Implementation` describes how a node runs the kind.
     """
 
     grouped: bool = True

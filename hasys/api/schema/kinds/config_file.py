@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from hasys.api.schema.kinds.base import Column, ResourceKind
 from hasys.model import cluster_level
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.v1 import objects_pb2 as pb
 
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.kinds.base import Column, Ref, ResourceKind
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.v1 import objects_pb2 as pb
 
 if TYPE_CHECKING:
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 def _check_against_state(ref: Ref, dns_name: pb.DnsName, state: PendingState) -> Iterator[Problem]:
-    known = [member.name for member in state.resources(ref.group) if member.kind == "VirtualIP"]
+    known = [member.name for member in state.resources_of_group(ref.group) if member.kind == "VirtualIP"]
     for index, name in enumerate(dns_name.spec.addresses):
         if name not in known:
             message = msg(

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.kinds.base import Column, Ref, Resource, ResourceKind
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.v1 import objects_pb2 as pb
 
 if TYPE_CHECKING:
@@ -112,7 +112,7 @@ def _check_against_state(ref: Ref, balancer: pb.LoadBalancer, state: PendingStat
                     node=node_by_address[server.address],
                 ),
             )
-    members = state.resources(ref.group).values()
+    members = state.resources_of_group(ref.group).values()
     addresses = [member.spec.address for member in members if isinstance(member, pb.VirtualIP)]
     if not any(_is_same_address(spec.address, address) for address in addresses):
         address_list = ", ".join(addresses) or msg("validation.none", "none")

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from hasys.api.schema.kinds.base import Column, Ref, ResourceKind
 from hasys.model import cluster_level
 from hasys.model.addresses import strip_prefix_length
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.v1 import objects_pb2 as pb
 
 if TYPE_CHECKING:
@@ -63,7 +63,7 @@ def _check_interfaces(spec: pb.VirtualIPSpec, group: pb.Group, state: PendingSta
                     "validation.unknown_node",
                     "node {node!r} does not exist: use {names}",
                     node=name,
-                    names=state.node_list(),
+                    names=state.format_runnable_node_names(),
                 ),
             )
     for name in spec.nodes or [node.name for node in group.spec.nodes]:

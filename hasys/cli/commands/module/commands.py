@@ -20,8 +20,8 @@ from hasys.cli.commands.new.replicated_postgresql import local_node_name
 from hasys.cli.commands.new.site_address_option import site_address_option
 from hasys.cli.output.printing import print_message, print_table
 from hasys.cli.output_translation import echo, translate, warn
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.model.text import msg
 from hasys.modules import builtin, signed_archive, templates
 from hasys.modules.definition import Module
 from hasys.modules.test_spec import parse_tests

@@ -9,8 +9,8 @@ from hasys.cli.output.printing import print_message, print_table
 from hasys.lab.lab import missing
 from hasys.lab.played import FAULTS, Outcome, staged
 from hasys.lab.shell import LabError
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.model.text import msg
 from hasys.modules.definition import Module
 from hasys.modules.test_spec import ModuleTest
 

@@ -11,8 +11,8 @@ import click
 from hasys.api.schema.manifest_hints import did_you_mean_suffix
 from hasys.cli.commands.module.sources import localized
 from hasys.cli.output.printing import print_message
+from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Refused
-from hasys.model.text import concat, msg
 from hasys.modules import templates
 from hasys.modules.definition import Module, Parameter, is_condition_met
 

@@ -10,8 +10,8 @@ from pathlib import Path
 from hasys.api.schema.manifest_hints import did_you_mean_suffix
 from hasys.cli.cluster_context_selection import current_cluster_dir
 from hasys.cli.output_translation import is_korean_selected
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.model.text import msg
 from hasys.modules import signed_archive
 from hasys.modules.builtin import builtin_modules, parse_with_parts
 from hasys.modules.definition import Module

@@ -13,8 +13,8 @@ from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.commands.new import directory as directories
 from hasys.cli.commands.new import mariadb, replicated_postgresql, shared_disk_postgresql
 from hasys.cli.commands.new.site_address_option import site_address_option
+from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import Refused
-from hasys.model.text import concat, msg
 from hasys.workflows.per_site_virtual_ips import parse_virtual_address
 
 APPLY_TIMEOUT_SECONDS = 600.0

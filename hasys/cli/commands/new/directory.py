@@ -12,8 +12,8 @@ from hasys.api.schema.string_formats import check_directory, check_service_unit
 from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.commands.new.replicated_postgresql import local_node_name
 from hasys.cli.output_translation import echo
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.model.text import msg
 from hasys.resources.replicated_directory import mount_points
 from hasys.util.files import PUBLIC_MODE, create_and_sync_file
 from hasys.workflows.new_group_node_selection import select_replica_nodes

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.output_translation import echo
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.node.new_services import mariadb
 from hasys.util.files import PUBLIC_MODE, create_and_sync_file
 from hasys.workflows.new_services.mariadb import check_volume_nodes, render_manifest

@@ -11,8 +11,8 @@ import click
 from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.cluster_context_selection import current_cluster_dir
 from hasys.cli.output_translation import echo, translate
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.model.text import msg
 from hasys.node.member_machine_verification import load_local_members
 from hasys.node.new_services.postgresql import (
     check_source_is_primary,

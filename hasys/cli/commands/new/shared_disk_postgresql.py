@@ -6,7 +6,7 @@ from pathlib import Path
 
 from hasys.cli.cluster_connection import run_with_client
 from hasys.cli.output_translation import echo
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.node.new_services.empty_disk import check_disk_empty_and_unused
 from hasys.node.new_services.postgresql import (
     create_database_on_empty_disk,

@@ -12,8 +12,8 @@ from hasys.cli.cluster_connection import DurationParam, run_with_client
 from hasys.cli.cluster_context_selection import context_option
 from hasys.cli.name_completion import GROUP, NODE, fetch_object_names
 from hasys.cli.output.printing import output_option, print_message
+from hasys.model.coded_messages import msg
 from hasys.model.drbd_volume_config import DEFAULT_RECONNECT_SECONDS, FILE_SYSTEMS
-from hasys.model.text import msg
 
 
 class SizeType(click.ParamType[int]):

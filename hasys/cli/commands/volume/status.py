@@ -8,10 +8,10 @@ from typing import Any
 
 from hasys.cli.cluster_connection import ClusterClient
 from hasys.cli.output.printing import print_json, print_message, print_table
+from hasys.model.coded_messages import msg
 from hasys.model.drbd_status import STAND_ALONE
 from hasys.model.drbd_volume_config import format_size
 from hasys.model.errors import NotFound
-from hasys.model.text import msg
 from hasys.workflows.volumes.remote_steps import (
     VolumeInfo,
     format_time_left,

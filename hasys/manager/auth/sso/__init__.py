@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING
 
 from hasys.manager.auth.sso.identity import ExternalIdentity
 from hasys.manager.auth.sso.settings import SignOnSettings, load_settings
+from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused, NotFound
-from hasys.model.text import msg
 
 if TYPE_CHECKING:
     from hasys.manager.auth.sso.oidc import OidcProvider
@@ -57,12 +57,12 @@ class SingleSignOn:
         return ""
 
     @property
-    def title(self) -> str:
+    def oidc_button_title(self) -> str:
         """The title of the button that leads to the OpenID Connect provider. Empty if there is no provider."""
         openid = None if self.error else self.settings().openid
         return (openid.title or openid.issuer.partition("://")[2].partition("/")[0]) if openid else ""
 
-    def provider(self) -> OidcProvider:
+    def get_oidc_provider(self) -> OidcProvider:
         """Return the OpenID Connect provider. Raises ``NotFound`` or ``ConfigRefused``."""
         openid = self.settings().openid
         if openid is None:

@@ -15,8 +15,8 @@ from ldap3.utils.dn import escape_rdn
 from hasys.api.schema.errors import Denied
 from hasys.manager.auth.sso.identity import ExternalIdentity, make_identity
 from hasys.manager.auth.sso.settings import Ldap, is_loopback
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Unavailable
-from hasys.model.text import msg
 
 _TIMEOUT_SECONDS = 5
 _GROUP_FILTER = "(|(member={entry})(uniqueMember={entry})(memberUid={name})(member:1.2.840.113556.1.4.1941:={entry}))"

@@ -24,8 +24,8 @@ from hasys.api.schema.errors import Denied
 from hasys.manager.auth.sso.identity import ExternalIdentity, make_identity
 from hasys.manager.auth.sso.settings import OpenID
 from hasys.manager.ca_bundle import system_ca_bundle
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Unavailable
-from hasys.model.text import msg
 
 LOGIN_TIMEOUT_SECONDS = 600.0
 """How long a user has to log in at the provider."""
@@ -65,7 +65,7 @@ class OidcProvider:
         login = _PendingLogin(
             self._clock() + LOGIN_TIMEOUT_SECONDS, redirect_uri, secrets.token_urlsafe(24), secrets.token_urlsafe(48)
         )
-        metadata = await self._call_provider(self._discover)
+        metadata = await self._call_provider(self._fetch_discovery_document)
         url, state = self._oauth_session(redirect_uri).create_authorization_url(
             metadata["authorization_endpoint"], code_verifier=login.verifier, nonce=login.nonce
         )
@@ -160,7 +160,7 @@ class OidcProvider:
 
         If the name or the groups are missing from the token, the claims of the userinfo endpoint are added.
         """
-        metadata = self._discover()
+        metadata = self._fetch_discovery_document()
         session = self._oauth_session(login.redirect_uri)
         token = session.fetch_token(metadata["token_endpoint"], code=code, code_verifier=login.verifier)
         keys = KeySet.import_key_set(self._get_json(metadata["jwks_uri"]))
@@ -177,7 +177,7 @@ class OidcProvider:
         userinfo = session.get(metadata["userinfo_endpoint"], timeout=_REQUEST_TIMEOUT_SECONDS).json()
         return {**userinfo, **claims} if userinfo.get("sub") == claims["sub"] else claims
 
-    def _discover(self) -> dict[str, Any]:
+    def _fetch_discovery_document(self) -> dict[str, Any]:
         """Fetch the provider's discovery document and verify its issuer."""
         metadata: dict[str, Any] = self._get_json(
             f"{self._settings.issuer.rstrip('/')}/.well-known/openid-configuration"

@@ -10,8 +10,8 @@ from urllib.parse import urlsplit
 import yaml
 
 from hasys.config.node_yaml_parser import read_yaml
+from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused
-from hasys.model.text import msg
 
 _Section = TypeVar("_Section", "OpenID", "Ldap")
 _LOOPBACK_HOSTS = ("localhost", "127.0.0.1", "::1")

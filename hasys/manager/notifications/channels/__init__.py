@@ -9,7 +9,7 @@ from hasys.manager.notifications.channels import apprise_channel, heartbeat, mai
 from hasys.manager.notifications.channels.common import SendError
 from hasys.manager.notifications.message_format import Message
 from hasys.manager.v1 import manager_pb2 as pb
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 
 __all__ = ["SendError", "send"]
 

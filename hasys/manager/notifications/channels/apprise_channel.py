@@ -13,8 +13,8 @@ from hasys.manager.ca_bundle import system_ca_bundle
 from hasys.manager.notifications.channels.common import SendError, format_response
 from hasys.manager.notifications.message_format import Message
 from hasys.manager.v1 import manager_pb2 as pb
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.model.text import msg
 
 logger = logging.getLogger("apprise")
 logger.setLevel(logging.INFO)

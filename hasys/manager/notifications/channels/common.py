@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import ssl
 
+from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError
 from hasys.model.log_format import escape_to_one_line
-from hasys.model.text import msg
 
 TIMEOUT_SECONDS = 20.0
 """The timeout for each network operation of a delivery."""

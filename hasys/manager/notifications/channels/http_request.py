@@ -7,8 +7,8 @@ from collections.abc import Mapping
 from urllib.parse import urlsplit
 
 from hasys.manager.notifications.channels.common import TIMEOUT_SECONDS, SendError, create_tls_context, format_response
+from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
-from hasys.model.text import msg
 
 _MAX_BODY_BYTES = 2000
 """Only this much of a response body is read."""

@@ -20,7 +20,7 @@ from hasys.manager.notifications.channels.common import (
 )
 from hasys.manager.notifications.message_format import Message
 from hasys.manager.v1 import manager_pb2 as pb
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 
 DEFAULT_PORTS = {"starttls": 587, "tls": 465, "none": 25}
 

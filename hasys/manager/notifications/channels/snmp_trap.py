@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 from hasys.manager.notifications.message_format import Message
 from hasys.manager.v1 import manager_pb2 as pb
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 
 DEFAULT_PORT = 162
 ROOT_OID = (1, 3, 6, 1, 4, 1, 8072, 9999, 9999, 7443)

@@ -11,7 +11,7 @@ from datetime import UTC, datetime
 from hasys.manager.notifications.channels.common import TIMEOUT_SECONDS, create_tls_context
 from hasys.manager.notifications.message_format import Message
 from hasys.manager.v1 import manager_pb2 as pb
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 
 DEFAULT_PORTS = {"udp": 514, "tcp": 514, "tls": 6514}
 _FACILITY_DAEMON = 3 << 3

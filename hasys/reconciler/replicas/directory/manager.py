@@ -8,8 +8,8 @@ from contextlib import AbstractAsyncContextManager
 import anyio
 
 from hasys.directories.replication_listener import ReplicationListener
+from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused
-from hasys.model.text import msg
 from hasys.reconciler.replicas.directory.message_conversion import DirectoryContext
 from hasys.reconciler.replicas.directory.worker_supervisor import RETRY_SECONDS, WorkerSupervisor
 from hasys.resources.driver import PermanentError
@@ -30,17 +30,17 @@ class DirectoryReplicaManager:
         self._workers: dict[str, WorkerSupervisor] = {}
         self._is_listening = False
 
-    def worker_for(self, resource: pb.ReplicatedDirectory) -> WorkerSupervisor:
+    def ensure_worker_supervisor(self, resource: pb.ReplicatedDirectory) -> WorkerSupervisor:
         """Return the supervisor of a resource's worker, creating it if necessary."""
         group = resource.metadata.group
         if group not in self._workers:
             self._workers[group] = WorkerSupervisor(self._context, group)
         if not self._is_listening:
             self._is_listening = True
-            self._context.tasks.start_soon(self._listen)
+            self._context.tasks.start_soon(self._accept_replication_connections)
         return self._workers[group]
 
-    async def _listen(self) -> None:
+    async def _accept_replication_connections(self) -> None:
         """Accept replication connections from other nodes and pass them to the workers."""
         local = self._context.local
         while True:
@@ -61,11 +61,11 @@ class DirectoryReplicaManager:
         ]
         desired = [resource for resource in desired if is_candidate and not resource.metadata.HasField("deleting")]
         if desired:
-            self.worker_for(desired[0]).ensure_running()
+            self.ensure_worker_supervisor(desired[0]).ensure_running()
         elif is_candidate and stored is not None and stored.metadata.HasField("deleting"):
             return  # The Active is still stopping, and the last writes of its programs must arrive here.
         elif group in self._workers:
-            self._context.tasks.start_soon(self._remove, self._workers.pop(group))
+            self._context.tasks.start_soon(self._remove_worker, self._workers.pop(group))
 
     def reconcile_active(self, group: str) -> None:
         """Keep the worker of an active group running with current settings."""
@@ -85,15 +85,15 @@ class DirectoryReplicaManager:
             return True
         return group in self._workers and self._workers[group].is_in_sync
 
-    def status_of(self, group: str, name: str) -> ReplicaStatus | None:
+    def get_replica_status(self, group: str, name: str) -> ReplicaStatus | None:
         """Return the status of a directory's replica for monitors, or None if this node has no such replica."""
         worker = self._workers.get(group)
         if worker is None or all(directory.metadata.name != name for directory in worker.directories()):
             return None
-        return worker.monitor_status()
+        return worker.get_status_for_monitors()
 
-    async def verify(self, group: str) -> tuple[bool, str]:
-        """Compare the replicas of a group. See :meth:`WorkerSupervisor.verify`."""
+    async def verify_replicas(self, group: str) -> tuple[bool, str]:
+        """Compare the replicas of a group. See :meth:`WorkerSupervisor.verify_replicas`."""
         worker = self._workers.get(group)
         if worker is None:
             raise Refused(
@@ -103,10 +103,10 @@ class DirectoryReplicaManager:
                     group=group,
                 )
             )
-        return await worker.verify()
+        return await worker.verify_replicas()
 
-    def freeze(self, group: str) -> AbstractAsyncContextManager[float]:
-        """Return a context that freezes the replica of a group. See :meth:`WorkerSupervisor.freeze`."""
+    def freeze_replica(self, group: str) -> AbstractAsyncContextManager[float]:
+        """Return a context that freezes the replica of a group. See :meth:`WorkerSupervisor.freeze_replica`."""
         worker = self._workers.get(group)
         if worker is None:
             raise Refused(
@@ -117,15 +117,15 @@ class DirectoryReplicaManager:
                     group=group,
                 )
             )
-        return worker.freeze()
+        return worker.freeze_replica()
 
     async def suspend(self, group: str) -> None:
         """Stop supervising the group's worker, so that it is not restarted while the group is killed here."""
         if (worker := self._workers.get(group)) is not None:
-            await worker.suspend()
+            await worker.suspend_supervision()
 
     @staticmethod
-    async def _remove(worker: WorkerSupervisor) -> None:
+    async def _remove_worker(worker: WorkerSupervisor) -> None:
         """Remove a worker, retrying until that succeeds."""
         while True:
             try:

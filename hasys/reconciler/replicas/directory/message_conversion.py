@@ -14,9 +14,9 @@ from hasys.config import TAKEOVER_POLICIES
 from hasys.directories import control_protocol
 from hasys.directories.control_protocol import PeerStatus, Role, Settings, State
 from hasys.model import cluster_level
+from hasys.model.coded_messages import concat, msg
 from hasys.model.data_rate_and_size_units import parse_rate
 from hasys.model.in_sync_set import Add, Begin, CopySet, Drop, GiveBack, Report, Settle
-from hasys.model.text import concat, msg
 from hasys.reconciler.batched_report_sender import Reporter
 from hasys.reconciler.in_memory_object_cache import ObjectCache
 from hasys.reconciler.store_client import StoreClient, set_reported_prose

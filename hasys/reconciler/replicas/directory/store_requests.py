@@ -17,6 +17,7 @@ from hasys.api.schema.prose_fields import get_prose
 from hasys.directories import control_protocol
 from hasys.directories.control_protocol import Role, State
 from hasys.directories.storage.local_replica import marker_file
+from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused
 from hasys.model.in_sync_set import (
     SUPERSEDE_GENERATION_STEP,
@@ -29,7 +30,6 @@ from hasys.model.in_sync_set import (
     Settle,
     resolve_divergence,
 )
-from hasys.model.text import msg
 from hasys.reconciler.fence_plan_builder import ref_of
 from hasys.reconciler.replicas.directory import message_conversion
 from hasys.reconciler.replicas.directory.message_conversion import DirectoryContext
@@ -205,7 +205,7 @@ class StoreRequestHandler:
         await anyio.sleep(RETRY_SECONDS)
         return True
 
-    async def _clear_standalone(self) -> None:
+    async def _record_peer_in_sync(self) -> None:
         """Record that the other replica is in sync again and may take over."""
         try:
             await self._context.set_standalone(self._group, False)
@@ -258,7 +258,7 @@ class StoreRequestHandler:
         """
         if self._may_be_standalone and state is not None and state.copies is not None and len(state.copies.members) > 1:
             self._may_be_standalone = False
-            self._context.tasks.start_soon(self._clear_standalone)
+            self._context.tasks.start_soon(self._record_peer_in_sync)
         if state is not None:
             self._update_local_in_sync_flag(state)
         if not self._is_giving_back and self._pending_give_back_request(state) is not None:
@@ -285,14 +285,18 @@ class StoreRequestHandler:
         if not record.kept or record.writer != local.node or not self._is_idle(state):
             return None
         metadata = state.notes if state is not None and state.role == Role.RECEIVING else None
-        return record.give_back(metadata) if metadata is not None or not self._may_have_local_changes else None
+        return (
+            record.build_give_back_request(metadata)
+            if metadata is not None or not self._may_have_local_changes
+            else None
+        )
 
     async def _give_back_in_sync_set(self, state: State | None) -> None:
         try:
             if self._context.local.can_take_over:  # Let a node that took over report first.
                 await anyio.sleep(max(0.0, 2 * PEER_REPORT_SECONDS - self._context.leader_uptime()))
             while (change := self._pending_give_back_request(state)) is not None:
-                await to_thread.run_sync(self._write_marker)
+                await to_thread.run_sync(self._write_give_back_marker)
                 query = control_protocol.StoreRequest(0, change, 0)
                 request = message_conversion.to_store_request(query, self._context.local.node, self._group, 0)
                 try:
@@ -305,6 +309,6 @@ class StoreRequestHandler:
         finally:
             self._is_giving_back = False
 
-    def _write_marker(self) -> None:
+    def _write_give_back_marker(self) -> None:
         ensure_private_directory(self._give_back_marker.parent)
         replace_file(self._give_back_marker, b"")

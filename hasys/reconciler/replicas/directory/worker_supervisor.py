@@ -25,10 +25,10 @@ from hasys.directories.storage import bypassing_writer_detection, uninstall_clea
 from hasys.directories.storage.local_replica import mark_replica_unmanaged
 from hasys.directories.worker_client import WorkerConnection, WorkerGone, connect, worker_command
 from hasys.model import compat
+from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused
 from hasys.model.in_sync_set import CopySet
 from hasys.model.message_codes import SAME
-from hasys.model.text import msg
 from hasys.reconciler.fence_plan_builder import ref_of
 from hasys.reconciler.replicas.directory import message_conversion
 from hasys.reconciler.replicas.directory.message_conversion import DirectoryContext
@@ -281,7 +281,7 @@ class WorkerSupervisor:
         elif self._connection is not None and self._build_settings() != self._sent_settings:
             self._context.tasks.start_soon(self._send_settings)
 
-    async def suspend(self) -> None:
+    async def suspend_supervision(self) -> None:
         """Stop supervising the worker. It keeps running but is no longer restarted."""
         if self._scope is not None:
             self._scope.cancel()
@@ -290,8 +290,8 @@ class WorkerSupervisor:
     async def remove(self) -> None:
         """Stop the worker because this node no longer keeps a replica. The files remain."""
         state = self.state
-        await self.suspend()
-        await self._kill()
+        await self.suspend_supervision()
+        await self._kill_worker()
         self._requests.reconcile(state)
         await self._release_directories()
 
@@ -342,7 +342,7 @@ class WorkerSupervisor:
             if reason and state.copies is not None and len(state.copies.members) > 1:
                 self._end_reason = reason
 
-    async def verify(self) -> tuple[bool, str]:
+    async def verify_replicas(self) -> tuple[bool, str]:
         """Compare all in-sync replicas byte by byte. Return whether they are identical, and a report."""
         connection, state = self._connection, self.state
         if connection is None or state is None or state.role != Role.WRITING or state.copies is None:
@@ -371,7 +371,7 @@ class WorkerSupervisor:
                 raise Refused(msg("agent_directory.group_moved", "the group moved during the comparison"))
         return verification.result()
 
-    def freeze(self) -> AbstractAsyncContextManager[float]:
+    def freeze_replica(self) -> AbstractAsyncContextManager[float]:
         """Return a context that freezes the replica. See :meth:`ReplicaFreezer.freeze`.
 
         Raises ``Refused`` unless the replica is a consistent secondary.
@@ -404,7 +404,7 @@ class WorkerSupervisor:
         """Return whether the worker's file system is mounted at ``path``."""
         return path in mount.mount_points(path)
 
-    def monitor_status(self) -> ReplicaStatus:
+    def get_status_for_monitors(self) -> ReplicaStatus:
         """Return the replica's status in the form that monitors use for database replicas."""
         group = self._context.cache.groups.get(self.group)
         members = group.status.directories.members if group is not None else {}
@@ -466,8 +466,8 @@ class WorkerSupervisor:
                 while self._connection is None and Cgroup(self.cgroup).is_alive():
                     await self._change_event.wait()
             await self._stop_gracefully()
-        await self.suspend()
-        await self._kill()
+        await self.suspend_supervision()
+        await self._kill_worker()
         self._epoch = 0
         if not self.directories():
             await self._release_directories()
@@ -488,7 +488,7 @@ class WorkerSupervisor:
                         raise TemporaryError(msg("agent_directory.in_use", "in use by {processes}", processes=users))
                     break  # The kernel holds the mount, e.g. for NFS clients. The caller aborts it.
 
-    async def _kill(self) -> None:
+    async def _kill_worker(self) -> None:
         """Kill the worker. Its FUSE connections are aborted first, because blocked processes cannot be killed."""
         self._paths.update(directory.spec.path for directory in self.directories())
         await to_thread.run_sync(mount_points.abort_and_unmount, sorted(self._paths))

@@ -78,9 +78,9 @@ def test_final_pass_brings_clone_up_to_date_with_source(directory: Path) -> None
     rng = random.Random(7)
     populate(directory, rng)
     directory_clone = DirectoryClone(str(directory))
-    directory_clone.run_pass()
+    directory_clone.clone_changed_files()
     modify(directory, rng)
-    directory_clone.run_pass()
+    directory_clone.clone_changed_files()
     assert snapshot(directory / CLONE_SUBDIR) == snapshot(directory)
     assert (directory / CLONE_SUBDIR / "same").samefile(directory / CLONE_SUBDIR / "base/1/3")
     assert (directory / CLONE_SUBDIR / "sparse").stat().st_blocks * 512 < MIB
@@ -96,9 +96,9 @@ def test_clone_takes_no_space_when_file_system_shares_extents(directory: Path) -
     if directory.parent.joinpath("lost+found").exists():
         (directory / "more").write_bytes(bytes(40 * MIB))
         with pytest.raises(Refused, match=pattern("drill_sandbox.no_space_for_clone")):
-            DirectoryClone(str(directory)).run_pass()
+            DirectoryClone(str(directory)).clone_changed_files()
         return
-    DirectoryClone(str(directory)).run_pass()
+    DirectoryClone(str(directory)).clone_changed_files()
     os.sync()
     used = (free_blocks - os.statvfs(directory).f_bavail) * os.statvfs(directory).f_frsize
     assert used < 10 * MIB

@@ -44,7 +44,7 @@ class Host:
         return saved
 
     def permitted_addresses(self) -> list[bytes]:
-        return self.elements.members("live4") + self.elements.members("live6")
+        return self.elements.read_set_keys("live4") + self.elements.read_set_keys("live6")
 
     def close(self) -> None:
         self.nft.close()

@@ -273,14 +273,14 @@ class FaultRun:
 
 def _break_store_first() -> None:
     """Make the primary drop its synchronous standby in PostgreSQL before the store has recorded the drop."""
-    original = SyncReplication._update_record
+    original = SyncReplication._update_replica_record
 
     async def update_record(self: SyncReplication, change: Pair) -> bool:
         if not change.partner:
-            await self._sync_names.disable()
+            await self._sync_names.allow_commits_without_standby()
         return await original(self, change)
 
-    SyncReplication._update_record = update_record  # type: ignore[method-assign]
+    SyncReplication._update_replica_record = update_record  # type: ignore[method-assign]
 
 
 def _break_seen_waiting() -> None:

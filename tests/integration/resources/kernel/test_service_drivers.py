@@ -407,7 +407,7 @@ async def test_fenced_unit_cannot_start_until_next_agent_cleans_up(systemd: Syst
     driver.kill()
     await until(lambda: systemd.run_systemctl("is-active", "demo-test.service") == "failed\n")
     assert "Assertion failed" in systemd.run_systemctl("start", "demo-test.service")
-    await clean_up_after_fence(systemd.systemctl, systemd.harness.records.read_group("web"))
+    await clean_up_after_fence(systemd.systemctl, systemd.harness.records.read_group_records("web"))
     assert systemd.run_systemctl("is-active", "demo-test.socket") == "inactive\n"
     assert systemd.run_systemctl("start", "demo-test.service") == ""
     await driver.stop(force=False)

@@ -307,7 +307,7 @@ def test_deleted_route_is_restored_only_when_address_was_deleted_with_it(
         now += delay
         ip("address", "del", virtual, "dev", "eth0")
         assert kernel.change([add_address_request(index, address, int(prefix))]) == [0]
-        tracker.restore(kernel, kernel.addresses(), {index})
+        tracker.restore_lost_routes(kernel, kernel.addresses(), {index})
         assert bool(routes(beyond)) == (not delay)
 
 

@@ -48,6 +48,6 @@ def incident(*source_events: objects.Event, cluster: str = "c1", labels: dict[st
         pb.Incident(cluster=cluster, cluster_name="factory", group=group, node="" if group else subject.name)
     )
     for item in source_events:
-        aggregator.add(item, 0.0, item.time.ToNanoseconds() / 1e9)
+        aggregator.add_event(item, 0.0, item.time.ToNanoseconds() / 1e9)
     aggregator.incident.labels.update(labels or {})
     return aggregator.incident

@@ -224,11 +224,11 @@ def test_directory_stays_located_while_it_has_pending_work() -> None:
     while sender.step() is not None:
         listings = [message for message in sent if isinstance(message, Listing)]
         if listings:
-            held += sender.is_holding(FIRST_ID) and listings[0].directory == FIRST_ID
+            held += sender.needs_object_addressable(FIRST_ID) and listings[0].directory == FIRST_ID
             sent.remove(listings[0])
             sender.on_reply(ListingReply(listings[0].directory, (), ()))
     assert held == 2  # Once when it is cleared and once when it is filled.
-    assert not sender.is_holding(FIRST_ID)
+    assert not sender.needs_object_addressable(FIRST_ID)
 
 
 def test_file_moved_to_a_later_listed_directory_keeps_its_pending_work() -> None:

@@ -31,7 +31,7 @@ def _take_due(incidents: IncidentAggregator, now: float) -> pb.Incident:
 
 def test_failover_is_one_incident_that_is_due_after_quiet_period(aggregator: IncidentAggregator) -> None:
     for item in failover():
-        aggregator.add(item, 0.0, item.time.ToNanoseconds() / 1e9)
+        aggregator.add_event(item, 0.0, item.time.ToNanoseconds() / 1e9)
     assert aggregator.due_at() == MONDAY + 1.4 + QUIET_SECONDS
     assert not aggregator.is_due(MONDAY + QUIET_SECONDS)
     incident = _take_due(aggregator, MONDAY + 1.4 + QUIET_SECONDS)
@@ -42,55 +42,55 @@ def test_failover_is_one_incident_that_is_due_after_quiet_period(aggregator: Inc
 
 def test_incident_is_due_after_max_wait_when_events_keep_arriving(aggregator: IncidentAggregator) -> None:
     for second in range(60):
-        aggregator.add(event("ResourceRestarted"), 0.0, MONDAY + second)
+        aggregator.add_event(event("ResourceRestarted"), 0.0, MONDAY + second)
     assert aggregator.due_at() == MONDAY + MAX_WAIT_SECONDS
 
 
 def test_repeated_event_is_throttled_but_escalation_is_not(aggregator: IncidentAggregator) -> None:
-    aggregator.add(event("ResourceFailed"), 0.0, MONDAY)
+    aggregator.add_event(event("ResourceFailed"), 0.0, MONDAY)
     _take_due(aggregator, MONDAY + QUIET_SECONDS)
-    aggregator.add(event("ResourceFailed"), 0.0, MONDAY + 10)
+    aggregator.add_event(event("ResourceFailed"), 0.0, MONDAY + 10)
     assert aggregator.due_at() == MONDAY + QUIET_SECONDS + REPEAT_SECONDS
-    aggregator.add(event("GroupFailed", cause="db failed"), 0.0, MONDAY + 11)
+    aggregator.add_event(event("GroupFailed", cause="db failed"), 0.0, MONDAY + 11)
     assert aggregator.due_at() == MONDAY + 11 + QUIET_SECONDS
 
 
 def test_resolution_keeps_severity_of_the_problem(aggregator: IncidentAggregator) -> None:
     """The resolution must match the same rules as the problem, so that it reaches the same contacts."""
-    aggregator.add(event("GroupFailed"), 0.0, MONDAY)
+    aggregator.add_event(event("GroupFailed"), 0.0, MONDAY)
     _take_due(aggregator, MONDAY + QUIET_SECONDS)
-    aggregator.add(event("GroupRunning"), 0.0, MONDAY + 60)
+    aggregator.add_event(event("GroupRunning"), 0.0, MONDAY + 60)
     incident = _take_due(aggregator, MONDAY + QUIET_SECONDS + REPEAT_SECONDS)
     assert (incident.grade, incident.over) == (Severity.CRITICAL, True)
-    aggregator.add(event("GroupPaused"), 0.0, MONDAY + 1000)
+    aggregator.add_event(event("GroupPaused"), 0.0, MONDAY + 1000)
     assert aggregator.incident.grade == Severity.NORMAL
 
 
 def test_unrelated_recovery_event_does_not_resolve_problem(aggregator: IncidentAggregator) -> None:
-    aggregator.add(event("RedundancyLost", cause="n2 is lost"), 0.0, MONDAY)
-    aggregator.add(event("GroupRunning"), 0.0, MONDAY + 1)
+    aggregator.add_event(event("RedundancyLost", cause="n2 is lost"), 0.0, MONDAY)
+    aggregator.add_event(event("GroupRunning"), 0.0, MONDAY + 1)
     assert not aggregator.incident.over
-    aggregator.add(event("RedundancyBack"), 0.0, MONDAY + 2)
+    aggregator.add_event(event("RedundancyBack"), 0.0, MONDAY + 2)
     assert aggregator.incident.over
 
 
 def test_incident_is_due_when_clock_is_set_back(aggregator: IncidentAggregator) -> None:
-    aggregator.add(event("GroupFailed"), 0.0, MONDAY)
+    aggregator.add_event(event("GroupFailed"), 0.0, MONDAY)
     assert aggregator.is_due(MONDAY - 3 * 86400)
 
 
 def test_late_incident_is_downgraded_when_already_resolved(aggregator: IncidentAggregator) -> None:
-    aggregator.add(event("GroupFailed"), LATE_SECONDS + 1, MONDAY)
+    aggregator.add_event(event("GroupFailed"), LATE_SECONDS + 1, MONDAY)
     assert (aggregator.incident.late, aggregator.incident.grade) == (True, Severity.CRITICAL)
-    aggregator.add(event("GroupRunning"), LATE_SECONDS, MONDAY)
+    aggregator.add_event(event("GroupRunning"), LATE_SECONDS, MONDAY)
     assert aggregator.incident.grade == Severity.WARNING
 
 
 def test_event_storm_is_truncated_but_keeps_first_and_last_event(aggregator: IncidentAggregator) -> None:
-    aggregator.add(event("GroupFailed", cause="first"), 0.0, MONDAY)
+    aggregator.add_event(event("GroupFailed", cause="first"), 0.0, MONDAY)
     for number in range(1000):
-        aggregator.add(event("ResourceStarted" if number % 2 else "ResourceFailed"), 0.0, MONDAY + number / 100)
-    aggregator.add(event("GroupBlocked", cause="last"), 0.0, MONDAY + 11)
+        aggregator.add_event(event("ResourceStarted" if number % 2 else "ResourceFailed"), 0.0, MONDAY + number / 100)
+    aggregator.add_event(event("GroupBlocked", cause="last"), 0.0, MONDAY + 11)
     events = aggregator.incident.events
     assert len(events) == MAX_EVENTS
     assert aggregator.incident.left_out == 1002 - MAX_EVENTS
@@ -98,10 +98,10 @@ def test_event_storm_is_truncated_but_keeps_first_and_last_event(aggregator: Inc
 
 
 def test_aggregator_becomes_idle_only_after_problem_is_resolved(aggregator: IncidentAggregator) -> None:
-    aggregator.add(event("GroupFailed"), 0.0, MONDAY)
+    aggregator.add_event(event("GroupFailed"), 0.0, MONDAY)
     _take_due(aggregator, MONDAY + QUIET_SECONDS)
     assert not aggregator.is_idle(MONDAY + 86400)
-    aggregator.add(event("GroupRunning"), 0.0, MONDAY + 86400)
+    aggregator.add_event(event("GroupRunning"), 0.0, MONDAY + 86400)
     _take_due(aggregator, MONDAY + 86400 + QUIET_SECONDS)
     assert not aggregator.is_idle(MONDAY + 86400 + QUIET_SECONDS + 1)
     assert aggregator.is_idle(MONDAY + 86400 + QUIET_SECONDS + REPEAT_SECONDS)

@@ -12,31 +12,34 @@ ARCHIVER = {3: "postgres: 15/main: archiver archiving 000000010000000000000003",
 def test_replica_walsender_outlives_long_checkpoint():
     shutdown = ShutdownTracker()
     for now, state in enumerate(["in production"] * 10 + ["shutting down"] * 10 + ["shut down"]):
-        assert shutdown.observe(state, REPLICA | ARCHIVER, now) == []
+        assert shutdown.find_blockers_to_terminate(state, REPLICA | ARCHIVER, now) == []
         assert not shutdown.is_overdue(now)
 
 
 def test_stalled_subscriber_does_not_delay_checkpoint():
     shutdown = ShutdownTracker()
-    assert [shutdown.observe("in production", REPLICA | SUBSCRIBER, now) for now in range(2)] == [[], [2]]
+    assert [shutdown.find_blockers_to_terminate("in production", REPLICA | SUBSCRIBER, now) for now in range(2)] == [
+        [],
+        [2],
+    ]
 
 
 def test_replica_is_awaited_after_checkpoint_while_it_advances():
     shutdown = ShutdownTracker()
     for now in range(20):
-        assert shutdown.observe("shut down", {1: f"{REPLICA[1]}{now}"} | ARCHIVER, now) == []
+        assert shutdown.find_blockers_to_terminate("shut down", {1: f"{REPLICA[1]}{now}"} | ARCHIVER, now) == []
         assert not shutdown.is_overdue(now)
-    assert shutdown.observe("shut down", {1: f"{REPLICA[1]}19"}, 20) == [1]
+    assert shutdown.find_blockers_to_terminate("shut down", {1: f"{REPLICA[1]}19"}, 20) == [1]
 
 
 def test_archiver_is_asked_to_stop_before_it_is_killed():
     shutdown = ShutdownTracker()
-    assert [shutdown.observe("shut down", ARCHIVER, now) for now in range(2)] == [[], [3]]
+    assert [shutdown.find_blockers_to_terminate("shut down", ARCHIVER, now) for now in range(2)] == [[], [3]]
     assert not shutdown.is_overdue(1)
     assert shutdown.is_overdue(ARCHIVER_TIMEOUT_SECONDS)
 
 
 def test_nothing_is_killed_while_state_is_unknown():
     shutdown = ShutdownTracker()
-    assert [shutdown.observe("", ARCHIVER, now) for now in (0, 100)] == [[], []]
+    assert [shutdown.find_blockers_to_terminate("", ARCHIVER, now) for now in (0, 100)] == [[], []]
     assert not shutdown.is_overdue(100)

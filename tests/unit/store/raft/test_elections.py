@@ -42,7 +42,7 @@ def test_vote_is_granted_once_per_term_and_sent_only_when_durable() -> None:
     flush_journal(state)
     request = pb.VoteRequest(last_index=1, last_term=0)
     assert elections.on_vote_request("n2", 5, request)
-    assert state.take_outgoing() == []
+    assert state.take_outgoing_messages() == []
     assert sent_messages(state) == [("n2", "vote")]
     assert not elections.on_vote_request("n3", 5, request)
 

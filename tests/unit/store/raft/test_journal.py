@@ -33,9 +33,9 @@ class Acknowledged:
 
 
 def flush(journal: Journal) -> None:
-    while (job := journal.take_job()) is not None:
+    while (job := journal.take_disk_job()) is not None:
         job.run()
-        journal.complete_job(job)
+        journal.complete_disk_job(job)
 
 
 def workload(journal: Journal) -> Iterator[None]:
@@ -47,12 +47,12 @@ def workload(journal: Journal) -> Iterator[None]:
     journal.truncate(9)
     journal.append(b"\0other", 9, 2)
     yield
-    journal.compact(SnapshotFile(8, 1, b"state at 8"), keep=2)
+    journal.compact_with_snapshot(SnapshotFile(8, 1, b"state at 8"), keep=2)
     yield
     journal.append(b"\0more", 10, 2)
     journal.set_term_and_vote(3, "")
     yield
-    journal.install(SnapshotFile(40, 3, b"state at 40"))
+    journal.install_snapshot(SnapshotFile(40, 3, b"state at 40"))
     yield
     journal.append(b"\0last", 41, 3)
     yield
@@ -62,11 +62,11 @@ def run_workload(disk: SimulatedDisk, acked: Acknowledged) -> None:
     """Run the workload until it ends or the power fails, and record the durable state in ``acked``."""
     journal = open_journal(disk).journal
     for _ in workload(journal):
-        job = journal.take_job()
+        job = journal.take_disk_job()
         pending = Acknowledged(0, journal.last_index, journal.term, tuple(journal.items))
         if job is not None:
             job.run()
-            journal.complete_job(job)
+            journal.complete_disk_job(job)
             acked.durable, acked.durable_index = journal.durable_seq, journal.durable_index
             acked.term, acked.items = pending.term, pending.items
 
@@ -101,12 +101,12 @@ def test_entries_become_durable_only_when_their_job_completes() -> None:
     journal = open_journal(SimulatedDisk()).journal
     flush(journal)
     journal.append(b"\0a", 2, 1)
-    job = journal.take_job()
+    job = journal.take_disk_job()
     assert job is not None
     journal.append(b"\0b", 3, 1)
     job.run()
     assert journal.durable_index == 1
-    journal.complete_job(job)
+    journal.complete_disk_job(job)
     assert journal.durable_index == 2
     flush(journal)
     assert journal.durable_index == 3
@@ -117,12 +117,12 @@ def test_truncated_entries_are_not_durable_when_their_job_completes_late() -> No
     flush(journal)
     journal.append(b"\0a", 2, 1)
     journal.append(b"\0b", 3, 1)
-    job = journal.take_job()
+    job = journal.take_disk_job()
     assert job is not None
     journal.truncate(3)
     journal.append(b"\0c", 3, 2)
     job.run()
-    journal.complete_job(job)
+    journal.complete_disk_job(job)
     assert journal.durable_index == 2
 
 
@@ -176,7 +176,7 @@ def test_unacknowledged_torn_write_is_truncated_without_loss() -> None:
     journal = open_journal(disk).journal
     flush(journal)
     journal.append(b"\0never announced", 7, 1)
-    job = journal.take_job()
+    job = journal.take_disk_job()
     assert job is not None
     disk.operations_until_crash = 1
     with pytest.raises(PowerCut):
@@ -228,7 +228,7 @@ def test_damaged_snapshot_starts_new_incarnation() -> None:
     journal = open_journal(disk).journal
     for index in range(2, 9):
         journal.append(b"\0x", index, 1)
-    journal.compact(SnapshotFile(8, 1, b"state"), keep=0)
+    journal.compact_with_snapshot(SnapshotFile(8, 1, b"state"), keep=0)
     flush(journal)
     disk.corrupt(SNAPSHOT_FILE, 30)
     assert has_message(open_journal(disk).loss_reason, "raft_journal.snapshot_damaged")
@@ -239,7 +239,7 @@ def test_journal_without_its_snapshot_is_rejected() -> None:
     journal = open_journal(disk).journal
     for index in range(2, 9):
         journal.append(b"\0x", index, 1)
-    journal.compact(SnapshotFile(8, 1, b"state"), keep=0)
+    journal.compact_with_snapshot(SnapshotFile(8, 1, b"state"), keep=0)
     flush(journal)
     disk.rename(SNAPSHOT_FILE, "elsewhere")
     assert has_message(open_journal(disk).loss_reason, "raft_journal.snapshot_missing")
@@ -251,7 +251,7 @@ def test_command_that_resembles_batch_is_not_parsed_as_one() -> None:
     flush(journal)
     forged = file_format.encode_batch(bytes(8), 3, b"") * 3
     journal.append(b"\0" + forged, 2, 1)
-    job = journal.take_job()
+    job = journal.take_disk_job()
     assert job is not None
     disk.operations_until_crash = 1
     with pytest.raises(PowerCut):
@@ -305,7 +305,7 @@ def test_unsynced_data_of_dead_process_is_durable_only_after_rewrite() -> None:
     flush(journal)
     journal.append(b"\0entry", 2, 1)
     journal.set_term_and_vote(1, "n2")
-    job = journal.take_job()
+    job = journal.take_disk_job()
     assert job is not None
     disk.operations_until_crash = 1  # the append happens, the sync does not
     with pytest.raises(PowerCut):

@@ -49,9 +49,9 @@ def durable_state(journal: Journal) -> tuple[object, ...]:
 
 
 def flush(journal: Journal) -> None:
-    while (job := journal.take_job()) is not None:
+    while (job := journal.take_disk_job()) is not None:
         job.run()
-        journal.complete_job(job)
+        journal.complete_disk_job(job)
 
 
 def build_files() -> JournalFiles:
@@ -62,7 +62,7 @@ def build_files() -> JournalFiles:
     for index in range(2, 8):
         journal.append(b"\0entry %d" % index, index, 1)
         flush(journal)
-    journal.compact(SnapshotFile(5, 1, b"the state at 5"), keep=1)
+    journal.compact_with_snapshot(SnapshotFile(5, 1, b"the state at 5"), keep=1)
     flush(journal)
     for index in range(8, 11):
         journal.set_term_and_vote(index, "n2")

@@ -9,9 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hasys.model.errors import Refused
-from hasys.model.log_format import escape_to_one_line
-from hasys.model.text import (
+from hasys.model.coded_messages import (
     MAX_CODES_CHARS,
     CodedText,
     concat,
@@ -21,6 +19,8 @@ from hasys.model.text import (
     msg,
     restore_codes,
 )
+from hasys.model.errors import Refused
+from hasys.model.log_format import escape_to_one_line
 
 LOST = msg("test.lost", "node {node} is lost after {seconds:.1f} s", node="n1", seconds=0.72)
 FAILED = msg("test.failed", "{group!r} failed: {cause}", group="web", cause=LOST)

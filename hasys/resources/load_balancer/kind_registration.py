@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from hasys.api.schema.kinds import load_balancer
 from hasys.resources.driver import Driver, DriverContext
-from hasys.resources.implementation import (
+from hasys.resources.kind_registration import (
     Implementation,
 )
 from hasys.resources.load_balancer.driver import LoadBalancerDriver

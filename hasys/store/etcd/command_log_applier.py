@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.store.etcd.keys import KeyLayout, LogCorrupt, SnapshotManifest, unpack_commands
 from hasys.store.etcd.v3 import rpc_pb2 as pb
 from hasys.store.interfaces import ApplyResult, StateMachine
@@ -88,7 +88,7 @@ class LogReplayer:
             elif kv.mod_revision > snapshot.revision:
                 position += 1
                 if position > self.entry_count:
-                    yield self._apply(kv, position)
+                    yield self._apply_entry(kv, position)
         self.revision = loaded.revision
 
     def apply_event(self, kv: pb.KeyValue) -> tuple[str, list[ApplyResult]] | None:
@@ -118,17 +118,17 @@ class LogReplayer:
                     )
                 )
             self._track_key_for_compaction(self._pending_entry)
-            result = self._apply(self._pending_entry, kv.version)
+            result = self._apply_entry(self._pending_entry, kv.version)
             self._pending_entry = None
         elif kv.key.startswith(keys.part):
             self._track_key_for_compaction(kv)
             self._buffer_entry_part(kv)
         elif kv.key == keys.snapshot:
-            self.discard_through(SnapshotManifest.decode(kv.value).revision)
+            self.forget_keys_up_to_revision(SnapshotManifest.decode(kv.value).revision)
         self.revision = kv.mod_revision
         return result
 
-    def discard_through(self, revision: int) -> None:
+    def forget_keys_up_to_revision(self, revision: int) -> None:
         """Stop tracking the keys up to ``revision``, which a snapshot now covers."""
         self.retained = [item for item in self.retained if item[0] > revision]
         self.retained_bytes = sum(size for *_, size in self.retained)
@@ -141,7 +141,7 @@ class LogReplayer:
         name, _, number = kv.key[len(self._keys.part) :].partition(b"/")
         self._parts.setdefault(name, {})[number] = kv.value
 
-    def _apply(self, kv: pb.KeyValue, position: int) -> tuple[str, list[ApplyResult]]:
+    def _apply_entry(self, kv: pb.KeyValue, position: int) -> tuple[str, list[ApplyResult]]:
         name = kv.key[len(self._keys.entry) :]
         parts = self._parts.pop(name, {})
         results = []

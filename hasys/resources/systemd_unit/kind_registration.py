@@ -5,7 +5,7 @@ from __future__ import annotations
 from hasys.api.schema.kinds import systemd_unit
 from hasys.resources.application.cgroup import find_mount
 from hasys.resources.driver import TemporaryError
-from hasys.resources.implementation import (
+from hasys.resources.kind_registration import (
     Implementation,
     PreflightContext,
 )
@@ -23,7 +23,7 @@ async def _preflight_unit(resource: pb.SystemdUnit, context: PreflightContext) -
 SYSTEMD_UNIT = Implementation(
     kind=systemd_unit.KIND,
     create_driver=lambda resource, context, factory: create_systemd_unit_driver(
-        context, resource.spec, factory.service_paths(context), factory.base.path.parent, factory.systemctl
+        context, resource.spec, factory.build_service_paths(context), factory.base.path.parent, factory.systemctl
     ),
     preflight=_preflight_unit,
     may_provide=True,

@@ -6,7 +6,7 @@ import os
 
 from hasys.api.schema.kinds import replicated_directory
 from hasys.directories.fuse import mount
-from hasys.resources.implementation import (
+from hasys.resources.kind_registration import (
     Implementation,
     PreflightContext,
     PreprovisionedDriver,
@@ -26,7 +26,7 @@ async def _check_fuse(resource: pb.ReplicatedDirectory, context: PreflightContex
 REPLICATED_DIRECTORY = Implementation(
     kind=replicated_directory.KIND,
     create_driver=lambda resource, context, factory: ReplicatedDirectoryDriver(
-        context, resource.spec, factory.service_paths(context), factory.get_worker(resource)
+        context, resource.spec, factory.build_service_paths(context), factory.get_worker(resource)
     ),
     preflight=_check_fuse,
     create_drill_driver=lambda resource, context, sandbox: PreprovisionedDriver(context),

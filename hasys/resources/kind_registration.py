@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Generic
 import anyio
 
 from hasys.api.schema.kinds.base import ResourceKind, ResourceT
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.resources.driver import Driver, DriverContext, FenceTarget, State
 
 if TYPE_CHECKING:

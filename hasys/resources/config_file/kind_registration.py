@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from hasys.api.schema.kinds import config_file
 from hasys.resources.config_file.driver import ConfigFileDriver
-from hasys.resources.implementation import (
+from hasys.resources.kind_registration import (
     Implementation,
 )
 from hasys.v1 import api_pb2
@@ -17,7 +17,7 @@ async def _discard_edit(request: api_pb2.SaveFileRequest) -> None:
 CONFIG_FILE = Implementation(
     kind=config_file.KIND,
     create_driver=lambda resource, context, factory: ConfigFileDriver(
-        context, resource, factory.service_paths(context), factory.save_file, factory.quarantine
+        context, resource, factory.build_service_paths(context), factory.save_file, factory.quarantine
     ),
     create_drill_driver=lambda resource, context, sandbox: ConfigFileDriver(
         context, resource, sandbox.paths, _discard_edit

@@ -10,7 +10,7 @@ from hasys.api.schema.virtual_ip_interfaces import applies_to_node, interface_on
 from hasys.model.farm_names import is_instance
 from hasys.resources import spec_defaults
 from hasys.resources.driver import Driver, DriverContext
-from hasys.resources.implementation import (
+from hasys.resources.kind_registration import (
     Implementation,
     PreflightContext,
     PreprovisionedDriver,

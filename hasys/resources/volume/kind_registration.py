@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.kinds import replicated_volume, shared_disk
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.resources.driver import Driver, DriverContext
-from hasys.resources.implementation import (
+from hasys.resources.kind_registration import (
     SWITCHOVER_HINT,
     Implementation,
     PreflightContext,
@@ -36,7 +36,7 @@ def _create_volume_driver(resource: pb.ReplicatedVolume, context: DriverContext,
         context.instance, resource.metadata.uid, factory.get_volume_record(resource)
     )
     replica = DrbdReplica(context, resource.spec, factory.drbd, recorder)
-    return SharedDiskDriver(context, resource.spec, factory.service_paths(context), factory.mounts, replica)
+    return SharedDiskDriver(context, resource.spec, factory.build_service_paths(context), factory.mounts, replica)
 
 
 def _drill_obstacle(resource: pb.SharedDisk | pb.ReplicatedVolume) -> str:
@@ -50,7 +50,7 @@ def _drill_obstacle(resource: pb.SharedDisk | pb.ReplicatedVolume) -> str:
 SHARED_DISK = Implementation(
     kind=shared_disk.KIND,
     create_driver=lambda resource, context, factory: SharedDiskDriver(
-        context, resource.spec, factory.service_paths(context), factory.mounts
+        context, resource.spec, factory.build_service_paths(context), factory.mounts
     ),
     preflight=_preflight_block_device,
     drill_obstacle=_drill_obstacle,

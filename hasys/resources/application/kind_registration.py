@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from hasys.api.schema.kinds import application, database
-from hasys.model.text import msg
+from hasys.model.coded_messages import msg
 from hasys.resources.application.driver import create_application_driver, create_database_driver
 from hasys.resources.application.preflight import explain_cannot_start
-from hasys.resources.implementation import (
+from hasys.resources.kind_registration import (
     SWITCHOVER_HINT,
     Implementation,
     PreflightContext,
@@ -40,7 +40,7 @@ def _explain_not_drillable(resource: pb.Application | pb.Database) -> str:
 APPLICATION = Implementation(
     kind=application.KIND,
     create_driver=lambda resource, context, factory: create_application_driver(
-        context, resource.spec, factory.service_paths(context, resource.spec.runs_in)
+        context, resource.spec, factory.build_service_paths(context, resource.spec.runs_in)
     ),
     preflight=_preflight_application,
     may_provide=True,
@@ -53,7 +53,7 @@ APPLICATION = Implementation(
 DATABASE = Implementation(
     kind=database.KIND,
     create_driver=lambda resource, context, factory: create_database_driver(
-        context, resource.spec, factory.service_paths(context, resource.spec.runs_in)
+        context, resource.spec, factory.build_service_paths(context, resource.spec.runs_in)
     ),
     preflight=_preflight_database,
     may_provide=True,
