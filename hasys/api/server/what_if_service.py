@@ -39,7 +39,7 @@ class WhatIfService:
         self._clock = clock
         self._lock = asyncio.Lock()
 
-    async def predict_outcome(self, request: api.WhatIfRequest, call: CallContext) -> api.WhatIfResponse:
+    async def ask(self, request: api.WhatIfRequest, call: CallContext) -> api.WhatIfResponse:
         """Predict the effect of an operation or a failure, such as the loss of a node, without changing anything.
 
         A new leader first waits briefly until every node has contacted it.
