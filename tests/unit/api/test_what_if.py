@@ -42,7 +42,7 @@ async def make_service(env: ControllerHarness) -> WhatIfService:
 
 
 async def simulate(service: WhatIfService, **spec: object) -> api.WhatIfResponse:
-    return await service.predict_outcome(api.WhatIfRequest(operation=pb.OperationSpec(**spec)), CALL)  # type: ignore[arg-type]
+    return await service.ask(api.WhatIfRequest(operation=pb.OperationSpec(**spec)), CALL)  # type: ignore[arg-type]
 
 
 async def test_switchover_is_predicted_without_writing() -> None:
@@ -74,15 +74,15 @@ async def test_empty_request_and_unknown_node_are_rejected() -> None:
     async with running_controllers() as env:
         service = await make_service(env)
         with pytest.raises(Invalid, match=pattern("api.what_if_empty")):
-            await service.predict_outcome(api.WhatIfRequest(), CALL)
+            await service.ask(api.WhatIfRequest(), CALL)
         with pytest.raises(NotFound, match="'n9'"):
-            await service.predict_outcome(api.WhatIfRequest(lost="n9"), CALL)
+            await service.ask(api.WhatIfRequest(lost="n9"), CALL)
 
 
 async def test_losing_majority_is_predicted_to_stop_every_group() -> None:
     async with running_controllers() as env:
         service = await make_service(env)
-        (web,) = (await service.predict_outcome(api.WhatIfRequest(lost="n1"), CALL)).groups
+        (web,) = (await service.ask(api.WhatIfRequest(lost="n1"), CALL)).groups
         assert (web.node, web.target) == ("n1", "")
         assert web.reason == english("placement.quorum_depends_on_node", node="n1") + ": " + english(
             "placement.voters_unreachable", names="n2, w"
@@ -95,7 +95,7 @@ async def test_unplugging_needs_reported_interface_and_only_link_isolates_node()
 
         async def unplugged(interface: str) -> api.WhatIfResponse:
             node_interface = api.NodeInterface(node="n1", interface=interface)
-            return await service.predict_outcome(api.WhatIfRequest(unplugged=node_interface), CALL)
+            return await service.ask(api.WhatIfRequest(unplugged=node_interface), CALL)
 
         addresses = {"10.0.0.1": "eth0", "192.0.2.1": "eth1"}
         service._status.metrics.put("n1", mpb.NodeFigures(addresses=addresses))
