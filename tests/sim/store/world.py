@@ -364,7 +364,7 @@ class StoreWorld(World):
     def _message_delay(self, sender: str, to: str, kind: str = "") -> float:
         if (
             self.response_delay_probability
-            and kind.endswith("_build_grant_or_probe")
+            and kind.endswith("_answer")
             and self.rng.random() < self.response_delay_probability
         ):
             return self.rng.uniform(0.2, 2.0)
