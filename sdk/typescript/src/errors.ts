@@ -63,7 +63,7 @@ export function fromStatus(reason: unknown): HasysError {
   if (!error.metadata.has('grpc-status')) return new Unknown(text) // The server did not send this error.
   if (error.code === Code.InvalidArgument) return new Invalid(text, faults(error))
   if (error.code === Code.Unimplemented)
-    return new Refused('this server's version does not support the request: finish the upgrade first')
+    return new Refused("this server's version does not support the request: finish the upgrade first")
   if (error.code === Code.Unavailable) {
     if (error.metadata.has('hasys-no-majority')) return new NoMajority(text)
     return error.metadata.has('hasys-nothing-changed') ? new Unavailable(text) : new Unknown(text)
