@@ -33,10 +33,13 @@ def test_d2_writes_of_the_losing_side_are_quarantined_by_path_and_reported(tmp_p
             (node.path / "orders" / "invoice").write_text(node.name)
             (node.path / f"of-{node.name}").write_text(node.name)
         n2.kill()
+        outdated = env.store.replica_set
         env.store.without_quorum = set()
         for node in env.nodes:
             node.proxy.plug_in()
         n2.start()
+        # Until n1 reports, the store still has the set from before the partition, which also lists both nodes.
+        wait_until(lambda: env.store.replica_set != outdated, "n1 reports its in-sync set", n1, n2)
         env.wait_in_sync(n1, n2)
         assert {"orders/invoice", "of-n1"} < set(env.assert_identical())
         assert (n1.path / "orders" / "invoice").read_text() == "n1"
