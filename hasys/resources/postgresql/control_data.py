@@ -11,7 +11,7 @@ import re
 import shutil
 import subprocess
 from collections.abc import Iterable
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from enum import StrEnum
 from pathlib import Path
 
@@ -111,7 +111,10 @@ class ReplicaMarker:
 
     note: ReplicaMarkerKind = ReplicaMarkerKind.NONE
     line: int = 0
-    """For a primary, the timeline to which it was promoted."""
+    """For a primary, the timeline to which it was promoted.
+
+    For a clone or a rewind, 0 until the tool has succeeded, and then the timeline of the source.
+    """
     spaces: tuple[str, ...] = ()
     """During a clone, the tablespace directories that belong to this replica. Nothing else may show that meanwhile."""
     wal: str = ""
@@ -157,6 +160,26 @@ def write_marker(cluster: PostgresCluster, marker: ReplicaMarker) -> None:
         sync_directory(_marker_path(cluster).parent)
     else:
         write_file(_marker_path(cluster), json.dumps(asdict(marker)) + "\n", cluster.user)
+
+
+def record_rebuild_success(cluster: PostgresCluster, source_timeline: int) -> None:
+    """Durably record that ``pg_basebackup`` or ``pg_rewind`` has succeeded. Call this before the server is started.
+
+    The primary may make the server its synchronous standby as soon as it streams, which is before the marker is
+    removed. The disk must show by then that the replica can be promoted.
+    """
+    write_marker(cluster, replace(read_marker(cluster), line=source_timeline))
+
+
+def is_rebuild_incomplete(cluster: PostgresCluster, marker: ReplicaMarker) -> bool:
+    """Return whether a clone or a rewind was interrupted before the server began to recover from its result.
+
+    Both tools leave ``backup_label``, which PostgreSQL renames when the recovery begins. From then on, PostgreSQL
+    itself accepts neither queries nor a promotion until the data is consistent.
+    """
+    return marker.note in (ReplicaMarkerKind.COPYING, ReplicaMarkerKind.REWINDING) and (
+        not marker.line or (cluster.data / "backup_label").exists()
+    )
 
 
 def _marker_path(cluster: PostgresCluster) -> Path:

@@ -72,10 +72,7 @@ def preserve(
     """
     cluster = writer.cluster
     control, marker = control_data.read_control(cluster), control_data.read_marker(cluster)
-    if marker.note in (
-        ReplicaMarkerKind.COPYING,
-        ReplicaMarkerKind.REWINDING,
-    ):  # This ran before the marker was written.
+    if control_data.is_rebuild_incomplete(cluster, marker):  # This ran before the rebuild began.
         return DivergenceVerdict(PreservationScope.NOTHING)
     verdict = _assess_incomparable_data(cluster, control, marker, upstream, primary, is_new=is_new)
     if verdict is None:

@@ -20,10 +20,7 @@ from pg_control_checkpoint()
 def is_consistent_replica(cluster: PostgresCluster, system_id: str) -> bool:
     """Return whether the data directory holds a consistent replica of the cluster with this system identifier."""
     control = control_data.read_control(cluster)
-    is_inconsistent = control_data.read_marker(cluster).note in (
-        control_data.ReplicaMarkerKind.COPYING,
-        control_data.ReplicaMarkerKind.REWINDING,
-    )
+    is_inconsistent = control_data.is_rebuild_incomplete(cluster, control_data.read_marker(cluster))
     return control is not None and control.system_id == system_id and not is_inconsistent
 
 

@@ -202,10 +202,8 @@ class PrimaryRole:
                     path=cluster.data,
                 )
             )
-        if (
-            marker.note in (ReplicaMarkerKind.COPYING, ReplicaMarkerKind.REWINDING)
-            and record.partner != self._context.node
-        ):
+        # Older versions did not record the success of a rebuild, but the synchronous standby has completed it.
+        if control_data.is_rebuild_incomplete(cluster, marker) and record.partner != self._context.node:
             raise PermanentError(
                 msg(
                     "postgresql.data_incomplete",

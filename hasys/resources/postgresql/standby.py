@@ -351,6 +351,7 @@ class StandbyRole:
             )
             await anyio.sleep(RECHECK_SECONDS)
             return
+        await context.cluster.threads.run(control_data.record_rebuild_success, context.cluster, primary.timeline)
         if verdict.keep is PreservationScope.WAL and verdict.commits:
             context.record_event(
                 "CommitsDropped",
