@@ -10,7 +10,12 @@ import anyio
 import asyncpg
 import pytest
 
-from hasys.resources.postgresql import config_maintenance, fast_shutdown_blockers, synchronous_replication
+from hasys.resources.postgresql import (
+    config_maintenance,
+    fast_shutdown_blockers,
+    former_primary_wal_archiver,
+    synchronous_replication,
+)
 from hasys.resources.postgresql.interfaces import ReplicaState
 from hasys.resources.postgresql.settings import scram_verifier
 from tests.integration.postgresql.kernel.environment import (
@@ -111,6 +116,8 @@ async def test_a_hanging_archive_command_does_not_hold_a_switchover(monkeypatch:
     """The stop may take longer than the test, so only the handling of the archiver can end it."""
     monkeypatch.setattr("hasys.resources.postgresql.replica.STOP_TIMEOUT_SECONDS", 3600)
     monkeypatch.setattr(fast_shutdown_blockers, "ARCHIVER_TIMEOUT_SECONDS", 1)
+    # The former primary runs the command once more before it follows, which the wait for the switchover includes.
+    monkeypatch.setattr(former_primary_wal_archiver, "COMMAND_TIMEOUT_SECONDS", 1)
     async with start_pair("archive_command = 'sleep 3600'") as env:
         first, second = env.nodes
         await first.query("insert into r values (1)")
@@ -119,6 +126,7 @@ async def test_a_hanging_archive_command_does_not_hold_a_switchover(monkeypatch:
         await switch_over(env)
         assert await second.rows() == [1]
         assert ReplicaState.REWINDING not in first.states
+        assert [entry.complete for entry in first.quarantine.entries()] == [True]
 
 
 async def test_a_logical_consumer_that_reads_nothing_does_not_hold_a_switchover(
