@@ -12,10 +12,10 @@ from google.protobuf.message import Message
 from hasys.api.client import Client
 from hasys.api.schema.errors import NotAMember, UnknownKind
 from hasys.api.schema.kinds import MEMBER_KINDS, Ref
-from hasys.api.schema.prose_fields import set_prose
+from hasys.api.schema.prose_fields import clear_codes_if_too_large, set_prose
 from hasys.model.errors import Unavailable, Unknown
 from hasys.model.log_format import escape_to_one_line
-from hasys.store.limits import MAX_EVENT_BYTES
+from hasys.store.limits import MAX_REPORTED_EVENT_BYTES
 from hasys.v1 import api_pb2
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
@@ -187,8 +187,8 @@ def set_reported_prose(message: Message, /, **texts: str) -> None:
     also counts the codes against the size limit of an event, so a large event is sent without them.
     """
     set_prose(message, **{name: escape_to_one_line(text)[:MAX_MESSAGE_CHARS] for name, text in texts.items()})
-    if isinstance(message, pb.Event) and message.ByteSize() > MAX_EVENT_BYTES // 2:
-        message.ClearField("codes")
+    if isinstance(message, pb.Event):
+        clear_codes_if_too_large(message, MAX_REPORTED_EVENT_BYTES)
 
 
 def to_batch(response: api_pb2.WatchResponse) -> WatchBatch:

@@ -17,7 +17,7 @@ from hasys.api.client.context import Context
 from hasys.api.client.retry import UNREACHABLE_TIMEOUT, Backoff, FirstResponseDeadline
 from hasys.api.client.tls import MAX_MESSAGE_BYTES, TlsIdentity
 from hasys.api.schema.errors import Older, Relist, TooLarge, from_status
-from hasys.api.schema.prose_fields import clear_codes
+from hasys.api.schema.prose_fields import clear_codes_if_too_large
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError, NoMajority, NotFound, Refused, TimedOut, Unavailable, Unknown, Unreached
 from hasys.util import cancellation
@@ -406,8 +406,7 @@ def _check_request_size(request: Message) -> None:
 
     The codes of messages are optional, so they are first removed from a request that is too large.
     """
-    if request.ByteSize() > MAX_MESSAGE_BYTES:
-        clear_codes(request)
+    clear_codes_if_too_large(request, MAX_MESSAGE_BYTES)
     if (size := request.ByteSize()) > MAX_MESSAGE_BYTES:
         limit = MAX_MESSAGE_BYTES >> 20
         raise TooLarge(

@@ -85,6 +85,16 @@ def clear_codes(message: Message) -> None:
             part.ClearField(CODES_FIELD)
 
 
+def clear_codes_if_too_large(message: Message, max_bytes: int, *, container: Message | None = None) -> None:
+    """Remove all translation codes from a protobuf message if it exceeds ``max_bytes``. Set its other fields first.
+
+    Codes are optional, so they must never be the reason why a write or a request is refused. If the message is a part
+    of ``container``, the limit applies to the container, whose other parts keep their codes.
+    """
+    if (message if container is None else container).ByteSize() > max_bytes:
+        clear_codes(message)
+
+
 def _walk_messages(message: Message) -> Iterator[Message]:
     yield message
     for field, value in message.ListFields():

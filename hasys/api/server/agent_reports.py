@@ -11,12 +11,12 @@ from google.protobuf.timestamp_pb2 import Timestamp
 from hasys.api.client.caller_certificate_identity import NODE, Caller
 from hasys.api.schema.errors import TooLarge
 from hasys.api.schema.kinds import Ref, copy_object, executing_node_of, ref_of, unwrap_resource
-from hasys.api.schema.prose_fields import clear_codes, replace_prose, set_prose
+from hasys.api.schema.prose_fields import clear_codes, clear_codes_if_too_large, replace_prose, set_prose
 from hasys.api.schema.protobuf_time_conversion import event_time, seconds
 from hasys.api.server.call_context import MAX_LOG_COMMAND_BYTES
 from hasys.model.coded_messages import msg
 from hasys.model.log_format import escape_to_one_line
-from hasys.store.limits import MAX_EVENT_BYTES, MAX_OBJECT_BYTES
+from hasys.store.limits import MAX_OBJECT_BYTES, MAX_REPORTED_EVENT_BYTES
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import api_pb2, store_pb2
 from hasys.v1 import monitors_pb2 as mpb
@@ -118,7 +118,7 @@ def plan_report_mutations(
         if caller.role == NODE or not event.actor:
             mutation.record.actor = caller.actor
         _set_event_time(mutation.record, received, receipt)
-        _sanitize_reported_messages(mutation.record, mutation.record, MAX_EVENT_BYTES // 2)
+        _sanitize_reported_messages(mutation.record, mutation.record, MAX_REPORTED_EVENT_BYTES)
         mutations.append(mutation)
     if sum(mutation.ByteSize() for mutation in mutations) > MAX_LOG_COMMAND_BYTES // 2:
         for mutation in mutations:
@@ -135,8 +135,7 @@ def _sanitize_reported_messages(reported: Message, container: Message, max_bytes
     That size is half of the store's limit, which leaves space for the fields that others add later.
     """
     replace_prose(reported, lambda text: escape_to_one_line(text)[:MAX_MESSAGE_CHARS])
-    if container.ByteSize() > max_bytes:
-        clear_codes(reported)
+    clear_codes_if_too_large(reported, max_bytes, container=container)
 
 
 def _set_event_time(event: pb.Event, received: Timestamp, receipt: ReportContext) -> None:

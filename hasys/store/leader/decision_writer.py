@@ -9,11 +9,13 @@ from math import inf
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from hasys.api.schema.kinds import Ref, copy_object, unwrap
+from hasys.api.schema.prose_fields import clear_codes_if_too_large
 from hasys.api.schema.protobuf_time_conversion import duration, event_time
 from hasys.model import event_catalog
+from hasys.model.coded_messages import encode_codes
 from hasys.model.placement_records import FencingRecord, Record
 from hasys.placement.decision import Change, Event, FenceRequest, RecordWrite
-from hasys.store.limits import set_message_codes_if_they_fit
+from hasys.store.limits import MAX_EVENT_BYTES
 from hasys.store.record_conversion import write_record
 from hasys.store.state_machine import ClusterStateMachine
 from hasys.v1 import objects_pb2 as pb
@@ -114,8 +116,9 @@ def build_event(event: Event, time: Timestamp, clock: str = "") -> pb.Event:
         clock=clock,
         cause=event.cause,
         duration=duration(round(max(0.0, elapsed), 3)) if elapsed is not None else None,
+        codes=encode_codes(event.message, event.cause),
     )
-    set_message_codes_if_they_fit(result, event.message, event.cause)
+    clear_codes_if_too_large(result, MAX_EVENT_BYTES)
     return result
 
 

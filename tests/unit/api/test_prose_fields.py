@@ -11,7 +11,15 @@ import pytest
 from hasys.api.schema import render
 from hasys.api.schema.errors import Fault, Invalid, from_status, to_status
 from hasys.api.schema.kinds import Ref
-from hasys.api.schema.prose_fields import CODES_FIELD, all_prose, get_prose, prose_fields, replace_prose, set_prose
+from hasys.api.schema.prose_fields import (
+    CODES_FIELD,
+    all_prose,
+    clear_codes_if_too_large,
+    get_prose,
+    prose_fields,
+    replace_prose,
+    set_prose,
+)
 from hasys.manager.v1 import manager_pb2
 from hasys.model.coded_messages import iter_coded_messages, msg
 from hasys.model.errors import Refused
@@ -51,6 +59,23 @@ def test_prose_is_found_and_replaced_at_any_depth():
     replace_prose(status, lambda text: codes(text)[0])
     assert dict(all_prose(status)) == {"NodeFigures.unable": "test.drained", "ResourceView.message": "test.lost"}
     assert status.groups[0].name == "web"
+
+
+@pytest.mark.parametrize("excess", [0, 1])
+def test_codes_are_cleared_only_above_the_size_limit(excess):
+    event = pb.Event()
+    set_prose(event, message=LOST)
+    clear_codes_if_too_large(event, event.ByteSize() - excess)
+    assert (event.message, bool(event.codes)) == (LOST, not excess)
+
+
+def test_size_limit_of_a_container_clears_the_codes_of_one_part_only():
+    report = api.ReportRequest()
+    first, second = report.events.add(), report.events.add()
+    for event in (first, second):
+        set_prose(event, message=LOST)
+    clear_codes_if_too_large(first, report.ByteSize() - 1, container=report)
+    assert (bool(first.codes), bool(second.codes)) == (False, True)
 
 
 def test_rendered_object_has_no_codes():
