@@ -101,7 +101,7 @@ class MembershipTracker:
 
     def __init__(self, name: str, seed: Membership) -> None:
         self.name = name
-        self._seed = seed
+        self.seed = seed
         self._set_changes([(0, seed)])
 
     def _set_changes(self, changes: list[tuple[int, Membership]]) -> None:
@@ -129,7 +129,7 @@ class MembershipTracker:
 
     def on_snapshot_restored(self, index: int, membership: Membership | None) -> None:
         """Reset to the membership of a snapshot after entry ``index``. None means the initial membership."""
-        self._set_changes([(index, membership) if membership is not None else (0, self._seed)])
+        self._set_changes([(index, membership) if membership is not None else (0, self.seed)])
 
     def at_index(self, index: int) -> Membership | None:
         """Return the membership in effect after entry ``index``, or None if the initial one still applies there."""

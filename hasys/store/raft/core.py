@@ -10,7 +10,6 @@ The core changes the role and dispatches each message to the responsible compone
 
 from __future__ import annotations
 
-import math
 from collections.abc import Callable
 
 from hasys.config import Member
@@ -173,7 +172,7 @@ class RaftCore(RaftState):
             self.become_follower(term)
         if self.leader != peer:
             self._forget_leader()
-            self.raft.leader = peer
+            self.follow(peer)
         self.elections.on_leader_contact()
         self.admission.on_leader_contact()
         self.follower.on_leader_contact(term)
@@ -208,6 +207,8 @@ class RaftCore(RaftState):
                 response.sight.CopyFrom(self.get_report())
             self.send(peer, network=network, heartbeat_answer=response)
         self.follower.advance_commit(heartbeat.commit)
+        if self.follower.matched_index >= heartbeat.commit:  # a late report may name a member that was removed since
+            self.members.hint = None
         self.forwarder.resend_overdue(peer)
 
     # ------------------------------------------------------------ time
@@ -236,8 +237,9 @@ class RaftCore(RaftState):
         self.transfer.advance(is_unfit=self._current_disk_job_duration() > self.timing.ttl)
 
     def _on_election_timeout(self) -> None:
-        if not self.is_electable:  # a learner or removed member only forgets its silent leader
+        if not self.is_electable:  # it cannot stand, but the leader may be a member that its log does not name yet
             self._forget_leader()
+            self.elections.query_membership()
             return
         if self.is_disk_stalled():  # the vote could not be persisted: leave it to the others
             self.elections.deadline = self.now + self.timing.election_min
@@ -257,7 +259,7 @@ class RaftCore(RaftState):
             return self.heartbeats.next_round_at
         if self.admission.is_cluster_start_unknown():
             return self.admission.next_query_at
-        return self.elections.deadline if self.is_electable or self.leader is not None else math.inf
+        return self.elections.deadline
 
     # ------------------------------------------------------------ log
     def _append(self, command: bytes) -> int | None:

@@ -20,6 +20,8 @@ from hasys.v1 import raft_pb2 as pb
 NEVER = float("-inf")
 AFTER_CLOSE_SECONDS = 0.01
 """Delay between the closing of the leader's connections and a pre-vote, so that the other members notice it too."""
+QUERY_ATTEMPT = 0
+"""The attempt number of a pre-vote request that only asks for the membership. Real attempts start at 1."""
 
 
 class Elections:
@@ -41,7 +43,7 @@ class Elections:
         self.is_low_priority: Callable[[], bool] = lambda: False
         """Returns whether other voters should stand first, because this member would be a poorly reachable leader."""
         self.deadline = state.now + self._timeout(term=0)
-        """The time at which this voter may start an election."""
+        """The time at which this member may start an election or, if it is not electable, query the membership."""
 
     # ------------------------------------------------------------ timers
     def _election_timeout_slot_width(self) -> float:
@@ -103,9 +105,20 @@ class Elections:
         self.deadline = (
             self._state.now + slots * self._election_timeout_slot_width() + self._election_timeout_slot_width() / 2
         )
-        last_index, last_term = self._state.journal.last_index, self._state.journal.last_term
-        self._state.broadcast(pre_vote=pb.PreVote(attempt=self._attempt, last_index=last_index, last_term=last_term))
+        self._broadcast_pre_vote(self._attempt)
         return self._has_won_pre_vote()
+
+    def query_membership(self) -> None:
+        """Ask the peers for a newer membership, on behalf of a member that has no leader and is not electable.
+
+        The query is a pre-vote request whose grants are not counted, so that members of every release answer it.
+        """
+        self.deadline = self._state.now + self._state.timing.election_max
+        self._broadcast_pre_vote(QUERY_ATTEMPT)
+
+    def _broadcast_pre_vote(self, attempt: int) -> None:
+        last_index, last_term = self._state.journal.last_index, self._state.journal.last_term
+        self._state.broadcast(pre_vote=pb.PreVote(attempt=attempt, last_index=last_index, last_term=last_term))
 
     def on_pre_vote(self, peer: str, term: int, request: pb.PreVote) -> None:
         """Answer a pre-vote request."""
@@ -113,14 +126,15 @@ class Elections:
         is_up_to_date = (request.last_term, request.last_index) >= (journal.last_term, journal.last_index)
         granted = not self.has_live_leader() and term >= self._state.term and is_up_to_date
         response = pb.PreVoteAnswer(attempt=request.attempt, granted=granted)
-        if request.last_index < members.changed_at:  # its membership is outdated and may lack the leader
+        # The sender's membership may lack the leader. A log of an earlier term can miss a change however long it is.
+        if members.changed_at and (request.last_index < members.changed_at or request.last_term < journal.last_term):
             response.members.ParseFromString(members.current.encode())
         self._state.send(peer, all_networks=True, pre_vote_answer=response)
 
     def on_pre_vote_answer(self, peer: str, answer: pb.PreVoteAnswer, *, voting: bool) -> bool:
         """Count a pre-vote. Return True if a majority would vote for this member and no leader is alive."""
         counts = voting and peer in self._state.voters and not self._state.is_leader
-        if not answer.granted or answer.attempt != self._attempt or not counts:
+        if not answer.granted or answer.attempt == QUERY_ATTEMPT or answer.attempt != self._attempt or not counts:
             return False
         self._pre_votes.add(peer)
         return self._has_won_pre_vote()

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from typing import Any
 
+from hasys.config import Member
 from hasys.model.timing import Timing
 from hasys.store.interfaces import ApplyResult, StateMachine
 from hasys.store.log.membership import Membership, MembershipTracker
@@ -48,6 +49,8 @@ class RaftState:
         self.members = MembershipTracker(name, seed)
         self.log = RaftLog(journal, self.members, machine)
         self.raft = PySyncObjAdapter(name, journal, journal.snapshot.index if journal.snapshot else FIRST_INDEX, apply)
+        self._followed: Member | None = None
+        """The leader that this member last followed, with its addresses."""
         self._outbox: list[OutgoingMessage] = []
         self._held: deque[tuple[int, OutgoingMessage]] = deque(maxlen=MAX_HELD_MESSAGES)
 
@@ -104,10 +107,29 @@ class RaftState:
         return self.members.at_index(self.journal.last_index)
 
     def members_to_contact(self) -> Membership:
-        """Return the members to dial and accept: the current ones, plus any that a peer reported while the log lags."""
+        """Return the members to dial and accept: the current ones, plus those that a lagging log may not name yet.
+
+        The additional members are never counted in a quorum. They are:
+
+        - the members that a peer reported;
+        - the leader that this member follows. A leader never removes itself, so a membership without it is outdated;
+        - the members in node.yaml, while a joining member has not replayed the log up to its own addition.
+        """
         current, hint = self.members.current, self.members.hint
-        missing = [m for m in hint.members if current.get(m.name) is None] if hint is not None else []
-        return replace(current, members=(*current.members, *missing)) if missing else current
+        others = list(hint.members) if hint is not None else []
+        if self._followed is not None and self._followed.name == self.leader:
+            others.append(self._followed)
+        if not self.is_voting and current.get(self.name) is None:
+            others.extend(self.members.seed.members)
+        for member in others:
+            if current.get(member.name) is None:
+                current = replace(current, members=(*current.members, member))
+        return current
+
+    def follow(self, leader: str) -> None:
+        """Record ``leader`` as the leader of the current term."""
+        self._followed = self.members_to_contact().get(leader)
+        self.raft.leader = leader
 
     def log_identity(self) -> tuple[int, bool]:
         """Return the log's ``Membership.generation_id``, and whether the log is still empty."""
