@@ -57,7 +57,7 @@ class RaftCore(RaftState):
         self.transfer = LeadershipTransfer(self, self.tracker, self.heartbeats)
         self.competitors = CompetingSites(self, self.tracker, self.heartbeats, self.elections, self._append)
         self.changer = MembershipChanger(self, self.tracker, self.heartbeats, self._append)
-        self.compactor = LogCompactor(self.journal, self.members, machine)
+        self.compactor = LogCompactor(self.journal, self.members, machine, self.tracker.catch_up_positions)
         self._job_started_at: float | None = None
         self.get_report: Callable[[], pb.Sight] | None = None
         """Returns the connectivity report that is sent to the leader with each heartbeat response."""

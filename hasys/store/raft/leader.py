@@ -231,10 +231,13 @@ class LogReplicator:
                 if progress.next_index <= self._journal.first_index:
                     assert self._journal.snapshot is not None, "the log has a base without a snapshot"
                     progress.transfer = SnapshotTransfer(self._journal.snapshot)
+                    progress.is_catching_up = True
                     break
                 self._send_entries(peer, progress)
             if progress.transfer is not None:
                 self._send_snapshot_chunk(peer, progress.transfer)
+            elif progress.match_index >= self._state.commit_index:
+                progress.is_catching_up = False
             if progress.wants_commit and progress.sent_commit < self._state.commit_index:
                 self._send_commit_index(peer, progress)
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from enum import Enum
 from itertools import islice
 
@@ -141,7 +141,10 @@ class RaftLog:
 
 
 class LogCompactor:
-    """Replaces the start of the log with a snapshot, which it builds in steps so that heartbeats continue meanwhile."""
+    """Replaces the start of the log with a snapshot, which it builds in steps so that heartbeats continue meanwhile.
+
+    ``get_catch_up_positions`` returns the indexes after which followers that were sent a snapshot need entries.
+    """
 
     threshold_bytes = 8 * 1024 * 1024
     """Log size since the last snapshot that triggers the next one.
@@ -152,11 +155,24 @@ class LogCompactor:
     """Number of entries since the last snapshot that also triggers the next one."""
     keep_entries, keep_bytes = 1_000, 1024 * 1024
     """How much of the log before a snapshot is kept for followers that lag slightly."""
+    catch_up_bytes = 32 * 1024 * 1024
+    """How much of the log before a snapshot is kept for a follower that is catching up from an earlier snapshot.
+
+    Without these entries, a follower whose transfer takes longer than the interval between two snapshots would need
+    one snapshot after another. The limit bounds the memory that a stalled follower can hold on the leader.
+    """
     parts_per_step = 4
     """Number of snapshot parts that are built per step. It covers all of a small state."""
 
-    def __init__(self, journal: Journal, members: MembershipTracker, machine: StateMachine) -> None:
+    def __init__(
+        self,
+        journal: Journal,
+        members: MembershipTracker,
+        machine: StateMachine,
+        get_catch_up_positions: Callable[[], Iterable[int]],
+    ) -> None:
         self._journal, self._members, self._machine = journal, members, machine
+        self._get_catch_up_positions = get_catch_up_positions
         self._builder: Iterator[None] | None = None
 
     @property
@@ -178,7 +194,8 @@ class LogCompactor:
             yield
         if index > self._journal.first_index:  # otherwise a leader's snapshot was installed meanwhile
             snapshot = SnapshotFile(index, term, pack_snapshot(members, b"".join(parts)))
-            self._journal.compact_with_snapshot(snapshot, self._entries_to_keep(index))
+            keep = max(self._entries_to_keep(index), self._entries_for_catch_up(index))
+            self._journal.compact_with_snapshot(snapshot, keep)
 
     def _is_snapshot_due(self, applied_index: int) -> bool:
         """Return whether enough was written and applied since the last snapshot."""
@@ -187,6 +204,15 @@ class LogCompactor:
         threshold = max(self.threshold_bytes, 2 * len(snapshot.data) if snapshot else 0)
         has_many_entries = applied_index - (snapshot.index if snapshot else 0) >= self.threshold_entries
         return (journal.bytes_written > threshold or has_many_entries) and applied_index > journal.first_index
+
+    def _entries_for_catch_up(self, index: int) -> int:
+        """Return how many entries up to ``index`` are needed by the slowest follower that is within the limit."""
+        first, items = self._journal.first_index, self._journal.items
+        for position in sorted(p for p in self._get_catch_up_positions() if first <= p < index):
+            needed = items[position + 1 - first : index + 1 - first]
+            if sum(len(command) for command, _, _ in needed) <= self.catch_up_bytes:
+                return len(needed)
+        return 0
 
     def _entries_to_keep(self, index: int) -> int:
         items = self._journal.items

@@ -73,6 +73,8 @@ class FollowerProgress:
     received_index: int = 0
     """The last index of the follower's in-memory log, as last reported."""
     transfer: SnapshotTransfer | None = None
+    is_catching_up: bool = False
+    """Whether the follower needed a snapshot and has not received all committed entries since."""
     round_sent_at: float | None = None
     """The send time of the newest heartbeat round that the follower acknowledged."""
     answered_round: int = 0
@@ -213,6 +215,14 @@ class ProgressTracker:
         self.connected.discard(peer)
         if peer in self.progress:
             self.progress[peer].connected = False
+
+    def catch_up_positions(self) -> list[int]:
+        """Return the index after which each connected follower that is catching up from a snapshot needs entries."""
+        return [
+            p.transfer.snapshot.index if p.transfer is not None else p.match_index
+            for p in self.progress.values()
+            if p.is_catching_up and p.connected
+        ]
 
     def voters(self) -> dict[str, FollowerProgress]:
         """Return the progress of the voters, without learners and other non-voting members."""
