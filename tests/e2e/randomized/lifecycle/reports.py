@@ -6,7 +6,6 @@ import time
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime
 from itertools import pairwise
-from typing import Any
 
 from tests.e2e.randomized.lifecycle import client
 from tests.e2e.randomized.lifecycle.checks import eventually
@@ -25,9 +24,6 @@ TOLERANCE_SECONDS = 2.0
 """The allowed difference between the reported and the real length of an outage."""
 CLIENT_ERROR_SECONDS = client.TIMEOUT_SECONDS + 2 * client.INTERVAL_SECONDS
 """The amount by which the client can overestimate an outage, because it first waits for its timeout."""
-MAX_AGENT_WAIT_SECONDS = 10.0
-"""The longest time for which commits may wait for an agent to restart. It is the default grace period of an agent."""
-_AGENT_WAIT_SEARCH = "reason:NodeNotReady reason:ResourceAdopted reason:PartnerDropped"
 _CLUSTER_ALERTS, _OBSERVED = ("MajorityLost", "ClusterSilent"), ("GroupDown", "GroupUnknown")
 _ENDED_BY = {
     "MajorityRestored": _CLUSTER_ALERTS,
@@ -85,11 +81,9 @@ def check_downtime(world: World) -> None:
         reported = [(max(begin, since), min(end, until)) for begin, end in reported if end > since and begin < until]
         measured = outages([write.acknowledged for write in workload.writes().values()], since, until)
         unknown = report.unobserved - world.unobserved.get(workload.name, 0.0)
-        found = world.manager.call("Past/Events", text=_AGENT_WAIT_SEARCH, limit=200).get("events", ())
-        waits = agent_waits([entry["event"] for entry in found], workload.name, measured)
         return (
             f"{workload.name}: {error}"
-            for error in downtime_errors(measured, reported, unknown, workload.stall_seconds, waits)
+            for error in downtime_errors(measured, reported, unknown, workload.stall_seconds)
         )
 
     def mismatch() -> str:
@@ -109,56 +103,21 @@ def outages(acknowledged: Iterable[float], since: float, until: float) -> list[I
     return [(earlier, later) for earlier, later in pairwise(times) if later - earlier > 5 * client.INTERVAL_SECONDS]
 
 
-def agent_waits(events: Iterable[Mapping[str, Any]], group: str, measured: Sequence[Interval]) -> list[Interval]:
-    """Return the parts of the ``measured`` pauses in which PostgreSQL waited for the agent to drop a lost standby.
-
-    Only the primary's agent can drop the synchronous standby, because the store must record that first. A part lasts
-    from the loss of that agent until its successor has adopted the server. It counts only if the successor then ended
-    the same pause by dropping a standby for which commits were waiting.
-    """
-    absent_since: dict[str, float] = {}
-    restarts: dict[str, Interval] = {}
-    waits = []
-    for event in sorted(events, key=_event_time):
-        node, moment, regarding = event.get("node", ""), _event_time(event), event.get("regarding", {})
-        reason, cause = event["reason"], event.get("cause", "")
-        if reason == "NodeNotReady" and "its agent is not running" in cause:
-            absent_since[node] = moment
-        elif (regarding.get("kind"), regarding.get("group")) != ("PostgreSQL", group):
-            continue
-        elif reason == "ResourceAdopted" and node in absent_since:
-            restarts[node] = absent_since.pop(node), moment
-        elif reason == "PartnerDropped" and node in restarts:
-            lost, adopted = restarts.pop(node)
-            waits += [
-                (max(begin, lost, adopted - MAX_AGENT_WAIT_SECONDS), adopted)
-                for begin, end in measured
-                if "commits are waiting" in cause and begin < adopted < end and moment < end + TOLERANCE_SECONDS
-            ]
-    return waits
-
-
 def downtime_errors(
-    measured: Sequence[Interval],
-    reported: Sequence[Interval],
-    unobserved: float = 0.0,
-    stall: float = 0.0,
-    waits: Sequence[Interval] = (),
+    measured: Sequence[Interval], reported: Sequence[Interval], unobserved: float = 0.0, stall: float = 0.0
 ) -> list[str]:
     """Describe each outage whose reported length is wrong.
 
     Intervals that touch are one outage. A pause that is shorter than the tolerance need not be reported. Up to
     ``unobserved`` seconds may be missing, because the report declares that it knows nothing about them. Up to
-    ``stall`` seconds of each outage may be a pause of the replication. The intervals in ``waits``, which come from
-    :func:`agent_waits`, need not be reported either.
+    ``stall`` seconds of each outage may be a pause of the replication.
     """
     errors = []
     for begin, end in _merged([*measured, *reported]):
-        measured_seconds, reported_seconds, explained_seconds = (
-            sum(b - a for a, b in side if begin <= a and b <= end)
-            for side in (measured, reported, _merged([*reported, *waits]))
+        measured_seconds, reported_seconds = (
+            sum(b - a for a, b in side if begin <= a and b <= end) for side in (measured, reported)
         )
-        shortfall = measured_seconds - explained_seconds - TOLERANCE_SECONDS - CLIENT_ERROR_SECONDS - stall
+        shortfall = measured_seconds - reported_seconds - TOLERANCE_SECONDS - CLIENT_ERROR_SECONDS - stall
         if reported_seconds - measured_seconds > TOLERANCE_SECONDS or shortfall > unobserved:
             moment = time.strftime("%T", time.gmtime(begin))
             errors.append(
@@ -187,10 +146,6 @@ def _merged(intervals: Iterable[Interval]) -> list[Interval]:
 def _interval(interruption: Mapping[str, str]) -> Interval:
     begin = datetime.fromisoformat(interruption["begin"]).timestamp()
     return begin, begin + float(interruption["lasted"].removesuffix("s"))
-
-
-def _event_time(event: Mapping[str, Any]) -> float:
-    return datetime.fromisoformat(event["time"]).timestamp()
 
 
 def _unalerted(world: World, subjects: Iterable[str]) -> str:
