@@ -14,6 +14,7 @@ cd sdk/typescript
 npm ci --silent
 npm version --silent --no-git-tag-version --allow-same-version "$version" >/dev/null
 npm run --silent build
+npm test --silent
 npm pack --silent --pack-destination ../../dist
 cd ../..
 

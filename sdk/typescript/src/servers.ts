@@ -10,7 +10,8 @@ import type {
   MessageShape,
 } from '@bufbuild/protobuf'
 import type { Transport } from '@connectrpc/connect'
-import { createGrpcTransport, Http2SessionManager } from '@connectrpc/connect-node'
+import { createGrpcTransport } from '@connectrpc/connect-node'
+import { Connection } from './connection.js'
 import type { Context } from './context.js'
 import {
   fromStatus,
@@ -35,12 +36,10 @@ const AVOID_MS = 2_000
 /** Other servers are tried for this long if one reports no majority, because only that one may be cut off. */
 const NO_MAJORITY_RETRY_MS = 1_200
 const [INITIAL_BACKOFF_MS, MAX_BACKOFF_MS] = [20, 200]
-/** These settings detect a frozen server in about a second. */
-const PING_OPTIONS = { pingIntervalMs: 500, pingTimeoutMs: 600, idleConnectionTimeoutMs: 10_000 }
 
 interface Server {
   readonly target: string
-  readonly session: Http2SessionManager
+  readonly connection: Connection
   readonly transport: Transport
   avoidUntil: number
 }
@@ -65,7 +64,7 @@ export class Servers {
 
   close(): void {
     this.#closed.abort()
-    for (const server of this.#servers) server.session.abort()
+    for (const server of this.#servers) server.connection.close()
   }
 
   /**
@@ -186,15 +185,15 @@ export class Servers {
       Math.max(server.avoidUntil, now) + (server === this.#preferred ? 0 : 1e-3)
     const ranked = [...this.#servers].sort((a, b) => rank(a) - rank(b))
     const [first] = ranked
-    if (first && ['open', 'idle'].includes(first.session.state())) return first
+    if (first?.connection.isOpen) return first
     const stop = new AbortController()
     const attempts = ranked.map(async (server, index) => {
       await sleep(index * STAGGER_MS, undefined, { signal: stop.signal, ref: true })
-      const state = await Promise.race([
-        server.session.connect(),
-        sleep(CONNECT_TIMEOUT_MS, 'slow' as const, { signal: stop.signal }),
+      const connected = await Promise.race([
+        server.connection.connect(),
+        sleep(CONNECT_TIMEOUT_MS, false, { signal: stop.signal }),
       ])
-      if (state === 'open' || state === 'idle') return server
+      if (connected) return server
       throw new Unavailable(server.target)
     })
     try {
@@ -228,12 +227,11 @@ class Backoff {
 
 function createServer(target: string, context: Context): Server {
   const baseUrl = `https://${target}`
-  const tls = { ca: context.ca, cert: context.certificate, key: context.key }
-  const session = new Http2SessionManager(baseUrl, PING_OPTIONS, tls)
+  const connection = new Connection(baseUrl, context)
   return {
     target,
-    session,
-    transport: createGrpcTransport({ baseUrl, sessionManager: session }),
+    connection,
+    transport: createGrpcTransport({ baseUrl, sessionManager: connection }),
     avoidUntil: 0,
   }
 }
