@@ -9,6 +9,7 @@ import asyncio
 import errno
 import socket
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
@@ -48,7 +49,7 @@ from hasys.api.server.stream_limits import StreamLimiter
 from hasys.api.server.write_call_batching import WriteBatcher
 from hasys.config import Member, NodeConfig
 from hasys.model.coded_messages import msg
-from hasys.model.errors import HasysError, Refused, Unavailable
+from hasys.model.errors import HasysError, NotFound, Refused, Unavailable
 from hasys.model.network_faults import LostTraffic, PathFault
 from hasys.store.commit_and_node_metrics_cache import StoreMetrics
 from hasys.store.interfaces import ConsensusEngine
@@ -329,9 +330,12 @@ class ApiServer:
             try:
                 if path == STATUS_GET and self._responds_locally(request):
                     call = CallContext(self.authenticate(context), context.time_remaining())
-                    status = await serve(api_pb2.StatusRequest.FromString(request), call)
-                    if self._responds_locally(request):  # otherwise a leader has appeared in the meantime
-                        return status.SerializeToString()
+                    # Only the leader may report that a group does not exist. A store that has restarted without a
+                    # majority knows only the groups in its last snapshot.
+                    with suppress(NotFound):
+                        status = await serve(api_pb2.StatusRequest.FromString(request), call)
+                        if self._responds_locally(request):  # otherwise a leader has appeared in the meantime
+                            return status.SerializeToString()
                 self._require_still_member()
                 if (stale := parse_stale_request(method, request)) is not None:
                     response = await serve(stale, CallContext(self.authenticate(context), context.time_remaining()))
@@ -353,10 +357,13 @@ class ApiServer:
                 if path == STATUS_WATCH and self._is_isolated():
                     call = CallContext(self.authenticate(context), context.time_remaining())
                     assert self._local_status.stream is not None
-                    async for response in self._local_status.stream(api_pb2.StatusRequest.FromString(request), call):
-                        if not self._is_isolated():  # this response would show quorum but no running group
-                            raise Unavailable(msg("api.leader_elected", "a leader was elected: try again"))
-                        yield response.SerializeToString()
+                    responses = self._local_status.stream(api_pb2.StatusRequest.FromString(request), call)
+                    # The local state may lack a group that exists, and NotFound would end the client's watch for good.
+                    with suppress(NotFound):
+                        async for response in responses:
+                            if not self._is_isolated():  # this response would show quorum but no running group
+                                raise Unavailable(msg("api.leader_elected", "a leader was elected: try again"))
+                            yield response.SerializeToString()
                 self._require_still_member()
                 async for item in self._forwarder.stream(
                     path, request, self._identity_for_forwarding(path, context), context

@@ -16,7 +16,7 @@ import pytest
 from hasys.api.client import Client
 from hasys.api.server.forwarding import no_leader_message
 from hasys.manager.outages.no_quorum_polling import probe_servers
-from hasys.model.errors import NoMajority
+from hasys.model.errors import NoMajority, NotFound
 from hasys.store.state_machine import ClusterStateMachine as StateMachine
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
@@ -72,6 +72,26 @@ async def test_any_member_serves_status_without_leader(leaderless: Cluster) -> N
     client = await leaderless.client()
     assert (await client.status()).cluster.name == "demo"
     assert (await anext(client.watch_status())).cluster.name == "demo"
+
+
+@pytest.mark.parametrize("watch", [False, True], ids=["get", "watch"])
+async def test_only_the_leader_reports_that_a_group_does_not_exist(leaderless: Cluster, watch: bool) -> None:
+    """A store that restarts without a majority lacks the groups that were created after its last snapshot.
+
+    Every client ends a watch on ``NotFound``, but resumes it on ``NoMajority``.
+    """
+    client = await leaderless.client()
+
+    async def read_status() -> api.StatusResponse:
+        if not watch:
+            return await client.status("web")
+        return await anext(client.stream("/hasys.v1.Status/Watch", api.StatusRequest(group="web"), api.StatusResponse))
+
+    with pytest.raises(NoMajority):
+        await read_status()
+    leaderless.elect("n1")
+    with pytest.raises(NotFound):
+        await read_status()
 
 
 async def test_manager_probe_is_answered_during_election(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
