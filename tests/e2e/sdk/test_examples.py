@@ -106,9 +106,8 @@ def test_client_program_survives_a_frozen_store_a_lost_node_and_a_total_outage(
     standby = next(node for node in cluster.nodes if node != active)
     first = cluster.machine(cluster.members[0])
     frozen = first.freeze("store")  # It accepts connections but never responds.
-    process = cluster.lab.client.spawn(
-        "env", f"HASYS_CONTEXT={cluster.client_settings}", *command, "web", standby, output=subprocess.PIPE
-    )
+    argv = ["env", f"HASYS_CONTEXT={cluster.client_settings}", *command, "web", standby]
+    process = cluster.lab.client.spawn("sh", "-c", 'exec "$@" 2>&1', "sh", *argv, output=subprocess.PIPE)
     assert process.stdout is not None
     try:
         with process.stdout as output:
@@ -136,4 +135,9 @@ def test_client_program_survives_a_frozen_store_a_lost_node_and_a_total_outage(
 
 def wait_for(line: str, output: Iterator[bytes]) -> None:
     """Read the output until the expected line appears. Earlier lines may still show the group's previous node."""
-    assert any(received.decode().strip() == line for received in output), f"ended without: {line}"
+    skipped = []
+    for received in output:
+        if received.decode().strip() == line:
+            return
+        skipped.append(received.decode())
+    pytest.fail(f"the program exited without printing {line!r}; its last output was:\n{''.join(skipped)}")
