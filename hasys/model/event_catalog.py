@@ -119,13 +119,15 @@ _REASONS = (
     ),
     EventReason(
         "GroupInterrupted", N, "{group} is interrupted on {node}: {cause}",
-        meaning="A required resource that was running has failed or is restarting. The availability report counts "
-        "downtime from this event.",
+        meaning="A required resource that was running has failed or is restarting, or its commits are waiting for a "
+        "synchronous standby. The availability report counts downtime from this event, or from the start of the wait.",
+        measures="the time for which commits have already waited",
         no_advice="Nothing. Later events report the outcome.",
     ),
     EventReason(
         "GroupRestored", N, "{group} is no longer interrupted on {node}",
-        meaning="Every required resource that was interrupted is running again on the same node.",
+        meaning="Every required resource that was interrupted is running again on the same node. A new agent also "
+        "records this event when its predecessor may have left an interruption open.",
     ),
     EventReason(
         "RedundancyLost", W, "{group} on {node} is not redundant: {cause}",

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
+import anyio
+
 from hasys.api.schema.kinds import Ref, Resource
 from hasys.model import cluster_level
 from hasys.model.coded_messages import concat, msg
@@ -30,6 +32,8 @@ class GroupReporter:
         self._served: tuple[int, set[str]] = 0, set()
         """The epoch at which the group has served here, and the required resources that have run in it."""
         self._is_interrupted = False
+        self._commit_wait_phase: str | None = None
+        """The group's last known phase during a commit wait that was recorded, or None if there is no such wait."""
 
     def should_report_before_permit(self, epoch: int, runners: Mapping[str, ResourceRunner]) -> bool:
         """Return whether to report on a group that the guard has not permitted yet.
@@ -70,14 +74,18 @@ class GroupReporter:
     def report_interruptions(self, epoch: int, runners: Mapping[str, ResourceRunner]) -> None:
         """Record when a required resource stops running while the group stays on this node, and when all run again.
 
-        The leader shows only the phase Degraded then. Call this once the group has come up at ``epoch``.
+        The leader shows only the phase Degraded then. A resource whose commits wait for a replica interrupts the group
+        too, although the phase does not change. Call this once the group has come up at ``epoch``.
         """
+        stored = self._context.cache.groups.get(self._group)
+        phase = stored.status.phase if stored is not None else ""
         if self._served[0] != epoch:
             # An earlier agent may have recorded the beginning of an interruption and not its end.
-            stored = self._context.cache.groups.get(self._group)
-            is_degraded = stored is not None and stored.status.phase == Phase.DEGRADED
-            self._served = epoch, set()
-            self._is_interrupted = is_degraded and any(runner.adopted for runner in runners.values())
+            self._served, self._commit_wait_phase = (epoch, set()), None
+            self._is_interrupted = any(
+                runner.adopted and (phase == Phase.DEGRADED or runner.driver.reports_commit_waits)
+                for runner in runners.values()
+            )
         required = {
             name: runners[name]
             for name, resource in self._context.cache.resources(self._group).items()
@@ -88,6 +96,15 @@ class GroupReporter:
         have_run.intersection_update(required)
         have_run.update(name for name, runner in required.items() if runner.is_up)
         down = [name for name in sorted(have_run) if not required[name].is_up]
+        waits = [
+            (since, name)
+            for name in have_run
+            if (since := required[name].driver.condition.commits_waiting_since) is not None
+        ]
+        if waits and not down:
+            self._report_commit_wait(epoch, phase, *min(waits))
+            return
+        self._commit_wait_phase = None
         if bool(down) == self._is_interrupted:
             return
         self._is_interrupted, group = bool(down), Ref("Group", "", self._group)
@@ -100,6 +117,20 @@ class GroupReporter:
             self._context.reporter.record_event("GroupInterrupted", group, epoch, cause)
         else:
             self._context.reporter.record_event("GroupRestored", group, epoch, "")
+
+    def _report_commit_wait(self, epoch: int, phase: str, since: float, resource: str) -> None:
+        """Record the start of a commit wait. Repeat it after ``GroupRunning``, which ends every interruption."""
+        previous, self._commit_wait_phase = self._commit_wait_phase, phase
+        if previous is None or (phase == Phase.RUNNING and previous != phase):
+            self._is_interrupted = True
+            cause = msg(
+                "agent.commits_waiting",
+                "commits on {resource} are waiting for a synchronous standby",
+                resource=resource,
+            )
+            self._context.reporter.record_event(
+                "GroupInterrupted", Ref("Group", "", self._group), epoch, cause, anyio.current_time() - since
+            )
 
     def _record_transition(self, runner: ResourceRunner, epoch: int) -> None:
         """Record an event when a resource has come up or has failed."""

@@ -109,6 +109,11 @@ class ResourceCondition:
     """Why a running disk could not be unmounted for a move. Like ``message``, it lasts until the next update."""
     probing: bool = False
     """Whether a farm's address sends probes although it is not running. It too lasts until the next update."""
+    commits_waiting_since: float | None = None
+    """The monotonic time since which a running resource completes no commit, because it waits for a replica.
+
+    It leads only to events. The leader does not see it, so it cannot affect placement.
+    """
 
     def with_(self, **changes: object) -> ResourceCondition:
         return replace(self, **changes)  # type: ignore[arg-type]
@@ -150,6 +155,8 @@ class Driver(ABC):
     the resource as it is. Only ``stop`` undoes it.
     """
 
+    reports_commit_waits: ClassVar[bool] = False
+    """Whether the driver ever sets :attr:`ResourceCondition.commits_waiting_since`."""
     supports_flush: ClassVar[bool] = False
     """Whether :meth:`flush` does any work."""
     flush_timeout: ClassVar[float] = 10.0

@@ -218,6 +218,8 @@ def _intervals_from_events(
                 )
         elif current.serving or (current.planned and event.reason in FAILURE_REASONS):
             began = _failure_start(events, time) if event.reason in FAILURE_REASONS and current.serving else time
+            if event.reason == INTERRUPTED:  # A commit wait is recorded only after it has lasted for a while.
+                began -= event.duration.ToMicroseconds()
             switch(began, serving=False, cause=get_prose(event, "cause"), planned=_is_user_action(event))
     return [*result, current]
 

@@ -1,7 +1,8 @@
 """Select the events that describe an interruption of a group on its node. The module does no I/O.
 
 While a required resource restarts, the leader records the phase Degraded, which otherwise counts as serving. The agent
-encloses that time in ``GroupInterrupted`` and ``GroupRestored``.
+encloses that time in ``GroupInterrupted`` and ``GroupRestored``. It does the same while commits wait for a
+synchronous standby, when the phase stays Running.
 """
 
 from __future__ import annotations

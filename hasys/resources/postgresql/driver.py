@@ -47,6 +47,7 @@ class PostgreSQLDriver(Driver):
     """The driver of a PostgreSQL resource."""
 
     kind = "PostgreSQL"
+    reports_commit_waits = True
     supports_flush = True
     flush_timeout = 30.0  # The rest of the checkpoint is written during the outage.
 
@@ -146,4 +147,8 @@ class PostgreSQLDriver(Driver):
     def _report_replica_status(self, replica: PostgresReplica) -> None:
         status = replica.status
         state = State.RUNNING if status.state is ReplicaState.PRIMARY else State.STARTING
-        self.set_state(State.FAILED if replica.is_disk_hung else state, status.message)
+        self.set_state(
+            State.FAILED if replica.is_disk_hung else state,
+            status.message,
+            commits_waiting_since=status.commits_waiting_since,
+        )

@@ -86,7 +86,7 @@ class ReplicaStatus:
     """The status of a replica.
 
     The ``on_change`` callback of :class:`hasys.resources.postgresql.replica.PostgresReplica` is called when one of the
-    first four fields changes. The other fields are metrics that are updated every second and must be polled.
+    first five fields changes. The other fields are metrics that are updated every second and must be polled.
     """
 
     state: ReplicaState = ReplicaState.STOPPED
@@ -96,6 +96,8 @@ class ReplicaStatus:
     """The current timeline, or 0 if it is not known yet."""
     sync_standby: str = ""
     """For a primary, the node of the synchronous standby, or "" if there is none."""
+    commits_waiting_since: float | None = None
+    """For a primary whose commits wait for a standby that acknowledges nothing, the monotonic time when that began."""
     position: int = 0
     """The byte position up to which the WAL is on disk."""
     replay_backlog: int = 0

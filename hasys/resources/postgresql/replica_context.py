@@ -47,4 +47,4 @@ class ReplicaContext:
 
 
 def _reported_fields(status: ReplicaStatus) -> tuple[object, ...]:
-    return status.state, status.message, status.timeline, status.sync_standby
+    return status.state, status.message, status.timeline, status.sync_standby, status.commits_waiting_since

@@ -15,6 +15,7 @@ import anyio
 from hasys.model.coded_messages import concat, msg
 from hasys.model.database_replica_record import Pair
 from hasys.model.errors import Refused
+from hasys.resources.postgresql.commit_wait_tracker import CommitWaitTracker
 from hasys.resources.postgresql.config_maintenance import bypass_config_errors, restore_managed_precedence
 from hasys.resources.postgresql.hasys_login_role import ACCESS_DENIED_SQLSTATES, repair_access
 from hasys.resources.postgresql.interfaces import Peer, ReplicaRecordStore, ReplicaState, update_record_with_retry
@@ -94,6 +95,8 @@ class SyncReplication:
         self._config_error = ""
         """The error in the user's configuration, if there is one."""
         self._slots, self._next_slot_check = SlotTracker(context.server.session, context.record_event), 0.0
+        self._commit_wait = CommitWaitTracker()
+        sync_names.on_snapshot = self._track_commit_wait
 
     async def run(self) -> None:
         """Manage the standby until cancelled. Raise ``QueryFailed`` if the server stops answering."""
@@ -118,7 +121,8 @@ class SyncReplication:
                     anyio.current_time() > deadline and not e.may_serve_others
                 ):
                     raise
-                self._context.set_state(self._context.status.state, str(e))
+                self._commit_wait.reset()
+                self._context.set_state(self._context.status.state, str(e), commits_waiting_since=None)
                 if e.sqlstate.startswith(ACCESS_DENIED_SQLSTATES):
                     with suppress(QueryFailed):
                         await repair_access(self._context, self._peers())
@@ -303,13 +307,37 @@ class SyncReplication:
 
     async def _update_replica_record(self, change: Pair) -> bool:
         """Apply ``change`` in the store. Return False if this node was superseded and must change nothing more."""
-        try:
-            await update_record_with_retry(self._store, change)
-        except Refused as e:
-            self._superseded = str(e)
-            return False
-        self._recorded_at = anyio.current_time()
-        return True
+        answered, is_applied = anyio.Event(), False
+        async with anyio.create_task_group() as tasks:
+            tasks.start_soon(self._observe_commits_until, answered)
+            try:
+                await update_record_with_retry(self._store, change)
+                self._recorded_at, is_applied = anyio.current_time(), True
+            except Refused as e:
+                self._superseded = str(e)
+            answered.set()  # Cancelling the task instead could close the session in the middle of a query.
+        return is_applied
+
+    async def _observe_commits_until(self, done: anyio.Event) -> None:
+        """Keep taking snapshots while the store does not answer, because commits may begin or cease to wait."""
+        while True:
+            with anyio.move_on_after(POLL_SECONDS):
+                await done.wait()
+            if done.is_set():
+                return
+            try:
+                await self._sync_names.query_replication_state()
+            except QueryFailed:  # The caller's next query shows whether the server has failed.
+                self._commit_wait.reset()
+                self._report_commit_wait()
+
+    def _track_commit_wait(self, snapshot: PrimarySnapshot) -> None:
+        self._commit_wait.observe(snapshot, anyio.current_time())
+        self._report_commit_wait()
+
+    def _report_commit_wait(self) -> None:
+        status = self._context.status
+        self._context.set_state(status.state, status.message, commits_waiting_since=self._commit_wait.waiting_since)
 
     async def _has_settings_drift(self, snapshot: PrimarySnapshot) -> bool:
         """Return whether someone else has changed the durability settings.
@@ -392,4 +420,10 @@ class SyncReplication:
                 ),
                 ReplicaState.PROMOTING,
             )
-        self._context.set_state(state, message, sync_standby=self.standby, position=snapshot.flush_lsn)
+        self._context.set_state(
+            state,
+            message,
+            sync_standby=self.standby,
+            position=snapshot.flush_lsn,
+            commits_waiting_since=self._commit_wait.waiting_since,
+        )

@@ -7,6 +7,7 @@ verified before the next one, by observing that a commit waits or returns unackn
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 
@@ -33,6 +34,8 @@ select current_setting('synchronous_standby_names') as names,
   current_setting('fsync') = 'on' and current_setting('full_page_writes') = 'on' as safe,
   (pg_current_wal_flush_lsn() - '0/0')::bigint as durable,
   array(select pid::text from pg_stat_activity where wait_event = 'SyncRep') as waiting,
+  (select greatest(0, extract(epoch from now() - min(query_start)))::float8 from pg_stat_activity
+   where wait_event = 'SyncRep') as waiting_age,
   array(select application_name from pg_stat_activity where usename = 'hasys') as asking,
   (select last_failed_time > coalesce(last_archived_time, '-infinity') from pg_stat_archiver) as keeps
 """
@@ -62,6 +65,8 @@ class PrimarySnapshot:
     standbys: tuple[StandbyInfo, ...]
     is_archive_failing: bool
     """Whether the last attempt to archive a segment failed, so that WAL accumulates here."""
+    oldest_waiting_statement_seconds: float = 0.0
+    """The age of the oldest statement whose commit waits for a synchronous standby."""
 
     def get_standby_flush_lsn(self, node: str) -> int:
         """Return the position that the standby on ``node`` has flushed, or 0 if it is not connected."""
@@ -76,6 +81,8 @@ class SyncStandbyNames:
         self._settings = settings
         self.value = BLOCK_COMMITS
         """The value that was set last."""
+        self.on_snapshot: Callable[[PrimarySnapshot], None] = lambda snapshot: None
+        """Receives every snapshot, including those that are taken while a change is verified."""
 
     async def query_replication_state(self) -> PrimarySnapshot:
         """Return the current replication state. Raise ``QueryFailed`` on failure.
@@ -84,7 +91,7 @@ class SyncStandbyNames:
         """
         row = (await self._server.session.query(_SNAPSHOT_QUERY))[0]
         standbys = await self._server.session.query(_STANDBYS_QUERY)
-        return PrimarySnapshot(
+        snapshot = PrimarySnapshot(
             standby_names=row["names"],
             is_overridden=await is_overridden(self._server, self._settings, "synchronous_standby_names"),
             is_crash_safe=row["safe"],
@@ -93,7 +100,10 @@ class SyncStandbyNames:
             session_names=tuple(row["asking"]),
             standbys=tuple(StandbyInfo(**dict(standby.items())) for standby in standbys),
             is_archive_failing=bool(row["keeps"]),
+            oldest_waiting_statement_seconds=row["waiting_age"],
         )
+        self.on_snapshot(snapshot)
+        return snapshot
 
     async def write_and_signal_reload(self, value: str) -> None:
         """Write the setting and signal a reload, without waiting for the change to take effect."""

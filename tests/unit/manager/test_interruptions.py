@@ -118,6 +118,17 @@ def test_local_restart_is_one_interruption(events, down) -> None:
     assert summarize(availability([*RUNNING, *events])) == ([(100, down, CRASH.cause, False)] if down else [])
 
 
+def test_commit_wait_counts_from_its_start_although_a_new_agent_reports_it_late() -> None:
+    adoption = [web_event("GroupDegraded", 102), web_event("GroupRestored", 104), web_event("GroupRunning", 104.1)]
+    wait = [web_event("GroupInterrupted", 105, cause="commits wait", took=5), web_event("GroupRestored", 106.5)]
+    assert summarize(availability([*RUNNING, *adoption, *wait])) == [(100, 6.5, "commits wait", False)]
+
+
+def test_commit_wait_that_is_reported_twice_is_counted_once() -> None:
+    first, second = web_event("GroupInterrupted", 102, took=2), web_event("GroupInterrupted", 111, took=11)
+    assert availability([*RUNNING, first, web_event("GroupRunning", 110), second, RESTORED]).downtime == 30 * 10**6
+
+
 def test_restart_counts_without_earlier_events() -> None:
     assert availability([CRASH, DEGRADED, RESTORED]).downtime == 30 * 10**6
 

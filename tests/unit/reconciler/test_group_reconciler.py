@@ -23,7 +23,7 @@ from hasys.util.group_state_files import GroupState
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.support.messages import english
-from tests.support.reconciler.fakes import AgentHarness, app, deleting, group, running_agent, vip
+from tests.support.reconciler.fakes import AgentHarness, FakeDriver, app, deleting, group, running_agent, vip
 
 pytestmark = pytest.mark.anyio
 
@@ -213,6 +213,49 @@ async def test_new_agent_ends_interruption_that_may_still_be_open(tmp_path: Path
         agent.permit("web", 1)
         await settle(5)
         assert interruption_events(agent) == recorded
+
+
+@pytest.mark.parametrize("optional", [False, True])
+async def test_waiting_commits_are_an_interruption_of_a_resource_that_stays_running(tmp_path: Path, optional) -> None:
+    async with running_agent(tmp_path) as agent:
+        agent.put(group(), app(tolerated=optional))
+        agent.permit("web", 1)
+        await settle(5)
+        agent.store.reports.clear()
+        agent.drivers["app"].set_state(State.RUNNING, commits_waiting_since=anyio.current_time() - 4)
+        await settle(100)
+        durations = [event.duration.ToSeconds() for report in agent.store.reports for event in report.events]
+        assert durations == ([] if optional else [4])
+        agent.drivers["app"].set_state(State.RUNNING, commits_waiting_since=None)
+        await settle(5)
+        assert interruption_events(agent) == ([] if optional else ["GroupInterrupted", "GroupRestored"])
+        assert set(agent.store.reported_states("app")) <= {"Running"}
+
+
+async def test_commit_wait_is_recorded_again_after_the_leader_reports_the_group_as_running(tmp_path: Path) -> None:
+    async with running_agent(tmp_path) as agent:
+        agent.put(group(), app())
+        agent.permit("web", 1)
+        await settle(5)
+        agent.drivers["app"].set_state(State.RUNNING, commits_waiting_since=anyio.current_time())
+        for phase in ("Degraded", "Running", "Running"):
+            stored = group()
+            stored.status.phase = phase
+            agent.put(stored)
+            await settle(1)
+        assert interruption_events(agent) == ["GroupInterrupted", "GroupInterrupted"]
+
+
+async def test_new_agent_ends_commit_wait_that_may_still_be_open(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr(FakeDriver, "reports_commit_waits", True, raising=False)
+    async with running_agent(tmp_path) as agent:
+        agent.running.add("app")
+        stored = group()
+        stored.status.phase = "Running"
+        agent.put(stored, app())
+        agent.permit("web", 1)
+        await settle(5)
+        assert interruption_events(agent) == ["GroupRestored"]
 
 
 async def test_changed_resource_interrupts_group_but_added_or_deleted_does_not(tmp_path: Path) -> None:

@@ -96,6 +96,37 @@ async def test_deposed_primary_acknowledges_no_commit_and_drops_no_standby(env: 
     assert await primary.rows() == []
 
 
+async def test_commit_wait_begins_and_ends_while_the_store_is_unavailable(env: Environment) -> None:
+    primary = env.primary
+    primary.partitioned = True
+    try:
+        with env.sync_standby.paused():
+            write = BackgroundWrite(primary, 1)
+            await env.wait_until(lambda: primary.replica.status.commits_waiting_since is not None)
+            assert (primary.state, write.confirmed) == (ReplicaState.PRIMARY, None)
+        await env.wait_until(lambda: write.confirmed is True and primary.replica.status.commits_waiting_since is None)
+    finally:
+        primary.partitioned = False
+    await env.wait_until(lambda: "PartnerJoined" in dict(primary.events))
+
+
+async def test_commit_wait_is_dated_from_before_an_agent_restart(env: Environment) -> None:
+    primary = env.primary
+    with env.sync_standby.paused():
+        primary.partitioned = True  # This keeps the first agent from dropping the standby.
+        try:
+            began, write = anyio.current_time(), BackgroundWrite(primary, 1)
+            await env.wait_until(lambda: primary.replica.status.commits_waiting_since is not None)
+            restarted = anyio.current_time()
+            await primary.restart_agent()
+            await env.wait_until(lambda: primary.replica.status.commits_waiting_since is not None)
+            assert began <= (primary.replica.status.commits_waiting_since or 0) < restarted - 1
+        finally:
+            primary.partitioned = False
+        await env.wait_until(lambda: write.confirmed is True and primary.replica.status.commits_waiting_since is None)
+        await env.wait_until(lambda: "PartnerJoined" in dict(primary.events))
+
+
 async def test_commits_wait_for_a_second_replica_as_soon_as_one_is_required(env: Environment) -> None:
     """The manifest changes while only one replica is left."""
     primary, async_standby = env.primary, env.async_standby
