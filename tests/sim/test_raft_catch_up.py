@@ -117,6 +117,28 @@ def test_member_with_a_longer_but_outdated_log_is_sent_the_membership() -> None:
     assert Membership.from_message(response.message.pre_vote_answer.members) == core.membership
 
 
+def test_outdated_report_does_not_displace_the_reported_leader() -> None:
+    core = open_core("n5", voters("n1", "n2", "n3"))
+    # n3 was removed before n4 joined, but it still runs and responds last.
+    for peer, reported in (("n1", voters("n1", "n2", "n4")), ("n3", voters("n1", "n2", "n3"))):
+        answer = pb.PreVoteAnswer(members=pb.Membership.FromString(reported.encode()))
+        core.receive(0.0, peer, pb.Message(voting=True, pre_vote_answer=answer))
+
+    assert "n4" in core.members_to_contact().names
+    assert core.voters == ("n1", "n2", "n3")
+
+
+def test_membership_query_does_not_carry_a_failed_candidates_term_to_the_leader() -> None:
+    core = open_core("n4", voters("n1", "n2", "n3"))
+    replicate(core, "n1", voters("n1", "n2", "n3"))
+    core.advance(2 * TIMING.election_max)
+
+    core.receive(core.now, "n3", pb.Message(term=2, voting=True, pre_vote_answer=pb.PreVoteAnswer()))
+    core.receive(core.now, "n1", pb.Message(term=1, voting=True, heartbeat=pb.Heartbeat(round=1)))
+
+    assert (core.term, core.leader) == (1, "n1")
+
+
 # ---------------------------------------------------------------------- Snapshot transfer under load
 def write_steadily(world: MembershipWorld, leader: str, count: int) -> None:
     for _ in range(count):

@@ -118,6 +118,15 @@ class MembershipTracker:
         Its members are contacted but never counted.
         """
 
+    def on_reported(self, membership: Membership) -> None:
+        """Add the members that a peer reported to the hint.
+
+        Earlier reports are kept, because the last peer to respond may itself lag or have been removed.
+        """
+        earlier = self.hint.members if self.hint is not None else ()
+        omitted = (member for member in earlier if membership.get(member.name) is None)
+        self.hint = replace(membership, members=(*membership.members, *omitted))
+
     def on_append(self, index: int, membership: Membership) -> None:
         """Record a membership change that was appended at ``index``."""
         self._set_changes([*self._changes, (index, membership)])

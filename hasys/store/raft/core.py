@@ -18,7 +18,7 @@ from hasys.model.timing import Timing
 from hasys.store.interfaces import ApplyResult, LeadershipProof, StateMachine
 from hasys.store.log.membership import Membership
 from hasys.store.raft.competing_sites import CompetingSites
-from hasys.store.raft.elections import Elections
+from hasys.store.raft.elections import QUERY_ATTEMPT, Elections
 from hasys.store.raft.empty_log_vote_check import Admission
 from hasys.store.raft.follower import Follower, ProposalForwarder
 from hasys.store.raft.journal import FIRST_INDEX, OpenedJournal, WriteJob
@@ -189,7 +189,9 @@ class RaftCore(RaftState):
     def _on_pre_vote_answer(self, peer: str, message: pb.Message) -> None:
         answer = message.pre_vote_answer
         if answer.HasField("members"):
-            self.members.hint = Membership.from_message(answer.members)
+            self.members.on_reported(Membership.from_message(answer.members))
+        if answer.attempt == QUERY_ATTEMPT:  # adopting a failed candidate's term would depose a healthy leader
+            return
         if message.term > self.term and not self.is_leader:
             self.become_follower(message.term)
         elif self.elections.on_pre_vote_answer(peer, answer, voting=message.voting):
