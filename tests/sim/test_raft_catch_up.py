@@ -8,7 +8,7 @@ from hasys.config import Member
 from hasys.store.log.membership import Membership
 from hasys.store.raft import leader as leader_module
 from hasys.store.raft.core import RaftCore
-from hasys.store.raft.journal import open_journal
+from hasys.store.raft.journal import load_journal, open_journal
 from hasys.store.raft.log import ENTRY_MEMBERSHIP
 from hasys.v1 import raft_pb2 as pb
 from tests.sim.raft_disk import SimulatedDisk
@@ -179,3 +179,18 @@ def test_stalled_transfer_retains_a_bounded_log(monkeypatch: pytest.MonkeyPatch)
     write_steadily(world, leader, 300)
 
     assert len(core.journal.items) < 100
+
+
+def test_retained_entries_are_not_rewritten_to_disk(monkeypatch: pytest.MonkeyPatch) -> None:
+    world, leader = start_slow_transfer(monkeypatch)
+    core = core_of(world, leader)
+    world.isolate("n4")
+
+    write_steadily(world, leader, 300)
+    world.run(0.1)
+
+    stored = load_journal(world.machines[leader].disk)  # type: ignore[arg-type]
+    assert stored is not None
+    assert len(core.journal.items) > 300
+    assert len(stored.items) < 100
+    assert stored.items[1:] == core.journal.items[1 - len(stored.items) :]

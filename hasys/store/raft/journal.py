@@ -79,6 +79,8 @@ class Journal:
         self._pending: list[pb.Record] = []
         self._unsynced: deque[tuple[int, int]] = deque()  # (sequence number, last index at that point)
         self._rewrite_due = True
+        self._file_base = FIRST_INDEX
+        """The index up to which a rewritten file omits the entries, even if they are still in memory."""
         self._snapshot_due = False
         self._job: WriteJob | None = None
 
@@ -155,10 +157,15 @@ class Journal:
         self._queue_record(pb.Record(standing=pb.Standing(incarnation=self.incarnation, voting=True)))
         self.ballot_seq = self.seq
 
-    def compact_with_snapshot(self, snapshot: SnapshotFile, keep: int) -> None:
-        """Store a local snapshot, and drop the entries that precede it by more than ``keep``."""
+    def compact_with_snapshot(self, snapshot: SnapshotFile, keep: int, keep_in_memory: int = 0) -> None:
+        """Store a local snapshot, and drop the entries that precede it by more than ``keep``.
+
+        Up to ``keep_in_memory`` entries before the snapshot stay readable but are left out of the file, because
+        encoding many entries would block the event loop for longer than a leader may be silent.
+        """
         self.snapshot = snapshot
-        base = max(self.first_index, snapshot.index - keep)
+        self._file_base = snapshot.index - keep
+        base = max(self.first_index, snapshot.index - max(keep, keep_in_memory))
         term = self.term_at(base)
         self.items = [(b"", base, term), *self.items[base + 1 - self.first_index :]]
         self._request_rewrite()
@@ -205,13 +212,14 @@ class Journal:
         The new file uses the other pair of slots in the sync marker file, which records how much of a journal is
         durable.
         """
-        _, index, term = self.items[0]
+        base = max(0, self._file_base - self.first_index)
+        _, index, term = self.items[base]
         records = [
             pb.Record(base=pb.Base(index=index, term=term)),
             pb.Record(standing=pb.Standing(incarnation=self.incarnation, voting=self.voting)),
             pb.Record(ballot=pb.Ballot(term=self.term, voted_for=self.voted_for)),
         ]
-        records += [pb.Record(entry=pb.LogEntry(index=i, term=t, command=c)) for c, i, t in self.items[1:]]
+        records += [pb.Record(entry=pb.LogEntry(index=i, term=t, command=c)) for c, i, t in self.items[base + 1 :]]
         self._salt, self._serial = file_format.new_salt(), 1
         data = file_format.encode_header(self._salt)
         data += file_format.encode_batch(self._salt, 1, pb.Batch(records=records).SerializeToString())

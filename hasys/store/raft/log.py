@@ -194,8 +194,9 @@ class LogCompactor:
             yield
         if index > self._journal.first_index:  # otherwise a leader's snapshot was installed meanwhile
             snapshot = SnapshotFile(index, term, pack_snapshot(members, b"".join(parts)))
-            keep = max(self._entries_to_keep(index), self._entries_for_catch_up(index))
-            self._journal.compact_with_snapshot(snapshot, keep)
+            self._journal.compact_with_snapshot(
+                snapshot, self._entries_to_keep(index), keep_in_memory=self._entries_for_catch_up(index)
+            )
 
     def _is_snapshot_due(self, applied_index: int) -> bool:
         """Return whether enough was written and applied since the last snapshot."""
