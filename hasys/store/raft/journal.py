@@ -176,6 +176,7 @@ class Journal:
         agrees = self.first_index <= snapshot.index <= self.last_index and self.term_at(snapshot.index) == snapshot.term
         tail = self.items[snapshot.index + 1 - self.first_index :] if agrees else []
         self.items = [(b"", snapshot.index, snapshot.term), *tail]
+        self._file_base = snapshot.index
         if not agrees:
             self.durable_index = min(self.durable_index, snapshot.index - 1)
             self._unsynced.clear()
