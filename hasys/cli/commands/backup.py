@@ -111,7 +111,8 @@ def restore(files: Sequence[Path], path: Path) -> None:
         echo(
             msg(
                 "cli_restore.start_others",
-                "then, on {names}: remove the data directory and start hasys; each member votes once it has caught up",
+                "then, on {names}: move the data directory away (keep it, because it holds the quarantine) and start "
+                "hasys; each member votes once it has caught up",
                 names=", ".join(others),
             )
         )

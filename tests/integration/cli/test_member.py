@@ -177,7 +177,9 @@ def test_backup_is_restored_on_one_member_and_replicated_to_the_others(cluster: 
     assert has_message(cluster.run_refused(*restore), "backup_restore.data_dir_not_empty")
     for name in ("n1", "n2", "w"):
         cluster.wipe(name)
-    assert has_message(cluster.run_ok(*restore), "cli_restore.start_first", node="n1")
+    output = cluster.run_ok(*restore)
+    assert has_message(output, "cli_restore.start_first", node="n1")
+    assert "move the data directory away" in output, "removing it would delete the quarantine records"
     cluster.start(["n1"])
     cluster.wait_until(lambda: cluster.states().get("n1") == "Leader", "the restored one leads alone")
     assert group_names(cluster) == {"kept"}
