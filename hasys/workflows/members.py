@@ -99,6 +99,7 @@ async def replace_member(
     """
     added = not any(view.name == name for view in (await client.members()).members)
     if added:
+        _check_not_in_group_specs(old, name, await _list_groups(client))
         await add_member(client, name, spec, create_directory, on_warning)
     on_registered(added)
     try:
@@ -122,6 +123,21 @@ async def replace_member(
         ) from None
     on_progress(msg("member_workflow.replaced", "replaced {old} with {node}", old=old, node=name))
     return response
+
+
+def _check_not_in_group_specs(old: str, new: str, groups: Iterable[pb.Group]) -> None:
+    """Raise :class:`Refused` if a group lists ``old``, because the cluster would refuse to remove that member."""
+    if names := [g.metadata.name for g in groups if any(node.name == old for node in g.spec.nodes)]:
+        raise Refused(
+            msg(
+                "member_workflow.old_in_group_spec",
+                "remove {old} from spec.nodes of these groups first: {groups}; if a group has no other node, add "
+                "{node} with 'hasys member add' and list it there instead",
+                old=old,
+                groups=", ".join(names),
+                node=new,
+            )
+        )
 
 
 async def _wait_until_voting(client: Client, name: str, timeout: float) -> None:

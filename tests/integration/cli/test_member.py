@@ -55,6 +55,15 @@ def test_replace_removes_no_member_until_replacement_votes_and_is_resumable(clus
     assert has_message(cluster.run_ok(*args), "member_workflow.replaced", old="n2", node="n4")
 
 
+def test_replace_adds_no_member_while_a_group_lists_the_old_one(cluster: RealCluster) -> None:
+    apply_group(cluster, "web", "n2")
+    result = cluster.run("member", "replace", "n2", "n4", *cluster.member_options("n4"), "--timeout", "100ms")
+    assert cluster.states().keys() == {"n1", "n2", "w"}
+    assert result.exit_code == 1
+    assert has_message(result.stderr, "member_workflow.old_in_group_spec", groups="web", old="n2")
+    assert not (cluster.directory / "n4").exists()
+
+
 def test_voters_are_added_one_at_a_time_and_removed_voter_logs_its_removal(cluster: RealCluster) -> None:
     output = cluster.run_ok(*cluster.add_args("n4"))
     assert "hasys node run --config n4/node.yaml" in output

@@ -48,6 +48,9 @@ class FakeClient:
         state = "Follower" if virtual_time.now() >= CATCH_UP_SECONDS else "Joining"
         return api.ListMembersResponse(members=[api.MemberView(name=name, state=state) for name in self._names])
 
+    async def list(self, kind: str) -> api.ListResponse:
+        return api.ListResponse()
+
     async def add_member(self, name: str, spec: pb.NodeSpec) -> None:
         self.changes.append(f"add {name}")
         self._names.append(name)
