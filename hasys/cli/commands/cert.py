@@ -11,6 +11,7 @@ from typing import Any
 import click
 import yaml
 from cryptography import x509
+from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 
 from hasys.api.schema import string_formats
 from hasys.cli.cluster_context_selection import context_option, context_path
@@ -106,6 +107,17 @@ def _renew_certificate(certificate: Path, key: Path, ca_file: Path, ca_dir: Path
                 ca_dir=ca_dir,
             )
         )
+    try:  # This does not check the validity period, so an expired certificate remains renewable.
+        old.verify_directly_issued_by(authority.issued.certificate)
+    except (InvalidSignature, UnsupportedAlgorithm, TypeError, ValueError):
+        raise Refused(
+            msg(
+                "cli_cert.not_signed_by_ca",
+                "{certificate} was not signed by the CA in {ca_dir}, so it cannot be renewed",
+                certificate=certificate,
+                ca_dir=ca_dir,
+            )
+        ) from None
     new = _reissue(authority, old, certificate)
     replace_files({
         key: (new.key_pem, 0o600),

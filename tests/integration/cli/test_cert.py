@@ -10,6 +10,9 @@ from pathlib import Path
 
 import pytest
 import yaml
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec
 
 from hasys.config import node_yaml_parser as node_config
 from hasys.node import pki
@@ -139,3 +142,28 @@ def test_issue_refuses_name_that_is_invalid_in_a_certificate(
     result = hasys("cert", "issue", name, "--person", "--ca", cluster_dir / "ca", "--out", tmp_path / "own")
     assert (result.exit_code, result.stderr.count("\n")) == (1, 1), result.output
     assert not (tmp_path / "own").exists()
+
+
+def test_renew_refuses_certificate_that_the_ca_did_not_sign(hasys: Run, cluster_dir: Path) -> None:
+    ca = CertificateAuthority.load(cluster_dir / "ca").issued.certificate
+    path = cluster_dir / "client" / "client.crt"
+    genuine, other_key = read_certificate(path), ec.generate_private_key(ec.SECP256R1())
+    forged = x509.CertificateBuilder(
+        ca.subject, genuine.subject, other_key.public_key(), 1, ca.not_valid_before_utc, ca.not_valid_after_utc
+    ).sign(other_key, hashes.SHA256())
+    path.write_bytes(forged.public_bytes(serialization.Encoding.PEM))
+    before = {file: file.read_bytes() for file in path.parent.iterdir()}
+    result = hasys("cert", "renew", path.parent, "--ca", cluster_dir / "ca")
+    assert result.exit_code == 1
+    assert has_message(result.stderr, "cli_cert.not_signed_by_ca")
+    assert {file: file.read_bytes() for file in path.parent.iterdir()} == before
+
+
+def test_renew_accepts_expired_certificate(hasys: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    out = tmp_path / "old"
+    with monkeypatch.context() as patch:
+        patch.setattr(pki, "LEAF_LIFETIME", -datetime.timedelta(hours=1))
+        assert hasys("init", "--cluster", "c", "--node", "n1=127.0.0.1", "--out", out).exit_code == 0
+    assert hasys("cert", "show", out / "n1").exit_code == 1
+    assert hasys("cert", "renew", out / "n1", "--ca", out / "ca").exit_code == 0
+    assert hasys("cert", "show", out / "n1").exit_code == 0
