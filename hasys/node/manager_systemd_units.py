@@ -68,7 +68,7 @@ WantedBy=multi-user.target
         return unit_files.with_checksum_header(self.unit, text)
 
     def start(self, text: str, on_progress: ProgressCallback, on_warning: ProgressCallback) -> None:
-        """Write the unit, enable it and start it."""
+        """Write the unit, enable it and start it. A running service is restarted."""
         if not os.access(UNIT_DIR, os.W_OK):
             raise Refused(
                 msg(
@@ -76,7 +76,10 @@ WantedBy=multi-user.target
                 )
             )
         unit_files.write_units({self.unit: text}, UNIT_DIR, Path("/etc/hasys"), on_warning)
+        was_running = systemd.is_active(self.unit)
         systemd.enable_and_start(self.unit)
+        if was_running:  # Even with an unchanged unit, because systemd reads the certificate files only at a start.
+            systemd.restart(self.unit)
         on_progress(
             msg("install.service_started", "{unit} is running; view its log with: journalctl -u {unit}", unit=self.unit)
         )
