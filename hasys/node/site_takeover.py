@@ -86,12 +86,20 @@ def plan_takeover(context_path: Path, config: NodeConfig, *, others_are_off: boo
             )
         )
     if state.primary_site == config.me.site and not successor:
+        if not config.me.site:
+            raise Refused(
+                msg(
+                    "site_takeover.unnamed_site_is_primary",
+                    "this node is already at the primary site, which serves whenever it has quorum; there is nothing "
+                    "to take over",
+                )
+            )
         raise Refused(
             msg(
                 "site_takeover.site_is_primary",
                 "site {site} is already the primary site and serves whenever it has quorum; there is nothing "
                 "to take over",
-                site=config.me.site or "one",
+                site=config.me.site,
             )
         )
     unreachable_seconds = seconds(status.cluster.silent)
