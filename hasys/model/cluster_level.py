@@ -27,7 +27,7 @@ DEGRADED_RESOURCES = 19
 DESTINATIONS = 18
 """A planned move records its destination in the group, and the replicas there are brought in sync before the stop."""
 CONFIG_FILE_CHECKS = 17
-"""A ConfigFile can have a ``check_supported``."""
+"""A ConfigFile can have a ``check``."""
 DRILLS = 16
 """A group records its last drill."""
 SITE_SWITCHOVER = 15

@@ -101,12 +101,12 @@ def replay(args: argparse.Namespace) -> int:
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.sim.store", description=__doc__)
     parser.add_argument("--minutes", type=float, default=1.0)
-    parser.add_argument("--histories", type=int, default=0, help="so many instead of so long")
+    parser.add_argument("--histories", type=int, default=0, help="run this many histories and ignore --minutes")
     parser.add_argument("--seconds", type=float, default=60.0, help="virtual seconds of each history")
     parser.add_argument("--seed", type=int, default=0, help="first seed")
-    parser.add_argument("--jobs", type=int, default=2, help="processes")
-    parser.add_argument("--fault", choices=MUTATIONS, default="", help="break a rule on purpose")
-    parser.add_argument("--replay", type=int, metavar="SEED", help="play one seed, shrink it, tell its story")
+    parser.add_argument("--jobs", type=int, default=2, help="number of worker processes")
+    parser.add_argument("--fault", choices=MUTATIONS, default="", help="enable this mutation")
+    parser.add_argument("--replay", type=int, metavar="SEED", help="run one seed; shrink and print a failure")
     args = parser.parse_args()
     return replay(args) if args.replay is not None else run(args)
 
