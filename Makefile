@@ -53,7 +53,7 @@ test: $(STAMP)  ## run everything that CI runs, including a short test of every 
 SUITES := deep long matrix-etcd databases shares monitoring modules sdk ansible install-test vm-test \
 	lifecycle chaos disasters restarts silences endurance directories postgresql-faults \
 	sim sim-leases histories linearize linearize-etcd kills powercuts fuzz pythons lowest newest pips
-# The randomized suites run briefly here. docs/testing.md gives the lengths for a release.
+# The randomized suites run briefly here. docs/development/testing.md gives the lengths for a release.
 ARGS_lifecycle         := --minutes 4
 ARGS_chaos             := --minutes 2
 ARGS_disasters         := --minutes 2
@@ -219,7 +219,7 @@ long: $(STAMP)  ## suite: the tests marked long, one at a time: etcd, upgrades, 
 	@sh tools/debian.sh faketime
 	@$(BIN)/pytest -q --durations=25 -m long $(KERNELS) $(ARGS)
 
-two-nodes: $(STAMP)  ## suite: every row of docs/two-nodes.md on real nodes (root, long); ARGS="-x"
+two-nodes: $(STAMP)  ## suite: every row of docs/guides/two-nodes.md on real nodes (root, long); ARGS="-x"
 	@$(BIN)/pytest -q tests/e2e/two_nodes/test_two_nodes.py tests/e2e/two_nodes/test_two_nodes_arbiter.py \
 		tests/e2e/two_nodes/test_two_nodes_alone_allowed.py $(ARGS)
 
@@ -243,7 +243,7 @@ matrix-etcd: $(STAMP)  ## suite: the failover tests with etcd as the store (root
 	@HASYS_LAB_STORE=etcd $(BIN)/pytest -q tests/e2e/failover/test_failover_loss.py tests/e2e/failover/test_failover_processes.py \
 		tests/e2e/failover/test_public_network.py tests/e2e/matrix $(ARGS)
 
-matrix: $(STAMP)  ## suite: every test that proves a row of docs/matrix.md (root, long); ARGS="-x"
+matrix: $(STAMP)  ## suite: every test that proves a row of docs/development/matrix.md (root, long); ARGS="-x"
 	@$(BIN)/python -m tests.e2e.matrix $(ARGS)
 
 install-test: $(STAMP)  ## suite: install, use and remove the packages on bare Debian machines (root, long); ARGS="--suite trixie"

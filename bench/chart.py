@@ -1,6 +1,6 @@
 """Draw the results of the failover benchmark as an SVG chart.
 
-    python -m bench.chart RESULTS.json docs/failover.svg
+    python -m bench.chart RESULTS.json docs/images/failover.svg
 
 Each run is a dot on a logarithmic axis, and the median is a bar. A row is red if two machines ever held the address at
 the same time.

@@ -1,6 +1,6 @@
 # Two servers at the primary site and one at a remote site. Failover to n3 is manual (hasys switchover shop --to n3).
 # There the service has an address in the remote network, and a DNS name directs the clients to it.
-# See docs/reference/sites.md.
+# See docs/guides/disaster-recovery.md.
 apiVersion: hasys/v1
 kind: Group
 metadata: {name: shop}

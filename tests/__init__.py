@@ -1,4 +1,4 @@
-"""The tests of hasys. docs/testing.md describes the layout and the suites."""
+"""The tests of hasys. docs/development/testing.md describes the layout and the suites."""
 
 from pathlib import Path
 

@@ -2,11 +2,11 @@
 
 The documentation derives its lists from these marks::
 
-    python -m tests.proofs               write docs/reference/proofs.md
+    python -m tests.proofs               write docs/development/proofs.md
     python -m tests.proofs S1a row-4     run the tests for these ids; pytest options follow "--"
 
-An id is a guarantee in docs/guarantees.md (S1a), a feature in docs/features.md (A14), or a row in docs/matrix.md
-(row-4, arbiter-3). A scenario lists its ids in a comment: ``# Proves: A14, row-4``.
+An id is a guarantee in docs/concepts/guarantees.md (S1a), a feature in docs/development/features.md (A14), or a row in
+docs/development/matrix.md (row-4, arbiter-3). A scenario lists its ids in a comment: ``# Proves: A14, row-4``.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from typing import NamedTuple
 import pytest
 
 TESTS_DIR = Path(__file__).parent
-PROOFS_PAGE = TESTS_DIR.parent / "docs" / "reference" / "proofs.md"
+PROOFS_PAGE = TESTS_DIR.parent / "docs" / "development" / "proofs.md"
 SCENARIOS_DIR = TESTS_DIR / "scenarios" / "data"
 _PROVES = re.compile(r"^# Proves: (.+)$", re.M)
 _ID = re.compile(r"(\D+?)(\d+)?(\w?)")
@@ -104,7 +104,7 @@ def _relative_path(path: Path) -> str:
 
 
 def render_page() -> str:
-    """Return the content of docs/reference/proofs.md."""
+    """Return the content of docs/development/proofs.md."""
     parts = [_HEADING]
     for id, claim_proofs in proofs().items():
         parts.append(f"## {id}\n\n")

@@ -133,7 +133,7 @@ def render_page(notice: str) -> str:
     """Return the Markdown page. ``notice`` is the comment that marks the page as generated."""
     lines = ["# Fixed timeouts and limits", "", notice]
     lines += ["For configurable values, see [manifests](manifests.md) and [settings](settings.md). For the limits of the store, see",
-              "[architecture](../architecture/README.md#limits-of-the-store)."]  # fmt: skip
+              "[architecture](../development/architecture/README.md#limits-of-the-store)."]  # fmt: skip
     for title, rows in SECTIONS.items():
         lines += [
             "",

@@ -1,6 +1,6 @@
 """Render the text on standard input as an SVG image of a terminal.
 
-hasys demo | python tools/terminal_svg.py docs/demo.svg
+hasys demo | python tools/terminal_svg.py docs/images/demo.svg
 """
 
 from __future__ import annotations

@@ -45,7 +45,7 @@ _POLICY_SUMMARIES = {
         "the other node takes over; if only the link between them is down, both serve",
     ),
 }
-"""A one-line summary of each two-node policy. See docs/two-nodes.md for details."""
+"""A one-line summary of each two-node policy. See docs/guides/two-nodes.md for details."""
 
 _GROUP_TEMPLATE = """\
 # The first group of cluster {cluster}: hasys apply -f {file} --wait

@@ -25,11 +25,11 @@ HEALTH_PORT = 7415
 
 SAFE, ARBITER, ALONE_ALLOWED = "safe", "arbiter", "alone-allowed"
 POLICIES = (SAFE, ARBITER, ALONE_ALLOWED)
-"""The policies for two nodes without a third voter that lose contact with each other. See docs/two-nodes.md."""
+"""The policies for two nodes without a third voter that lose contact with each other. See docs/guides/two-nodes.md."""
 TAKEOVER_POLICIES = (ARBITER, ALONE_ALLOWED)
 """The policies under which a node may take over a group without its peer."""
 WATCHDOG_MODES = ("off", "auto", "required")
-"""How a node uses its machine's watchdog: never, if there is one, or as a requirement (docs/fencing.md)."""
+"""How a node uses its machine's watchdog: never, if there is one, or as a requirement (docs/guides/fencing.md)."""
 ROLES = ("Voter", "Witness", "Observer")
 SMALL_CLUSTER_MEMBERS = 100
 """The maximum number of members in node.yaml. Up to this size, every member is notified of every change."""
@@ -251,7 +251,7 @@ class NodeConfig:
 
     @property
     def ownership_tokens_path(self) -> Path:
-        """The location of this node's ownership tokens (docs/two-nodes.md), which must survive a power loss."""
+        """The location of this node's ownership tokens (docs/guides/two-nodes.md), which must survive a power loss."""
         return self.data_dir / "tokens"
 
     @property

@@ -123,7 +123,7 @@ class PingReply:
 
 @dataclass(frozen=True, slots=True)
 class StartOverride:
-    """Start a quorum override, which holds the group without a majority (docs/decisions/0005).
+    """Start a quorum override, which holds the group without a majority (docs/development/decisions/0005).
 
     Only root may send it.
     """

@@ -83,7 +83,7 @@ class AgentProcess:
 
 @dataclass(frozen=True, slots=True)
 class StoredOverride(QuorumOverride):
-    """The persistent record of a quorum override (docs/decisions/0005)."""
+    """The persistent record of a quorum override (docs/development/decisions/0005)."""
 
     leaving: bool = False
     """Whether the operator has ended the override, so that the group is stopping gracefully."""

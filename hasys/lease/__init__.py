@@ -1,4 +1,5 @@
 """The lease protocol, which decides which node may act for a group and until when.
 
-This package does no I/O and reads no clock. The design is in docs/decisions/0001 and docs/decisions/0002.
+This package does no I/O and reads no clock. The design is in docs/development/decisions/0001 and
+docs/development/decisions/0002.
 """

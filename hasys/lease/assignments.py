@@ -17,7 +17,7 @@ class GroupAssignment(Assignment):
 
     The previous holder may stop gracefully until it releases the group or ``revoked`` is committed. The expiry of its
     grant frees the group only after ``revoked`` is committed. Until then, only a release confirmed by its guard does
-    (docs/decisions/0002).
+    (docs/development/decisions/0002).
     """
 
     version: int = 0
@@ -33,7 +33,7 @@ class GroupAssignment(Assignment):
     Each value is the node's watchdog timeout plus 0.5 s, or the time to wait for a fence.
     """
     candidates: frozenset[str] = frozenset()
-    """The nodes whose quorum override for this group the leader adopts (docs/decisions/0005)."""
+    """The nodes whose quorum override for this group the leader adopts (docs/development/decisions/0005)."""
 
     farm: str = ""
     """The farm that the group belongs to, if the group is a farm instance."""

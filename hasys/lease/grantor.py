@@ -1,7 +1,8 @@
 """The leader's side of the lease protocol: which groups a node may act for, and until when.
 
-This module does no I/O; the caller passes the time. The safety argument is in docs/architecture ("Why two nodes never
-hold a group") and in docs/decisions/0002. The simulation in tests/sim/grants runs this same code.
+This module does no I/O; the caller passes the time. The safety argument is in docs/development/architecture ("Why two
+nodes never hold a group") and in docs/development/decisions/0002. The simulation in tests/sim/grants runs this same
+code.
 
 The rules use three times. ``t_q`` is the send time of the heartbeat round that proves a grant. After ``silent_since``,
 the voters of this leader answered no earlier leader (both are in
@@ -21,9 +22,9 @@ change with time.
    ``silent_since + over(ttl_max)``, or the node itself reports the group as held at E. A release proves nothing about
    what earlier leaders granted to other nodes. Resources that can outlive a grant, such as programs and mounts, are
    waited for on every recorded former holder until that node is known to be clear of them.
-4.  No other node holds the group by a self-renewing quorum override (docs/decisions/0005). Overrides that this store
-   learned of before it became the leader count too, because a guard renews an override only after it has reported the
-   override to every store.
+4.  No other node holds the group by a self-renewing quorum override (docs/development/decisions/0005). Overrides that
+this store learned of before it became the leader count too, because a guard renews an override only after it has
+reported the override to every store.
 5.  No other reachable node reports that something of the group is still running or mounted there. The leader believes a
    live guard regardless of the time. If a guard becomes unreachable after such a report, the leader waits for as long
    as the resources may outlive that report, whichever boot of the guard sent it and whichever leader received it.

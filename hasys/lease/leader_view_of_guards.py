@@ -10,7 +10,7 @@ from hasys.lease.wire import UNKNOWN_HEALTH, Grant, GuardHealth, KeepAlive
 
 @dataclass(frozen=True, slots=True)
 class LeadershipProof:
-    """Proof that this member may answer keep-alives now (docs/architecture, "Why two nodes never hold a group").
+    """Proof that this member may answer keep-alives now (architecture guide, "Why two nodes never hold a group").
 
     Only a leader that has committed and applied an entry of its own term has such a proof.
     """

@@ -479,7 +479,7 @@ class ClusterView:
     uses_tokens: bool = False
     """Whether the cluster has two nodes and no third voter, and so uses ownership tokens.
 
-    The leader then moves no group merely because a node is unreachable (docs/two-nodes.md).
+    The leader then moves no group merely because a node is unreachable (docs/guides/two-nodes.md).
     """
     farms: bool = True
     """Whether every member supports groups of mode Farm."""

@@ -5,7 +5,7 @@ argument of another message, an operand of ``+``, :func:`concat` or :func:`join_
 An f-string, ``str.join`` and serialization return a plain string. To cross a process boundary, send the result of
 :func:`encode_codes` next to the text, and call :func:`restore_codes` on the other side.
 
-A code is only for display and for tests. See "Messages and translations" in docs/development.md.
+A code is only for display and for tests. See "Messages and translations" in docs/development/README.md.
 """
 
 from __future__ import annotations

@@ -574,13 +574,13 @@ _REASONS = (
     # Monitor events, reported by agents.
     EventReason(
         "DrillPassed", N, "{group} started successfully on {node} in a drill",
-        meaning="A scheduled [drill](drills.md) of the group passed.",
+        meaning="A scheduled [drill](../guides/drills.md) of the group passed.",
         measures="the time from the first step to the last monitor result",
     ),
     EventReason(
         "DrillFailed", W, "{group} failed to start on {node} in a drill: {cause}",
-        meaning="A scheduled [drill](drills.md) of the group failed. The group keeps serving, but a failover to that "
-        "node would fail.",
+        meaning="A scheduled [drill](../guides/drills.md) of the group failed. The group keeps serving, but a "
+        "failover to that node would fail.",
         advice="Fix the problem in the message, then run `hasys drill`.",
     ),
     EventReason(

@@ -293,7 +293,7 @@ class Agent:
         return await self._directories.verify_replicas(group)
 
     async def run_boot_hook(self) -> None:
-        """Run this node's boot hook (``commonStart`` in node.yaml), if it has one. See docs/flow.md."""
+        """Run this node's boot hook (``commonStart`` in node.yaml), if it has one. See docs/reference/resources.md."""
         if self._config.common_start is not None:
             cgroup, on_failure = (
                 Cgroup(self._base_cgroup.path / "common"),

@@ -1,4 +1,4 @@
-"""The description of how a node runs one kind of resource. See "Adding a kind of resource" in docs/development.md."""
+"""The description of how a node runs one kind of resource. See "Adding a kind of resource" in docs/development."""
 
 from __future__ import annotations
 

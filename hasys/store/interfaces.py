@@ -1,6 +1,6 @@
 """The interfaces between the consensus engines (embedded Raft, or etcd) and the rest of hasys.
 
-They expose nothing of Raft except the leadership proof that a grant needs (see docs/architecture).
+They expose nothing of Raft except the leadership proof that a grant needs (see docs/development/architecture).
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Size limits of the store. They are listed in docs/architecture."""
+"""Size limits of the store. They are listed in docs/development/architecture."""
 
 from __future__ import annotations
 

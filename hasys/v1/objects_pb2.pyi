@@ -972,7 +972,7 @@ Global___DrillStep: _TypeAlias = DrillStep  # noqa: Y015
 
 @_typing.final
 class FarmStatus(_message.Message):
-    """Holds the distribution of clients in a group of mode Farm. See docs/architecture/farms.md."""
+    """Holds the distribution of clients in a group of mode Farm. See docs/development/architecture/farms.md."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -3849,7 +3849,7 @@ Global___FencingStatus: _TypeAlias = FencingStatus  # noqa: Y015
 
 @_typing.final
 class Access(_message.Message):
-    """An Access grants a user a role in some or all groups. See docs/security.md. A user with an administrator's
+    """An Access grants a user a role in some or all groups. See docs/concepts/security.md. A user with an administrator's
     certificate needs no Access.
     """
 
@@ -4211,7 +4211,7 @@ class ClusterStatus(_message.Message):
     cluster_id: _builtins.str
     timing_version: _builtins.int
     level: _builtins.int
-    """The feature level that every member supports. See docs/upgrade.md. 0 means 1."""
+    """The feature level that every member supports. See docs/guides/upgrade.md. 0 means 1."""
     home: _builtins.str
     """The primary site, to whose nodes groups move automatically. If empty, it is the first site."""
     history: _builtins.int

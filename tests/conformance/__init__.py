@@ -1,4 +1,4 @@
 """Conformance tests for every engine behind ``hasys.store.interfaces``.
 
-docs/development.md explains how to add an engine.
+docs/development/README.md explains how to add an engine.
 """

@@ -26,10 +26,10 @@ PAGES = sorted([ROOT / "README.md", ROOT / "witness" / "README.md", *(ROOT / "do
 COMMAND_PAGES = [page for page in PAGES if page.parent.name != "decisions"]
 """The pages whose commands are checked. Decision records are excluded because they also mention rejected commands."""
 WALKTHROUGHS = [
-    "path.md",
-    "architecture/power-loss.md",
-    "architecture/replicated-write.md",
-    "architecture/postgresql-rewind.md",
+    "apply.md",
+    "power-loss.md",
+    "replicated-write.md",
+    "postgresql-rewind.md",
 ]
 
 
@@ -42,7 +42,7 @@ def _function_names(path: Path) -> set[str]:
 
 
 def test_every_guarantee_has_test() -> None:
-    guarantees = re.findall(r"^### (\w+): ", (ROOT / "docs/guarantees.md").read_text("utf-8"), re.M)
+    guarantees = re.findall(r"^### (\w+): ", (ROOT / "docs/concepts/guarantees.md").read_text("utf-8"), re.M)
     assert guarantees == ["S1a", "S1b", "S2", "S3", "S4", "S5", "L1", "L2", "L3", "L4"]
     assert [guarantee for guarantee in guarantees if guarantee not in proofs()] == []
 
@@ -107,7 +107,7 @@ def _first_unknown_argument(args: list[str]) -> str:
 
 
 def test_messages_in_troubleshooting_guide_appear_in_source() -> None:
-    page = (ROOT / "docs/troubleshooting.md").read_text("utf-8")
+    page = (ROOT / "docs/guides/troubleshooting.md").read_text("utf-8")
     reasons = [quoted for row in re.findall(r"^\| (`.+?) \|", page, re.M) for quoted in re.findall(r"`([^`]+)`", row)]
     source = "\n".join(path.read_text("utf-8") for path in (ROOT / "hasys").rglob("*.py"))
     assert len(reasons) > 20
@@ -121,7 +121,7 @@ def test_documented_layers_match_import_linter_contract() -> None:
     checked = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["tool"]["importlinter"]["contracts"][0][
         "layers"
     ]
-    code_blocks = CODE_BLOCK.findall((ROOT / "docs/architecture/README.md").read_text("utf-8"))
+    code_blocks = CODE_BLOCK.findall((ROOT / "docs/development/architecture/README.md").read_text("utf-8"))
     assert "\n".join(checked).replace("hasys.", "") + "\n" in code_blocks
 
 
@@ -143,7 +143,7 @@ def test_referenced_source_files_exist(page: Path) -> None:
 
 @pytest.mark.parametrize("page", WALKTHROUGHS)
 def test_functions_in_walkthrough_exist(page: str) -> None:
-    text = (ROOT / "docs" / page).read_text("utf-8")
+    text = (ROOT / "docs/development/architecture" / page).read_text("utf-8")
     steps = re.findall(r"^\| (\d+) \| \[`(\S+)`\]\((?:\.\./)+\2\) \| `(\S+)` \|", text, re.M)
     assert steps
     assert [number for number, _, _ in steps] == re.findall(r"^\| (\d+) \|", text, re.M), "a step is malformed"

@@ -1,4 +1,4 @@
-"""Check that docs/features.md is complete and claims no more than its examples and tests demonstrate."""
+"""Check that docs/development/features.md is complete and claims no more than its examples and tests demonstrate."""
 
 from __future__ import annotations
 

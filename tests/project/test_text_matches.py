@@ -129,7 +129,7 @@ def test_only_compat_matches_messages() -> None:
     }
     allowed = TOKENS | FOREIGN_TEXT | ANY_WORDING
     unlisted = {text: location for text, location in found.items() if text not in allowed}
-    assert unlisted == {}, "use a typed value or a code: see 'Decisions and wording' in docs/development.md"
+    assert unlisted == {}, "use a typed value or a code: see 'Decisions and wording' in docs/development/README.md"
     assert allowed - found.keys() == set(), "remove the entries that are no longer matched"
 
 

@@ -1,4 +1,4 @@
-"""The source defines no new names with the words that docs/glossary.md has replaced."""
+"""The source defines no new names with the words that docs/concepts/glossary.md has replaced."""
 
 from __future__ import annotations
 
@@ -49,4 +49,4 @@ def test_only_fixed_names_contain_retired_words() -> None:
     # All names of hasys.lab are public.
     files = [file for file in ROOT.rglob("*.py") if "_pb2" not in file.name and file.parent != ROOT / "lab"]
     found = {name for file in files for name in retired_names(file.read_text("utf-8"))}
-    assert found == FIXED_NAMES, "use the terms of docs/glossary.md"
+    assert found == FIXED_NAMES, "use the terms of docs/concepts/glossary.md"

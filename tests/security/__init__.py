@@ -1,1 +1,1 @@
-"""One test for each threat in docs/threats.md that is not tested elsewhere."""
+"""One test for each threat in docs/development/threats.md that is not tested elsewhere."""

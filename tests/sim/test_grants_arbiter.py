@@ -1,4 +1,4 @@
-"""Test two voters with an arbiter disk: S1a in random histories, the scenarios of docs/two-nodes.md, and mutations."""
+"""Test two voters with an arbiter disk: S1a in random histories, the documented scenarios, and mutations."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def test_group_is_never_active_twice_with_aggressive_claims(profile: str) -> Non
         AggressiveArbiterSimulation(seed, focus=profile).run()
 
 
-# ---------------------------------------------------------------------- Scenarios of docs/two-nodes.md
+# ---------------------------------------------------------------------- Scenarios of docs/guides/two-nodes.md
 
 
 @pytest.fixture(params=range(5))

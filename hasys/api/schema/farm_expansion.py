@@ -1,4 +1,4 @@
-"""Validate farms and derive their per-node instances. See docs/architecture/farms.md."""
+"""Validate farms and derive their per-node instances. See docs/development/architecture/farms.md."""
 
 from __future__ import annotations
 

@@ -8,6 +8,7 @@ from shutil import get_terminal_size
 
 import click
 
+from hasys.cli.commands.docs_former_names import FORMER_PAGE_NAMES
 from hasys.cli.output.markdown import reflow_markdown
 from hasys.model.coded_messages import msg
 from hasys.model.errors import NotFound
@@ -15,10 +16,11 @@ from hasys.model.errors import NotFound
 PACKAGE_DIR = Path(__file__).parents[2]
 _DIRECTORIES = {"": PACKAGE_DIR / "pages", "examples/": PACKAGE_DIR / "examples"}
 _SUFFIXES = (".md", ".yaml", ".json")
+_SEARCH_PATH = ("guides", "tutorial", "concepts", "reference")
 
 
 def list_pages() -> list[str]:
-    """Return the names of all pages and examples, such as ``two-nodes``, ``reference/events`` or
+    """Return the names of all pages and examples, such as ``guides/two-nodes`` or
     ``examples/web.yaml``.
     """
     return [
@@ -29,18 +31,21 @@ def list_pages() -> list[str]:
     ]
 
 
-def _resolve_page(name: str) -> str | None:
+def resolve_page(name: str) -> str | None:
     """Return the page that ``name`` refers to, or None.
 
-    The candidates are, in order: the page of that name, the table of contents of the directory of that name, and the
-    only page with that name in any directory.
+    The candidates are, in order: the page of that name, the table of contents of the directory of that name, the page
+    with that name in one of the administrators' directories, the page that formerly had that name, and the only page
+    whose current or former name ends with ``name``.
     """
-    pages = list_pages()
-    suffix_matches = [page for page in pages if page.endswith(f"/{name}")]
-    return next(
-        (page for page in (name, f"{name}/README") if page in pages),
-        suffix_matches[0] if len(suffix_matches) == 1 else None,
-    )
+    pages = {page: page for page in list_pages()}
+    for candidate in (name, f"{name}/README", *(f"{directory}/{name}" for directory in _SEARCH_PATH)):
+        if candidate in pages:
+            return candidate
+    if former := FORMER_PAGE_NAMES.get(name) or FORMER_PAGE_NAMES.get(f"{name}/README"):
+        return former
+    matches = {page for known, page in (pages | FORMER_PAGE_NAMES).items() if known.endswith(f"/{name}")}
+    return matches.pop() if len(matches) == 1 else None
 
 
 def _complete_page(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
@@ -62,7 +67,7 @@ def docs(page: str, listed: bool) -> None:
     if listed:
         click.echo("\n".join(list_pages()))
         return
-    name = _resolve_page(page.removeprefix("docs/").removesuffix(".md").strip("/"))
+    name = resolve_page(page.removeprefix("docs/").removesuffix(".md").strip("/"))
     if name is None:
         raise NotFound(
             msg(

@@ -99,8 +99,7 @@ _POLICY_NOTICES = {
     type=click.Choice(["members", "etcd"]),
     default="members",
     show_default=True,
-    help="Where the cluster state is stored: on the members, or in an etcd that you operate. See 'hasys docs "
-    "reference/etcd'.",
+    help="Where the cluster state is stored: on the members, or in an etcd that you operate. See 'hasys docs etcd'.",
 )
 @click.option("--etcd", "etcd_servers", multiple=True, metavar="HOST:PORT",
               help="An etcd server, for --store etcd. Repeat for each server.")  # fmt: skip

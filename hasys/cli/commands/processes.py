@@ -55,7 +55,7 @@ def guard() -> None:
 def telemetry() -> None:
     """Run the exporter of metrics and traces.
 
-    It must be enabled in node.yaml. See 'hasys docs telemetry'.
+    It must be enabled in node.yaml. See 'hasys docs monitoring'.
     """
 
 
@@ -64,7 +64,7 @@ def health() -> None:
     """Run the health endpoint for external load balancers.
 
     It reports whether a group is serving on this node, and must be enabled in node.yaml. See 'hasys docs
-    reference/health'.
+    external-load-balancers'.
     """
 
 
@@ -175,7 +175,7 @@ def store_hold(path: Path, file: Path) -> None:
     """Keep this member's store stopped until Ctrl-C.
 
     The member's groups keep running until their leases expire. While the stores of all members are held, you can
-    migrate the state to or from etcd. See 'hasys docs reference/etcd'.
+    migrate the state to or from etcd. See 'hasys docs etcd'.
     """
     from hasys.cli.output_translation import echo
     from hasys.node.store_stop_for_migration import stop_store_and_hold_lock

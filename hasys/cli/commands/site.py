@@ -43,7 +43,7 @@ _YES_OPTION = click.option("--yes", is_flag=True, help="Do not ask for confirmat
 def site() -> None:
     """Manage disaster recovery between sites.
 
-    Another site can take over when the primary site is lost. See 'hasys docs reference/sites'.
+    Another site can take over when the primary site is lost. See 'hasys docs disaster-recovery'.
     """
 
 

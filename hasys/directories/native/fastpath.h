@@ -1,4 +1,4 @@
-/* Declarations shared by the files of this module. For the design, see docs/architecture/directories.md. */
+/* Declarations shared by the files of this module. For the design, see docs/development/architecture/directories.md. */
 
 #ifndef HASYS_FASTPATH_H
 #define HASYS_FASTPATH_H

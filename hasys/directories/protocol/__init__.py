@@ -1,4 +1,4 @@
 """The replication protocol for directories, as state machines without I/O, clocks or threads.
 
-See docs/architecture/directories.md for an overview.
+See docs/development/architecture/directories.md for an overview.
 """

@@ -31,7 +31,7 @@ def check_dns_names(config: NodeConfig) -> Iterator[Finding]:
             fix = (
                 msg(
                     "doctor.fix_dns",
-                    "fix this before the group fails over to this node; see 'hasys docs reference/names'",
+                    "fix this before the group fails over to this node; see 'hasys docs dns-names'",
                 )
                 if problem
                 else ""

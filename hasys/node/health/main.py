@@ -122,7 +122,7 @@ def run(config: NodeConfig) -> None:
         raise ConfigRefused(
             msg(
                 "health_endpoint.not_configured",
-                "{path}: health is not set; see 'hasys docs reference/health'",
+                "{path}: health is not set; see 'hasys docs external-load-balancers'",
                 path=config.path,
             )
         )

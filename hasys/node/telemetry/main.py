@@ -207,7 +207,9 @@ def run(config: NodeConfig) -> None:
     if config.telemetry is None:
         raise ConfigRefused(
             msg(
-                "telemetry.not_configured", "{path}: telemetry is not set; see 'hasys docs telemetry'", path=config.path
+                "telemetry.not_configured",
+                "{path}: telemetry is not set; see 'hasys docs monitoring'",
+                path=config.path,
             )
         )
     with contextlib.suppress(OSError):

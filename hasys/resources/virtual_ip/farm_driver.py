@@ -1,7 +1,7 @@
 """Driver for the virtual IP of a farm instance.
 
 A farm's address is on ``lo`` of every node that serves a share of the clients, and on the network interface of the one
-node that answers for it. See docs/architecture/farms.md.
+node that answers for it. See docs/development/architecture/farms.md.
 
 Every serving node must receive the frames for the farm's multicast address. Some switches, hypervisors and clouds drop
 all of them, or those that clients send. Each node therefore sends a probe to that address once per second, the way a

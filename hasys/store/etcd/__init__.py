@@ -1,1 +1,1 @@
-"""A consensus engine that keeps the store's log in an existing etcd cluster. See docs/decisions/0036."""
+"""A consensus engine that keeps the store's log in an existing etcd cluster. See docs/development/decisions/0036."""

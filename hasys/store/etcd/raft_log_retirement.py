@@ -37,7 +37,7 @@ async def retire_local_log(data_dir: Path, etcd: EtcdClient, keys: KeyLayout) ->
             msg(
                 "etcd_engine.state_not_migrated",
                 "the etcd in node.yaml has no state for this cluster, whose log is in {path}; remove 'etcd', "
-                "or migrate the state (see 'hasys docs reference/etcd')",
+                "or migrate the state (see 'hasys docs etcd')",
                 path=data_dir,
             )
         )

@@ -6,8 +6,8 @@ PySyncObj decides whether a candidate gets the vote. This module adds:
 - fixed slots instead of random timeouts, so that two candidates do not collide;
 - refusal to vote while a leader is alive, which serves stability only;
 - counting each voter once, however many networks carry its response;
-- the ``silence`` in each vote, from which a new leader learns when earlier grants expire (docs/architecture, "Why two
-  nodes never hold a group").
+- the ``silence`` in each vote, from which a new leader learns when earlier grants expire
+  (docs/development/architecture, "Why two nodes never hold a group").
 """
 
 from __future__ import annotations

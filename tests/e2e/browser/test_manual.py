@@ -10,7 +10,7 @@ from playwright.sync_api import Page, expect
 from tests import ROOT
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
-SCREENSHOT_DIR = ROOT / "docs/manager"
+SCREENSHOT_DIR = ROOT / "docs/images"
 
 
 @pytest.mark.skipif("HASYS_PICTURES" not in os.environ, reason="make pictures")

@@ -44,7 +44,7 @@ def test_each_member_migrates_to_the_package_without_packet_loss(source_cluster:
     probe.wait_answer(10)
     start = time.monotonic()
     for name in ("w", "n2", "n1"):
-        for line in doc_commands.read_commands("docs/upgrade.md"):  # The page shows the commands for n1.
+        for line in doc_commands.read_commands("docs/guides/upgrade.md"):  # The page shows the commands for n1.
             print(source_cluster.machines[name].run(line.text.replace("n1", name)).output)
         source_cluster.machines[name].run("rm -r hasys/.venv")
     outage = probe.outage(start, time.monotonic() - 1)

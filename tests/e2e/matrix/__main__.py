@@ -1,4 +1,4 @@
-"""Run every test that proves a row of docs/matrix.md: ``python -m tests.e2e.matrix [pytest options]``."""
+"""Run every test that proves a row of docs/development/matrix.md: ``python -m tests.e2e.matrix [pytest options]``."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Parse the tables in docs/matrix.md and docs/features.md, and find the tests that are marked with each row's ID."""
+"""Parse the tables in matrix.md and features.md of docs/development, and find the tests marked with each row's ID."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ from dataclasses import dataclass
 from tests import ROOT
 from tests.proofs import Proof, proofs
 
-DOCS = ROOT / "docs"
-_EXAMPLE = re.compile(r"\]\(\.\./examples/([\w.-]+)\)")
+DOCS = ROOT / "docs/development"
+_EXAMPLE = re.compile(r"\]\(\.\./\.\./examples/([\w.-]+)\)")
 
 
 @dataclass(frozen=True)

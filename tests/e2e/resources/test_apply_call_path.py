@@ -1,4 +1,4 @@
-"""Test that docs/path.md describes the call path that an apply really takes."""
+"""Test that docs/development/architecture/apply.md describes the call path that an apply really takes."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.support.lab.tracing import TracedCall
 
 pytestmark = pytest.mark.lab
 
-PAGE_TEXT = (ROOT / "docs" / "path.md").read_text("utf-8")
+PAGE_TEXT = (ROOT / "docs/development/architecture/apply.md").read_text("utf-8")
 CALL_PATH = tuple(
     f"{file}:{name}" for file, name in re.findall(r"^\| \d+ \| \[`(\S+)`\]\(\S+\) \| `(\S+)` \|", PAGE_TEXT, re.M)
 )

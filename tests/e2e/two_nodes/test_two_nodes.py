@@ -1,7 +1,7 @@
 """Test two nodes without a third voter under the policy ``safe``, on real kernels.
 
-The tests cover the rows of docs/two-nodes.md. The last test lets two nodes serve and leaves clients that have learned
-the wrong one, so no test may come after it.
+The tests cover the rows of docs/guides/two-nodes.md. The last test lets two nodes serve and leaves clients that have
+learned the wrong one, so no test may come after it.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Test two nodes without a third voter under the policy ``alone-allowed``, on real kernels.
 
-The tests cover the rows of docs/two-nodes.md. Both nodes may serve while the link is cut, so only the rows with an
-intact link check for two holders.
+The tests cover the rows of docs/guides/two-nodes.md. Both nodes may serve while the link is cut, so only the rows with
+an intact link check for two holders.
 """
 
 from __future__ import annotations

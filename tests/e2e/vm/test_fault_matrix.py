@@ -1,4 +1,4 @@
-"""The rows of docs/matrix.md that need virtual machines: real boots, watchdog resets, power cuts and a paused machine.
+"""The rows of docs/development/matrix.md that need guests: real boots, watchdog resets, power cuts and a pause.
 
 Run with ``make vm-test``. The tests run in this order on one cluster, so each inherits the effects of the previous one.
 """

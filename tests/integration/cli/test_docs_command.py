@@ -9,7 +9,8 @@ from functools import cache
 import pytest
 import yaml
 
-from hasys.cli.commands.docs import list_pages
+from hasys.cli.commands.docs import list_pages, resolve_page
+from hasys.cli.commands.docs_former_names import FORMER_PAGE_NAMES
 from tests import ROOT
 from tests.support.cli.fixtures import Run
 from tests.support.messages import english
@@ -33,22 +34,28 @@ def source_strings() -> list[str]:
 
 
 def test_page_and_example_are_printed(hasys: Run) -> None:
-    assert hasys("docs", "two-nodes").stdout == (ROOT / "docs/two-nodes.md").read_text("utf-8")
+    assert hasys("docs", "two-nodes").stdout == (ROOT / "docs/guides/two-nodes.md").read_text("utf-8")
     assert yaml.safe_load_all(hasys("docs", "examples/web.yaml").stdout)
     assert hasys("docs").stdout == (ROOT / "docs/README.md").read_text("utf-8")
 
 
 def test_every_listed_page_can_be_printed(hasys: Run) -> None:
     listed = hasys("docs", "--list").stdout.split()
-    assert {"two-nodes", "reference/manifests", "examples/grafana/hasys.json"} <= set(listed)
+    assert {"guides/two-nodes", "reference/manifests", "examples/grafana/hasys.json"} <= set(listed)
     assert [name for name in listed if hasys("docs", name).exit_code] == []
 
 
 @pytest.mark.parametrize(
-    ("short", "page"), [("no-majority", "scenarios/no-majority.md"), ("reference", "reference/README.md")]
+    ("short", "page"), [("no-majority", "guides/quorum-loss.md"), ("reference", "reference/README.md")]
 )
 def test_page_is_found_by_base_name_and_directory_shows_its_readme(hasys: Run, short: str, page: str) -> None:
     assert hasys("docs", short).stdout == (ROOT / "docs" / page).read_text("utf-8")
+
+
+def test_former_page_names_are_accepted_in_full_and_by_base_name() -> None:
+    names = {short for name in FORMER_PAGE_NAMES for short in (name, name.removesuffix("/README").rpartition("/")[2])}
+    assert {"reference/sites", "sites", "copied-postgresql", "manager", "architecture"} <= names
+    assert {name for name in names if resolve_page(name) not in list_pages()} == set()
 
 
 def test_unknown_page_is_refused_with_hint_to_list_pages(hasys: Run) -> None:
@@ -62,7 +69,7 @@ def test_unknown_page_is_refused_with_hint_to_list_pages(hasys: Run) -> None:
 def test_every_page_referenced_by_a_message_exists() -> None:
     named = {name for text in source_strings() for name in PAGE_REFERENCE.findall(text)}
     assert named >= {"two-nodes", "upgrade"}
-    assert named - set(list_pages()) == set()
+    assert {name for name in named if resolve_page(name) is None} == set()
 
 
 @pytest.mark.parametrize("directory", ["docs/", "examples/"])

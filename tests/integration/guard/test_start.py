@@ -89,7 +89,7 @@ ALLOWED_MODULES = {
 
 
 def test_guard_imports_only_listed_packages(config) -> None:
-    """Everything that the guard imports must be trusted. docs/architecture/README.md states how much that is."""
+    """Everything that the guard imports must be trusted. The architecture guide states how much that is."""
     result = subprocess.run([sys.executable, "-c", MODULES_SCRIPT, config], capture_output=True, text=True, check=True)
     imported = result.stdout.split()
     assert "hasys.guard.core" in imported

@@ -14,7 +14,7 @@ from hasys.resources.registry import IMPLEMENTATIONS
 from hasys.v1 import objects_pb2 as pb
 
 ROOT = Path(hasys.__file__).parent
-HINT = "see 'Adding a kind of resource' in docs/development.md"
+HINT = "see 'Adding a kind of resource' in docs/development/README.md"
 
 NOT_GENERIC = ("workflows/new_services/", "importing/", "lab/")
 """The code that writes manifests, and may therefore name any kind."""

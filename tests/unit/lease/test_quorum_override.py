@@ -1,4 +1,4 @@
-"""Test each rule of quorum overrides, on the guard's side and on the leader's (docs/decisions/0005).
+"""Test each rule of quorum overrides, on the guard's side and on the leader's (docs/development/decisions/0005).
 
 Times are seconds on the clock of the side under test.
 """

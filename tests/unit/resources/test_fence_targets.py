@@ -41,9 +41,9 @@ AFTER_A_FENCE: dict[str, tuple[set[type], str]] = {
 }
 """For each kind, the fence targets that its driver gives the guard, and what a fence leaves behind on the node.
 
-The second item is a quotation from docs/flow.md.
+The second item is a quotation from docs/reference/resources.md.
 """
-HINT = "a fence undoes addresses, processes and mounts alone: docs/development.md, 'What a fence undoes'"
+HINT = "a fence undoes addresses, processes and mounts alone: docs/development/README.md, 'What a fence undoes'"
 
 
 def example_resource(kind: str) -> Resource:
@@ -67,5 +67,5 @@ def test_fence_undoes_resource_or_manual_says_what_remains(kind: str, tmp_path: 
         ResourceInstance("n1", "web", "it", 1), anyio.lowlevel.checkpoint, lambda: None, lambda *_: None
     )
     assert {type(target) for target in factory.create(example_resource(kind), context).fence_targets()} == targets
-    manual = re.sub(r"\s+", " ", (ROOT / "docs/flow.md").read_text("utf-8"))
-    assert remains in manual, "docs/flow.md does not say it"
+    manual = re.sub(r"\s+", " ", (ROOT / "docs/reference/resources.md").read_text("utf-8"))
+    assert remains in manual, "docs/reference/resources.md does not say it"

@@ -1,4 +1,4 @@
-"""The types in which a kind of object is described. See "Adding a kind of resource" in docs/development.md."""
+"""The types in which a kind of object is described. See "Adding a kind of resource" in docs/development/README.md."""
 
 from __future__ import annotations
 
