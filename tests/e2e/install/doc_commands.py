@@ -24,9 +24,10 @@ class DocCommand:
     text: str
 
 
-def read_commands(page: str) -> list[DocCommand]:
-    """Return the commands in the first ``console`` block of a page in this repository."""
-    block = _BLOCK_PATTERN.search((ROOT / page).read_text("utf-8"))
+def read_commands(page: str, heading: str = "") -> list[DocCommand]:
+    """Return the commands in the first ``console`` block of a page in this repository, or the first after a heading."""
+    text = (ROOT / page).read_text("utf-8")
+    block = _BLOCK_PATTERN.search(text, text.index(f"# {heading}\n") if heading else 0)
     assert block, f"{page} has no block of console"
     return [DocCommand(*line) for line in _COMMAND_PATTERN.findall(block[1])]
 

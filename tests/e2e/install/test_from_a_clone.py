@@ -42,9 +42,10 @@ def test_each_member_migrates_to_the_package_without_packet_loss(source_cluster:
     context = f"hasys {CONTEXT.replace('shop', 'hasys/shop')}"
     probe: Probe = source_cluster.lab.probe(ADDRESS)
     probe.wait_answer(10)
+    commands = doc_commands.read_commands("docs/guides/upgrade.md", "Switch from a clone to the package")
     start = time.monotonic()
     for name in ("w", "n2", "n1"):
-        for line in doc_commands.read_commands("docs/guides/upgrade.md"):  # The page shows the commands for n1.
+        for line in commands:  # The page shows the commands for n1.
             print(source_cluster.machines[name].run(line.text.replace("n1", name)).output)
         source_cluster.machines[name].run("rm -r hasys/.venv")
     outage = probe.outage(start, time.monotonic() - 1)
