@@ -31,12 +31,12 @@ AFTER_A_FENCE: dict[str, tuple[set[type], str]] = {
     "SystemdUnit": ({CgroupTarget}, ""),
     "SharedDisk": ({MountTarget}, ""),
     "ReplicatedVolume": ({MountTarget}, ""),
-    "Command": ({CgroupTarget}, "A fence skips the `undo`: what the command changed stays on that node"),
+    "Command": ({CgroupTarget}, "A fence skips `undo`, so the changes of the command remain on that node"),
     "Delay": (set(), ""),
     "ReplicatedDirectory": ({FuseTarget, CgroupTarget}, ""),
     "ConfigFile": (set(), ""),
     "Share": (set(), ""),
-    "DnsName": (set(), "After a fence it stays as it is"),
+    "DnsName": (set(), "After a fence, the record stays unchanged"),
     "LoadBalancer": (set(), "A fence leaves its rules on that node"),
 }
 """For each kind, the fence targets that its driver gives the guard, and what a fence leaves behind on the node.
