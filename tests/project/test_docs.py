@@ -21,7 +21,7 @@ TEST_REFERENCE = re.compile(r"`(tests/[\w./-]+?\.(?:py|txt))(?:::(\w+))?`")
 LINK = re.compile(r"\]\(([^)#\s]+)(?:#[^)]*)?\)")
 ANCHOR_LINK = re.compile(r"\]\(([^)#\s]*)#([^)\s]+)\)")
 SOURCE_PATH = re.compile(r"(?<![\w./-])((?:\w+/)+[\w-]+\.(?:py|proto|sh))\b")
-CODE_BLOCK = re.compile(r"^```\w*\n(.*?)^```", re.M | re.S)
+CODE_BLOCK = re.compile(r"^```[^\n]*\n(.*?)^```", re.M | re.S)
 PAGES = sorted([ROOT / "README.md", ROOT / "witness" / "README.md", *(ROOT / "docs").rglob("*.md")])
 COMMAND_PAGES = [page for page in PAGES if page.parent.name != "decisions"]
 """The pages whose commands are checked. Decision records are excluded because they also mention rejected commands."""
