@@ -4,7 +4,7 @@ All members must apply a command in the same way. If one member refused an unkno
 their states would diverge. The leader therefore appends nothing to the log, and a guard sends nothing to the leader,
 that needs a higher level than all members support. The current level is stored in the Cluster object. The leader raises
 it once the store of every member has reported support for it. An older member that joins later exits when it reads that
-change. See "A level for all" in docs/development/decisions.
+change. See docs/development/decisions/0016.
 
 A new kind, operation type, state machine rule or part of the lease protocol takes the next free level, and needs a row
 in docs/reference/levels.md. A kind records its level in its description (:mod:`hasys.api.schema.kinds`). Every other
