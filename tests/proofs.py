@@ -28,9 +28,14 @@ SCENARIOS_DIR = TESTS_DIR / "scenarios" / "data"
 _PROVES = re.compile(r"^# Proves: (.+)$", re.M)
 _ID = re.compile(r"(\D+?)(\d+)?(\w?)")
 _HEADING = """\
-# What proves what
+# Tests by claim
 
-Generated from the marks on the tests by `python -m tests.proofs`; `python -m tests.proofs S1a` runs what proves S1a.
+This page lists the tests that prove each claim of the documentation. A heading is the ID of a
+[guarantee](../concepts/guarantees.md) (S1a), a [feature](features.md) (A14), a row of the
+[failover matrix](matrix.md) (row-4), a [threat](threats.md) (T1) or another tested property, such as `bounds`.
+
+Do not edit this page. `python -m tests.proofs` generates it from the `@proves` marks on the tests. To run the tests for
+one claim, pass its ID: `python -m tests.proofs S1a`.
 
 """
 
