@@ -47,7 +47,7 @@ SECTIONS: dict[str, list[tuple[str, str]]] = {
             format_seconds(shared_disk.POLLS_PER_RISK_CHECK * shared_disk.POLL_SECONDS),
         ),
     ],
-    "ReportNetworkFaults": [
+    "Networks": [
         (
             "Probe interval for a gateway or another member",
             format_seconds(network_monitor.PROBE_INTERVAL_SECONDS),
