@@ -156,7 +156,11 @@ def remove(name: str) -> None:
     """
     _print_membership(asyncio.run(_remove_member(name)))
     echo(
-        msg("cli_member.removed", "{node} is no longer a member; stop hasys on it and delete its directory", node=name)
+        msg(
+            "cli_member.removed",
+            "{node} is no longer a member; stop hasys on it and move its directory away",
+            node=name,
+        )
     )
 
 

@@ -281,7 +281,7 @@ class Transport:
     def _on_rejected_by_peer(self, peer: Peer, error: connections.NotAMember) -> None:
         if peer.name not in self.rejected_by:
             self.rejected_by |= {peer.name}
-            log.warning("%s; stop hasys on this node and remove its directory, or add the node again", error)
+            log.warning("%s; stop hasys on this node and move its directory away, or add the node again", error)
 
     def _build_hello(self, network: int) -> pb.Hello:
         generation_id, is_blank = self._callbacks.get_log_identity()
