@@ -35,6 +35,9 @@ class FakeMembership:
     async def members(self) -> api.ListMembersResponse:
         return api.ListMembersResponse(members=[api.MemberView(name=n, state="Follower") for n in self.names])
 
+    async def list(self, kind: str) -> api.ListResponse:
+        return api.ListResponse()
+
     async def add_member(self, name: str, spec: pb.NodeSpec) -> api.ChangeMemberResponse:
         if self.add_error:
             raise self.add_error
