@@ -234,6 +234,7 @@ class VmEnv:
     """The modules that the step server (tests/e2e/vm/steps.py) imports in advance."""
     LONG_TIMEOUTS = False
     """Whether the members use long connection timeouts (tests/e2e/vm/patient.py), for tests that assert no timing."""
+    GUEST_MEMORY_MIB = MEMORY_MIB
     PREFER_UML = False
     """Whether to use User Mode Linux (tests/e2e/vm/uml.py) on a host without KVM.
 
@@ -297,8 +298,8 @@ class VmEnv:
 
     def _create_guest(self, name: str, number: int) -> Any:
         return create_guest(
-            name, {f"tap-{name}": f"{NET}.{number}/24"}, self._create_disks(name), MEMORY_MIB, self.directory,
-            self.INIT_PROGRAM, use_uml=self.uses_uml,
+            name, {f"tap-{name}": f"{NET}.{number}/24"}, self._create_disks(name), self.GUEST_MEMORY_MIB,
+            self.directory, self.INIT_PROGRAM, use_uml=self.uses_uml,
         )  # fmt: skip
 
     def _create_disks(self, name: str) -> list[str]:

@@ -34,6 +34,7 @@ class MariaDbEnv(DrbdClusterEnv):
     """A cluster whose guests have MariaDB installed and enough disk space for its data."""
 
     LONG_TIMEOUTS = True
+    GUEST_MEMORY_MIB = 1024  # The default leaves no room for MariaDB: the guest thrashes until its watchdog resets it.
     PREFER_UML = False  # A new MariaDB reserves more address space than a User Mode Linux process has.
 
     def _create_disks(self, name: str) -> list[str]:
