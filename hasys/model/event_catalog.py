@@ -272,7 +272,7 @@ _REASONS = (
     EventReason(
         "FenceConfirmed", W, "{node} is treated as powered off: {cause}",
         meaning="An operator confirmed that the node is powered off, so its leases are treated as expired. A false "
-        "confirmation violates S1.",
+        "confirmation can cause a split brain, in which two nodes run the same group.",
         advice="Make sure that the machine is powered off and stays off until it is repaired.",
     ),
     EventReason(

@@ -216,7 +216,7 @@ class MaintenanceService:
             raise Refused(
                 msg(
                     "api.too_many_voters",
-                    "at most {maximum} voters are allowed: add {node} as an Observer",
+                    "at most {maximum} voting members are allowed: add {node} as an Observer",
                     maximum=MAX_VOTERS,
                     node=member.name,
                 )
