@@ -184,13 +184,18 @@ def _replica_rows(
         yield (
             f"{group}/{resource_view.name}",
             replica.node,
-            replica.state,
+            _format_state(replica),
             time_formatter(replica.since) if replica.HasField("since") else "-",
             format_bytes(replica.bytes_left) if replica.bytes_left else "-",
             f"{format_bytes(replica.rate)}/s" if replica.rate else "-",
             format_duration(replica.time_left) if replica.HasField("time_left") else "-",
             _format_reason(replica),
         )
+
+
+def _format_state(replica: api.CopyView) -> str:
+    """Return a replica's state. ``Joining`` has a code, because the label of that name is the state of a new member."""
+    return msg("cli_directory.state_resyncing", "Joining") if replica.state == "Joining" else replica.state
 
 
 def _format_reason(replica: api.CopyView) -> str:

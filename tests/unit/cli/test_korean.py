@@ -8,11 +8,13 @@ from pathlib import Path
 import pytest
 
 from hasys.api.server.agent_reports import MONITOR_STATES
+from hasys.cli.commands.directory import _replica_rows
 from hasys.cli.output_translation import is_korean_selected
 from hasys.model import event_catalog
 from hasys.model.cluster_view import OperationType, ResourceState, Role
 from hasys.model.placement_records import NodeState, Phase
 from hasys.util.i18n import korean_catalog
+from hasys.v1 import api_pb2 as api
 from tests.support.cli import degraded_cluster
 from tests.support.cli.fake_cluster import FakeCluster
 from tests.support.cli.fixtures import Run
@@ -31,6 +33,14 @@ def test_every_state_phase_and_event_type_is_translated() -> None:
     ]
     untranslated = [str(word) for word in words if korean_catalog().translate(word) == word]
     assert untranslated == [], "add a label to hasys/locale/ko.po, then run 'make korean'"
+
+
+def test_joining_is_translated_differently_for_a_replica_and_a_member() -> None:
+    resource = api.ResourceView(name="files", copies=[api.CopyView(node="n2", state="Joining")])
+    ((_, _, state, *_),) = _replica_rows("web", resource, str)
+    assert state == "Joining"
+    assert korean_catalog().translate(state) == "재동기화 중"
+    assert korean_catalog().translate("Joining") == "참여 중"
 
 
 def test_each_manifest_error_is_translated_separately(hasys: Run, korean_cluster: FakeCluster, tmp_path: Path) -> None:
