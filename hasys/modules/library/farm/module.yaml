@@ -6,7 +6,7 @@ title: {en: "Load-balanced service that runs on all servers", ko: "모든 서버
 parameters:
   - name: address
     type: address
-    title: {en: "Virtual IP (an unused address), for example 192.0.2.120/24", ko: "가상 IP(사용하지 않는 주소), 예: 192.0.2.120/24"}
+    title: {en: "Virtual IP (an unused address), for example 192.0.2.120/24", ko: "대표 IP(사용하지 않는 주소), 예: 192.0.2.120/24"}
   - name: unit
     type: unit
     title: {en: "Service name, for example nginx.service", ko: "서비스 이름, 예: nginx.service"}

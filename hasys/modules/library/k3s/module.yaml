@@ -3,12 +3,12 @@ version: "2"
 title: {en: "K3s server with its state", ko: "K3s 서버와 모든 상태"}
 about:
   en: "Based on the K3s documentation; this module is untested. One server runs at a time, with embedded SQLite. Agents connect to the virtual IP; add it with --tls-san."
-  ko: "K3s 문서를 보고 작성했으며 테스트하지 않은 모듈입니다. 내장 SQLite를 쓰는 서버 하나가 실행됩니다. 에이전트는 가상 IP로 접속하며 --tls-san으로 추가하십시오."
+  ko: "K3s 문서를 보고 작성했으며 테스트하지 않은 모듈입니다. 내장 SQLite를 쓰는 서버 하나가 실행됩니다. 에이전트는 대표 IP로 접속하며 --tls-san으로 추가하십시오."
 include: [storage, cloud]
 parameters:
   - name: address
     type: address
-    title: {en: "Virtual IP (an unused address), for example 192.0.2.120/24", ko: "가상 IP(사용하지 않는 주소), 예: 192.0.2.120/24"}
+    title: {en: "Virtual IP (an unused address), for example 192.0.2.120/24", ko: "대표 IP(사용하지 않는 주소), 예: 192.0.2.120/24"}
   - name: folder
     type: directory
     default: /var/lib/rancher/k3s

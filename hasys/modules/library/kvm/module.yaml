@@ -11,7 +11,7 @@ parameters:
     title: {en: "Domain name in libvirt (virsh list --all)", ko: "libvirt 도메인 이름 (virsh list --all)"}
   - name: address
     type: address
-    title: {en: "Virtual IP of the host that runs the guest (an unused address), for example 192.0.2.120/24", ko: "가상 머신을 실행하는 호스트의 가상 IP(사용하지 않는 주소), 예: 192.0.2.120/24"}
+    title: {en: "Virtual IP of the host that runs the guest (an unused address), for example 192.0.2.120/24", ko: "가상 머신을 실행하는 호스트의 대표 IP(사용하지 않는 주소), 예: 192.0.2.120/24"}
   - name: folder
     type: directory
     default: /srv/machines

@@ -13,7 +13,7 @@ parameters:
     title: {en: Data directory, ko: 데이터 디렉터리}
   - name: address
     type: address
-    title: {en: "Virtual IP (an unused address), for example 192.0.2.120/24", ko: "가상 IP(사용하지 않는 주소), 예: 192.0.2.120/24"}
+    title: {en: "Virtual IP (an unused address), for example 192.0.2.120/24", ko: "대표 IP(사용하지 않는 주소), 예: 192.0.2.120/24"}
 needs:
   - test: [systemctl, cat, <unit>]
     else: there is no service of that name; install it on every server

@@ -3,12 +3,12 @@ version: "2"
 title: {en: Oracle Database, ko: Oracle Database}
 about:
   en: "Based on Oracle's documentation; this module is untested. The parameter file and listener.ora must be the same on all servers, with the virtual IP in listener.ora."
-  ko: "Oracle 문서를 보고 작성했으며 테스트하지 않은 모듈입니다. 파라미터 파일과 listener.ora는 모든 서버에서 같아야 하고, listener.ora에는 가상 IP를 쓰십시오."
+  ko: "Oracle 문서를 보고 작성했으며 테스트하지 않은 모듈입니다. 파라미터 파일과 listener.ora는 모든 서버에서 같아야 하고, listener.ora에는 대표 IP를 쓰십시오."
 include: [storage, cloud]
 parameters:
   - name: address
     type: address
-    title: {en: "Virtual IP (an unused address), for example 192.0.2.120/24", ko: "가상 IP(사용하지 않는 주소), 예: 192.0.2.120/24"}
+    title: {en: "Virtual IP (an unused address), for example 192.0.2.120/24", ko: "대표 IP(사용하지 않는 주소), 예: 192.0.2.120/24"}
   - name: home
     type: path
     default: /opt/oracle/product/19c/dbhome_1

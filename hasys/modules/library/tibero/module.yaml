@@ -8,7 +8,7 @@ include: [storage, cloud]
 parameters:
   - name: address
     type: address
-    title: {en: "Virtual IP (an unused address), for example 192.0.2.120/24", ko: "가상 IP(사용하지 않는 주소), 예: 192.0.2.120/24"}
+    title: {en: "Virtual IP (an unused address), for example 192.0.2.120/24", ko: "대표 IP(사용하지 않는 주소), 예: 192.0.2.120/24"}
   - name: home
     type: path
     default: /home/tibero/tibero7
