@@ -4,7 +4,7 @@ proven: true
 title: {en: A virtual machine (KVM with libvirt), ko: 가상 머신 (KVM과 libvirt)}
 about:
   en: "For applications that are not cluster-aware, including Windows applications. The virtual machine fails over with its disk and keeps its IP address."
-  ko: "Windows 애플리케이션을 포함하여 클러스터를 지원하지 않는 애플리케이션용입니다. 가상 머신이 디스크와 함께 장애 조치되며 IP 주소는 유지됩니다."
+  ko: "Windows 애플리케이션을 포함하여 클러스터를 지원하지 않는 애플리케이션용입니다. 가상 머신이 디스크와 함께 절체되며 IP 주소는 유지됩니다."
 include: [storage]
 parameters:
   - name: domain

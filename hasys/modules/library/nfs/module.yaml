@@ -4,7 +4,7 @@ proven: true
 title: {en: NFS file server, ko: NFS 파일 서버}
 about:
   en: "The NFS server fails over with the files. A replicated directory uses NFS-Ganesha. A volume or disk uses the kernel NFS server, which lets NFSv4 clients reclaim their locks."
-  ko: "NFS 서버가 파일과 함께 장애 조치됩니다. 복제 디렉터리는 NFS-Ganesha, 볼륨이나 디스크는 커널 NFS 서버입니다. 커널 서버는 NFSv4 클라이언트의 잠금을 유지합니다."
+  ko: "NFS 서버가 파일과 함께 절체됩니다. 복제 디렉터리는 NFS-Ganesha, 볼륨이나 디스크는 커널 NFS 서버입니다. 커널 서버는 NFSv4 클라이언트의 잠금을 유지합니다."
 include: [storage, cloud]
 parameters:
   - name: address

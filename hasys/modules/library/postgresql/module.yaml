@@ -26,7 +26,7 @@ parameters:
         directory, volume, disk: hasys, DRBD or shared storage provides the files; the standby must start PostgreSQL during a failover.
       ko: |
         copies: PostgreSQL 스트리밍 복제로 서버마다 사본을 유지하므로 대기 서버가 즉시 이어받습니다.
-        directory, volume, disk: hasys, DRBD 또는 공유 스토리지가 파일을 제공하며, 대기 서버는 장애 조치 때 PostgreSQL을 시작합니다.
+        directory, volume, disk: hasys, DRBD 또는 공유 스토리지가 파일을 제공하며, 대기 서버는 장애 절체 때 PostgreSQL을 시작합니다.
   - name: alone
     type: choice
     when: {data: copies}
