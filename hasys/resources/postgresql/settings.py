@@ -306,8 +306,6 @@ class ManagedConfig:
     def uninstall(self) -> None:
         """Remove everything that hasys added to the configuration, returning the cluster to the distribution."""
         start, config = self.cluster.config.parent / "start.conf", self.cluster.config
-        if _START_CONF_MARKER in (text := read_file(start)):
-            self._rewrite_user_file(start, "manual\n" if _WAS_MANUAL in text else "auto\n")
         if self._include_line in (text := read_file(config)):
             self._rewrite_user_file(config, text.replace(self._include_line, ""))
         for file in (self.cluster.hba, self.cluster.ident):
@@ -323,6 +321,9 @@ class ManagedConfig:
             *tls_files,
         ):
             file.unlink(missing_ok=True)
+        # This comes last, because a server that starts now must not load any of the settings above.
+        if _START_CONF_MARKER in (text := read_file(start)):
+            self._rewrite_user_file(start, "manual\n" if _WAS_MANUAL in text else "auto\n")
 
     def _write(self, file: Path, text: str, mode: int = 0o640) -> None:
         write_file(file, text, self.cluster.user, mode)

@@ -196,6 +196,23 @@ def test_user_files_keep_their_mode(settings, mode):
     assert [file.stat().st_mode & 0o777 for file in files] == [mode] * 3
 
 
+def test_starts_are_enabled_only_after_all_managed_settings_are_removed(settings, monkeypatch):
+    """A server that started earlier would load the setting that blocks all commits."""
+    file = settings.cluster.config.with_name("start.conf")
+    file.write_text("auto\n")
+    settings.write_persistent()
+    settings.disable_autostart()
+    rewrite, rewrites = ManagedConfig._rewrite_user_file, []
+
+    def record_rewrite(self, path, text):
+        rewrites.append((path, settings.persistent_file.exists()))
+        rewrite(self, path, text)
+
+    monkeypatch.setattr(ManagedConfig, "_rewrite_user_file", record_rewrite)
+    settings.uninstall()
+    assert rewrites[-1] == (file, False)
+
+
 @pytest.mark.parametrize("mode", ["auto", "manual", "disabled"])
 def test_user_start_mode_is_restored_on_uninstall(settings, mode):
     file = settings.cluster.config.with_name("start.conf")
