@@ -68,7 +68,7 @@ async def refresh_standby_config(context: ReplicaContext) -> None:
 
 
 async def _refresh(context: ReplicaContext, session: Session, *, access: bool = False) -> None:
-    """Adapt WAL retention to the free space, and yield to a certificate that the user has configured."""
+    """Adapt WAL retention to the free space, yield to the user's certificate, and keep other starts disabled."""
     rows = await session.query(_USER_SSL_QUERY, context.settings.managed_paths)
     has_certificate = bool(rows) and rows[0]["setting"].lower() in _TRUE_VALUES
     try:
@@ -76,6 +76,8 @@ async def _refresh(context: ReplicaContext, session: Session, *, access: bool = 
             context.server.reload()
         if access and await context.cluster.threads.run(context.settings.write_access_rules, ()):
             context.server.reload()
+        # A server that an earlier version of hasys started may still have starts enabled.
+        await context.cluster.threads.run(context.settings.disable_autostart)
     except OSError as e:  # The server keeps its current settings, and the next call retries.
         log.warning("cannot refresh the settings of %s: %s", context.cluster.name, e)
 

@@ -154,6 +154,7 @@ class PrimaryRole:
             await context.cluster.threads.run(context.cluster.refresh)
             await context.cluster.threads.run(self._check_data_is_promotable, record)
             await context.cluster.threads.run(context.settings.write_persistent)
+            await context.cluster.threads.run(context.settings.disable_autostart)
             await context.cluster.threads.run(unlogged_table_preservation.hide_init_forks, context.cluster)
             if not record.primary:
                 await self._create_login_role()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Awaitable, Callable, Sequence
 from subprocess import SubprocessError
 
@@ -26,6 +27,8 @@ from hasys.resources.postgresql.sql_session import QueryFailed, Session
 from hasys.resources.postgresql.standby import StandbyRole
 from hasys.resources.postgresql.standby_backup_session import BaseBackup
 from hasys.util.quarantine import Quarantine
+
+log = logging.getLogger(__name__)
 
 REPLICA_GROUP_PREFIX = ".copies."
 """A prefix for the group name in a replica's paths, so that a cleanup of the group leaves its records alone."""
@@ -172,15 +175,18 @@ class PostgresReplica:
         """Return the stopped cluster to the distribution's control. Call :meth:`stop` first.
 
         Only the last primary (``was_primary``) becomes writable. Any other replica remains a standby, which an
-        administrator may promote.
+        administrator may promote. Raise ``TemporaryError`` while a process of the server remains.
         """
         context = self._context
+        await context.server.kill()  # Unlike stop(), this does not tolerate processes that hang in the kernel.
         await context.cluster.threads.run(rewind_and_clone.restore_local_files, context.cluster)
         await context.cluster.threads.run(unlogged_table_preservation.restore_init_forks, context.cluster)
         is_restore = await context.cluster.threads.run((context.cluster.data / "recovery.signal").exists)
         if was_primary and not is_restore:  # Opening a restore would end its recovery early.
             await context.cluster.threads.run(control_data.remove_signal_files, context.cluster)
-            await context.server.run_single_user(f"drop role {ROLE};")  # Do not leave an unknown superuser.
+            # Do not leave an unknown superuser. A failure must not keep the data from its owner.
+            if error := await context.server.run_single_user(f"drop role {ROLE};"):
+                log.warning("cannot drop role %s in %s; drop it manually: %s", ROLE, context.cluster.name, error)
         await context.cluster.threads.run(context.settings.uninstall)  # Last, because it allows starts again.
         await context.cluster.threads.run(control_data.set_marker, context.cluster, ReplicaMarkerKind.NONE)
 

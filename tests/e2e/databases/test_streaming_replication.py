@@ -141,13 +141,14 @@ def test_j4_deleting_the_group_returns_the_database_to_debian_with_all_rows() ->
         cluster = harness.cluster
         active = cluster.wait_redundant("db", timeout=RECOVERY_SECONDS)
         harness.wait_for_writes()
-        cluster.hasys("delete", "group", "db")
         machine = cluster.machine(active)
-        until(
-            lambda: "auto" in machine.run("cat", f"/etc/postgresql/{VERSION}/main/start.conf"),
-            RECOVERY_SECONDS,
-            "its files",
-        )
+
+        def start_mode() -> str:
+            return machine.run("cat", f"/etc/postgresql/{VERSION}/main/start.conf").split()[-1]
+
+        assert start_mode() == "disabled"
+        cluster.hasys("delete", "group", "db")
+        until(lambda: start_mode() == "auto", RECOVERY_SECONDS, "starts to be enabled again")
         machine.run("pg_ctlcluster", VERSION, "main", "start")
         psql = ("setpriv", "--reuid=postgres", "--regid=postgres", "--init-groups", "psql", "-XAtqc")
         assert harness.acknowledged_rows() <= {int(line) for line in machine.run(*psql, "select n from t").split()}
