@@ -1,4 +1,4 @@
-"""A lab machine: network, PID, mount, UTS and cgroup namespaces around an init process.
+"""A lab machine: network, PID, mount, UTS, IPC and cgroup namespaces around an init process.
 
 ``power_off`` simulates a power cut. The carrier drops, all processes die at once, and the network namespace is
 discarded with its addresses, nftables rules and neighbors. Only the disk directory remains. ``power_on`` boots from the
@@ -153,7 +153,7 @@ class Machine:
         with self.log.open("ab") as log:
             self._unshare = self._popen(
                 ["nsenter", f"--net=/run/netns/{self.netns}", "unshare", "--fork", "--kill-child", "--pid", "--mount",
-                 "--uts", "--cgroup", "--mount-proc", "sh", "-c", _INIT_SCRIPT, "init", self.name, mode,
+                 "--uts", "--ipc", "--cgroup", "--mount-proc", "sh", "-c", _INIT_SCRIPT, "init", self.name, mode,
                  str(self.log), " ".join(f"{source}:{path}" for path, source in self.devices.items() if source != path),
                  *self.spec.boot],
                 output=subprocess.PIPE, errors=log,

@@ -60,6 +60,17 @@ def test_machine_has_own_hostname_processes_run_directory_and_cgroups(lab: Lab) 
     assert "1" in n1.run("ps", "-e", "-o", "pid=").split()
 
 
+def test_machine_has_own_shared_memory_and_loses_it_with_its_power(lab: Lab) -> None:
+    n1, n2 = lab.machine("n1", 1, IDLE_COMMAND), lab.machine("n2", 2, IDLE_COMMAND)
+    namespaces = {os.readlink(f"/proc/{pid}/ns/ipc") for pid in (os.getpid(), n1.init, n2.init)}
+    assert len(namespaces) == 3
+    n1.run("ipcmk", "--shmem", "4096")
+    assert "4096" in n1.run("ipcs", "-m")
+    lab.power_off("n1")
+    lab.power_on("n1")
+    assert "4096" not in n1.run("ipcs", "-m")
+
+
 def test_power_off_kills_all_processes_and_clears_kernel_state(lab: Lab) -> None:
     n1 = lab.machine("n1", 1, IDLE_COMMAND)
     n1.run("ip", "addr", "add", "10.77.0.100/24", "dev", "eth0")
