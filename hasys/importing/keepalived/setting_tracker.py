@@ -108,12 +108,16 @@ class SettingTracker:
         for entry in _walk(self.entries):
             if entry in self._skip_reasons:
                 yield entry.line, self._display_text(entry), self._skip_reasons[entry]
-            elif entry not in self._used and not self._is_heading(entry):
+            elif entry not in self._used and not self._is_shown_as_prefix(entry):
                 yield entry.line, self._display_text(entry), self._unused_reason(entry)
 
     def _is_heading(self, entry: ConfigEntry) -> bool:
         """Return whether ``entry`` is a block without arguments, whose name is shown with each setting in it."""
         return len(entry.words) == 1 and bool(entry.children)
+
+    def _is_shown_as_prefix(self, entry: ConfigEntry) -> bool:
+        """Return whether ``entry`` is a heading with a setting of its own. Nested headings show only their own name."""
+        return self._is_heading(entry) and not all(map(self._is_heading, entry.children))
 
     def _display_text(self, entry: ConfigEntry) -> str:
         parent = self._parents.get(entry)

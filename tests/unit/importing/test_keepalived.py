@@ -520,6 +520,7 @@ def test_any_input_becomes_a_loadable_manifest(text: str) -> None:
 
 @settings(max_examples=50, deadline=None)
 @given(st.lists(blocks, max_size=8))
+@example(["A", "{", "{"])  # A block that contains only another block.
 def test_no_line_is_silently_dropped(parts: list[str]) -> None:
     """An unknown setting is inserted after each line. It must be reported, whichever block it lands in."""
     text = "\n".join(parts).replace("virtual_server", "other")  # These blocks are copied verbatim.
