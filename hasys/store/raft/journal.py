@@ -79,7 +79,7 @@ class Journal:
         self._pending: list[pb.Record] = []
         self._unsynced: deque[tuple[int, int]] = deque()  # (sequence number, last index at that point)
         self._rewrite_due = True
-        self._file_base = FIRST_INDEX
+        self._file_base = 0
         """The index up to which a rewritten file omits the entries, even if they are still in memory."""
         self._snapshot_due = False
         self._job: WriteJob | None = None
