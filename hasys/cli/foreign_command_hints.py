@@ -17,9 +17,6 @@ COMMAND_SUGGESTIONS = {
         "command_hint.explain",
         "'hasys get KIND/NAME -o yaml' shows the fields in use, and 'hasys docs reference/manifests' lists all fields",
     ),
-    "edit": msg(
-        "command_hint.edit", "run 'hasys get KIND/NAME -o yaml > FILE', edit the file, then run 'hasys apply -f FILE'"
-    ),
     "diff": msg("command_hint.diff", "use 'hasys apply -f FILE --dry-run'"),
     **dict.fromkeys(("move", "migrate", "relocate", "failback", "takeover"), _MOVE_HINT),
     **dict.fromkeys(("cordon", "standby", "maintenance"), _DRAIN_HINT),

@@ -37,6 +37,13 @@ COMMANDS = {
     "renew": LazyCommand(
         "hasys.cli.commands.renew", "renew", "Restart hasys's processes on this machine after an upgrade.", _SET_UP
     ),
+    "upgrade": LazyCommand(
+        "hasys.cli.commands.renew", "upgrade", "Switch this machine to the installed version of hasys.", _SET_UP
+    ),
+    "uninstall": LazyCommand(
+        "hasys.cli.commands.uninstall", "uninstall", "Stop this machine's node and remove its units.", _SET_UP
+    ),
+    "edit": LazyCommand("hasys.cli.commands.edit", "edit", "Change an object in a text editor.", _USE),
     "doctor": LazyCommand(
         "hasys.cli.commands.doctor", "doctor", "Check this machine for problems and suggest fixes.", _SET_UP
     ),

@@ -1,4 +1,4 @@
-"""The ``hasys renew`` command, which restarts this machine's processes after an upgrade."""
+"""The ``hasys renew`` and ``hasys upgrade`` commands, which restart this machine's processes after an upgrade."""
 
 from __future__ import annotations
 
@@ -35,6 +35,8 @@ def renew(unit_dir: Path, for_level: int | None, remove: bool, needed: bool, dry
     The units are rewritten. The store, the guard and the agent then restart one after the other, each when all members
     are Ready and the groups are redundant again. The programs of the groups are not affected. The packages run this
     command automatically after an upgrade.
+
+    'hasys upgrade' is the same as 'hasys renew --needed'. To renew certificates, use 'hasys cert renew'.
     """
     members = post_upgrade_process_restarter.find_installed_members(unit_dir, warn)
     if remove:
@@ -55,6 +57,31 @@ def renew(unit_dir: Path, for_level: int | None, remove: bool, needed: bool, dry
         }
     if output == "json":
         print_json({"replaced": replaced})
+
+
+@click.command(context_settings={"allow_extra_args": True})
+@click.option("--unit-dir", type=click.Path(path_type=Path), default=UNIT_DIR, hidden=True)
+@click.option("--dry-run", is_flag=True, help="Show which processes would be restarted, without changing anything.")
+@output_option("text", "json")
+@click.pass_context
+def upgrade(ctx: click.Context, unit_dir: Path, dry_run: bool, output: str) -> None:
+    """Switch this machine to the installed version of hasys (root).
+
+    This command downloads nothing, so install the new version first. It then restarts hasys's own processes that still
+    run the old version, one at a time, while the groups keep running. It is the same as 'hasys renew --needed'. The
+    .deb and .rpm packages do this automatically. For all steps, see 'hasys docs upgrade'.
+
+    To upgrade a group to a later version of its module, use 'hasys module upgrade'.
+    """
+    if ctx.args:
+        raise click.UsageError(
+            msg(
+                "cli_upgrade.unexpected_argument",
+                "this command upgrades hasys on this machine and takes no argument; to upgrade a group, use 'hasys "
+                "module upgrade GROUP'",
+            )
+        )
+    ctx.invoke(renew, unit_dir=unit_dir, needed=True, dry_run=dry_run, output=output)
 
 
 def _print_installation_advice(unit_dir: Path) -> None:

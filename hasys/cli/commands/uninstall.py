@@ -1,0 +1,49 @@
+"""The ``hasys uninstall`` command, which is ``hasys install --remove`` for this machine's member."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import click
+
+from hasys.cli.commands.install import install
+from hasys.cli.output_translation import echo, translate
+from hasys.model.coded_messages import msg
+from hasys.node.config_discovery import load_local_config
+from hasys.node.systemd_unit_installer import UNIT_DIR
+
+
+@click.command()
+@click.option("--config", "path", type=click.Path(path_type=Path), metavar="FILE",
+              help="The member's node.yaml. Default: this machine's, in /etc/hasys.")  # fmt: skip
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+@click.option("--unit-dir", type=click.Path(path_type=Path), default=UNIT_DIR, hidden=True)
+@click.pass_context
+def uninstall(ctx: click.Context, path: Path | None, yes: bool, unit_dir: Path) -> None:
+    """Stop this machine's node and remove its systemd units (root).
+
+    The node hands over its groups first. Its keys and data are kept, and so is the hasys program. This is the same as
+    'hasys install --remove', and 'hasys install --start' undoes it.
+
+    The machine remains a member of its cluster, and counts as down. To take it out of a cluster that keeps running, use
+    'hasys leave' instead. For all steps, see 'hasys docs uninstall'.
+    """
+    config = load_local_config(path)
+    if not yes:
+        question = msg(
+            "cli_uninstall.confirm",
+            "{node} will stop, and cluster {cluster} will count it as down. If the other members have no majority, "
+            "their groups may stop too. Continue",
+            node=config.name,
+            cluster=config.cluster,
+        )
+        click.confirm(translate(question, err=True), abort=True, err=True)
+    ctx.invoke(install, path=config.path, remove=True, unit_dir=unit_dir)
+    echo(
+        msg(
+            "cli_uninstall.next_steps",
+            "to end its membership, run 'hasys member remove {node}' on another server; to remove the program, see "
+            "'hasys docs uninstall'",
+            node=config.name,
+        )
+    )

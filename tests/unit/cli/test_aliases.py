@@ -1,0 +1,54 @@
+"""Tests that ``hasys uninstall`` and ``hasys upgrade`` do what their older equivalents do, and nothing more."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from hasys.config import CONFIG_VARIABLE
+from hasys.node import post_upgrade_process_restarter
+from tests.support.cli.fixtures import Run
+from tests.support.messages import has_message
+
+
+@pytest.mark.parametrize(
+    ("options", "answer", "is_removed"), [([], "n\n", False), ([], "y\n", True), (["--yes"], "", True)]
+)
+def test_uninstall_removes_only_the_units_and_only_if_confirmed(
+    hasys: Run, cluster_dir: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, options: list[str], answer: str,
+    is_removed: bool,
+) -> None:  # fmt: skip
+    monkeypatch.setattr("hasys.node.systemd.is_running", lambda: False)
+    monkeypatch.setenv(CONFIG_VARIABLE, str(cluster_dir / "n1/node.yaml"))
+    unit = tmp_path / "hasys-demo-n1.service"
+    unit.touch()
+    files = sorted(cluster_dir.rglob("*"))
+    result = hasys("uninstall", "--unit-dir", tmp_path, *options, text=answer)
+    assert (result.exit_code, unit.exists()) == ((0, False) if is_removed else (1, True)), result.output
+    assert sorted(cluster_dir.rglob("*")) == files
+
+
+@pytest.mark.parametrize("dry_run", [True, False])
+def test_upgrade_restarts_only_outdated_processes(hasys: Run, monkeypatch: pytest.MonkeyPatch, dry_run: bool) -> None:
+    calls = []
+
+    def restart(*args: Any, **options: bool) -> list[str]:
+        calls.append(options)
+        return ["store"]
+
+    member = SimpleNamespace(config=SimpleNamespace(name="n1"))
+    monkeypatch.setattr(post_upgrade_process_restarter, "find_installed_members", lambda *args: [member])
+    monkeypatch.setattr(post_upgrade_process_restarter, "restart_member_after_upgrade", restart)
+    result = hasys("upgrade", "-o", "json", *["--dry-run"] * dry_run)
+    assert json.loads(result.stdout) == {"replaced": {"n1": ["store"]}}
+    assert calls == [{"needed": True, "dry_run": dry_run}]
+
+
+def test_upgrade_refuses_a_group_and_the_hidden_removal_of_renew(hasys: Run, tmp_path: Path) -> None:
+    result = hasys("upgrade", "--unit-dir", tmp_path, "web")
+    assert (result.exit_code, has_message(result.stderr, "cli_upgrade.unexpected_argument")) == (2, True)
+    assert hasys("upgrade", "--unit-dir", tmp_path, "--remove").exit_code == 2

@@ -1,0 +1,152 @@
+"""Tests for ``hasys edit`` with an in-memory cluster."""
+
+from __future__ import annotations
+
+import stat
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+from click.testing import Result
+
+from hasys.api.schema.kinds import Ref, metadata
+from hasys.model.errors import Conflict, Unavailable
+from hasys.v1 import objects_pb2 as pb
+from tests.support.cli.fake_cluster import FakeCluster, web_group, web_ip
+from tests.support.cli.fixtures import Run
+from tests.support.messages import has_message
+
+WEB = Ref("Group", "", "web")
+Edit = Callable[[Callable[[str], str]], Result]
+
+
+@pytest.fixture(autouse=True)
+def drafts(cluster: FakeCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Store the group web, and return the directory of the files that the editor opens."""
+    cluster.put(web_group(), web_ip())
+    (tmp_path / "drafts").mkdir()
+    monkeypatch.setattr("tempfile.tempdir", str(tmp_path / "drafts"))
+    monkeypatch.delenv("VISUAL", raising=False)
+    return tmp_path / "drafts"
+
+
+@pytest.fixture
+def edit(hasys: Run, monkeypatch: pytest.MonkeyPatch) -> Edit:
+    """Return a function that edits the group web, with a function in place of the editor."""
+
+    def run(change: Callable[[str], str]) -> Result:
+        monkeypatch.setattr(
+            "click.edit", lambda filename: Path(filename).write_text(change(Path(filename).read_text()))
+        )
+        return hasys("edit", "group", "web")
+
+    return run
+
+
+def _raise_priority(text: str) -> str:
+    assert "priority: 100" in text
+    return text.replace("priority: 100", "priority: 120")
+
+
+def test_change_in_real_editor_is_applied_and_file_is_removed(
+    hasys: Run, cluster: FakeCluster, drafts: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("EDITOR", "sed -i 's/priority: 100/priority: 120/'")
+    result = hasys("edit", "group/web")
+    assert (result.exit_code, result.stdout) == (0, "Group/web configured\n")
+    assert cluster.objects[WEB].group.spec.nodes[0].priority == 120
+    assert list(drafts.iterdir()) == []
+
+
+@pytest.mark.parametrize(("editor", "status"), [("true", 0), ("truncate -s 0", 0), ("false", 1), ("/no/editor", 1)])
+def test_nothing_is_applied_or_kept_without_a_change(
+    hasys: Run, cluster: FakeCluster, drafts: Path, monkeypatch: pytest.MonkeyPatch, editor: str, status: int
+) -> None:
+    monkeypatch.setenv("EDITOR", editor)
+    assert hasys("edit", "group/web").exit_code == status
+    assert (cluster.applied, list(drafts.iterdir())) == ([], [])
+
+
+@pytest.mark.parametrize(("old", "new"), [("priority: 100", "priority: high"), ("name: web", "name: shop")])
+def test_invalid_or_renamed_object_is_refused_and_private_file_is_kept(
+    edit: Edit, cluster: FakeCluster, drafts: Path, old: str, new: str
+) -> None:
+    result = edit(lambda text: text.replace(old, new))
+    (draft,) = drafts.iterdir()
+    assert (result.exit_code, cluster.applied) == (1, [])
+    assert has_message(result.stderr, "cli_edit.file_kept", path=str(draft))
+    assert new in draft.read_text()
+    assert stat.S_IMODE(draft.stat().st_mode) == 0o600
+
+
+@pytest.mark.parametrize("other_change", ["spec", "labels", "deleted", "recreated"])
+def test_concurrent_change_is_not_overwritten(
+    edit: Edit, cluster: FakeCluster, drafts: Path, other_change: str
+) -> None:
+    def change(text: str) -> str:
+        stored = cluster.objects[WEB].group
+        match other_change:
+            case "spec":
+                stored.spec.nodes[1].priority += 1
+            case "labels":
+                stored.metadata.labels["team"] = "other"
+            case "deleted":
+                del cluster.objects[WEB]
+            case "recreated":
+                stored.metadata.uid = "another"
+        return _raise_priority(text)
+
+    result = edit(change)
+    assert has_message(result.stderr, "cli_edit.conflict", ref="Group/web")
+    assert (result.exit_code, cluster.applied, len(list(drafts.iterdir()))) == (1, [], 1)
+
+
+@pytest.mark.parametrize(("reports", "status"), [(1, 0), (100, 1)])
+def test_status_report_is_no_conflict_and_write_is_conditional(
+    edit: Edit, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, reports: int, status: int
+) -> None:
+    stored, apply, versions = metadata(cluster.objects[WEB]), cluster.apply, []
+
+    async def apply_after_report(objects: list[pb.Object], **options: Any) -> Any:
+        versions.append(metadata(objects[0]).resource_version)
+        if len(versions) <= reports:
+            stored.resource_version += 1
+            raise Conflict("changed")
+        return await apply(objects, **options)
+
+    def change(text: str) -> str:
+        stored.resource_version = 500
+        return _raise_priority(text)
+
+    monkeypatch.setattr(cluster, "apply", apply_after_report)
+    assert edit(change).exit_code == status
+    assert versions[:2] == [500, 501]
+
+
+def test_file_is_kept_if_write_fails(
+    edit: Edit, cluster: FakeCluster, drafts: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def lose_quorum(*args: Any, **options: Any) -> None:
+        raise Unavailable("no leader")
+
+    monkeypatch.setattr(cluster, "apply", lose_quorum)
+    assert edit(_raise_priority).exit_code == 1
+    assert "priority: 120" in next(drafts.iterdir()).read_text()
+
+
+def test_editing_group_of_module_warns(edit: Edit, cluster: FakeCluster) -> None:
+    cluster.objects[WEB].group.spec.module.name = "nginx"
+    assert has_message(edit(_raise_priority).stderr, "cli_edit.group_from_module", group="web")
+
+
+@pytest.mark.parametrize(
+    ("args", "status"), [("", 2), ("groups", 2), ("group web db", 2), ("group missing", 1), ("operation op1", 1)]
+)
+def test_editor_opens_only_for_one_writable_object(
+    hasys: Run, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, args: str, status: int
+) -> None:
+    opened: list[str] = []
+    cluster.put(pb.Operation(metadata=pb.Metadata(name="op1")))
+    monkeypatch.setattr("click.edit", lambda filename: opened.append(filename))
+    assert (hasys("edit", *args.split()).exit_code, opened) == (status, [])
