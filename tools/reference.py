@@ -269,7 +269,7 @@ def render_levels() -> str:
     page = (PAGES_DIR / "levels.md").read_text()
     kinds = sorted(KINDS.values(), key=lambda kind: kind.level)
     return page + "".join(
-        f"| later | {kind.level} | kind {kind.name} |\n" for kind in kinds if f" | {kind.level} | " not in page
+        f"| unreleased | {kind.level} | kind {kind.name} |\n" for kind in kinds if f" | {kind.level} | " not in page
     )
 
 

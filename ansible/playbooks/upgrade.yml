@@ -1,5 +1,5 @@
 ---
-# ansible-playbook -i inventory.yaml hasys.cluster.upgrade -e hasys_package=hasys_0.2.0_amd64.deb
+# ansible-playbook -i inventory.yaml hasys.cluster.upgrade -e hasys_package="$(realpath hasys_*.deb)"
 - name: Upgrade hasys one node at a time
   hosts: "{{ hasys_group | default('hasys') }}"
   become: true

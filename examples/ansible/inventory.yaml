@@ -7,4 +7,4 @@ hasys:
   vars:
     ansible_user: root
     hasys_cluster: shop
-    hasys_package: hasys_0.1.0_amd64.deb
+    hasys_package: "{{ lookup('fileglob', inventory_dir ~ '/hasys_*.deb') }}"
