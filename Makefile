@@ -7,6 +7,7 @@ APT    := python3-venv gcc python3-dev git ca-certificates netbase curl mount ut
 	bind9-dnsutils etcd-server etcd-client fence-agents
 STAMP  := $(VENV)/.installed
 NODE   := $(VENV)/.node
+HELP   := hasys/manager/help/index.html.gz
 
 # Without cached bytecode, every process of every test would compile hasys again.
 unexport PYTHONDONTWRITEBYTECODE
@@ -39,7 +40,7 @@ setup: $(STAMP)  ## install the Python environment in .venv, and the Debian pack
 demo: $(STAMP)  ## run a cluster on this machine and show a failover (root)
 	@$(BIN)/hasys demo $(ARGS)
 
-page: $(STAMP) web  ## run the demo in the web manager, where you inject the faults (root)
+page: $(STAMP) web $(HELP)  ## run the demo in the web manager, where you inject the faults (root)
 	@$(BIN)/hasys demo --manager
 
 # Under these two targets an unexpected skip is a failure: see tests/skips.py.
@@ -77,7 +78,7 @@ test-all: $(STAMP)  ## run every suite that `make test` omits, and print a summa
 fast:  # The tests follow the web build, because npm writes so much that a store waiting for fsync can lose its lease.
 	@$(MAKE) SIDES= web web-check fast-tests
 sources:
-	@nice -n 10 $(MAKE) SIDES= check
+	@nice -n 10 $(MAKE) SIDES= ARGS= check docs
 ifneq ($(SIDES),1)
 .NOTPARALLEL:
 endif
@@ -327,11 +328,18 @@ web: $(CALLS)  ## tool: build the web manager's user interface in hasys/manager/
 web-check: $(CALLS)  ## suite: the type checks, style checks and unit tests of the web manager's user interface
 	@cd web && npm run --silent check && npm run --silent test
 
+# The directories are prerequisites too, so that the removal of a page causes a build.
+$(HELP): $(STAMP) mkdocs.yml $(wildcard *.md examples/*.yaml) $(shell find docs tools/manual/theme) $(wildcard tools/manual/*.py)
+	@$(BIN)/python -m tools.manual
+
+docs: $(STAMP)  ## build the manual as a site in out/site, and as the web manager's help; ARGS="--serve" serves it on 127.0.0.1
+	@$(BIN)/python -m tools.manual $(ARGS)
+
 BUILT := hasys/manager/page/index.html
 $(BUILT): $(wildcard $(shell git ls-files web proto/hasys/manager 2>/dev/null))
 	@$(MAKE) --no-print-directory web
 
-browser: $(STAMP) $(BUILT)  ## suite: the web manager in a real browser, on a real cluster (root)
+browser: $(STAMP) $(BUILT) $(HELP)  ## suite: the web manager in a real browser, on a real cluster (root)
 	@sh tools/debian.sh chromium-headless-shell
 	@$(BIN)/pytest -q --durations=5 -m "$(or $(MARKS),not deep)" tests/e2e/browser $(ARGS)
 
@@ -340,4 +348,4 @@ pictures: $(STAMP) web  ## tool: regenerate the screenshots of the web manager's
 	@HASYS_PICTURES=1 $(BIN)/pytest -q tests/e2e/browser/test_manual.py
 
 clean:  ## remove the environment and all build output
-	@rm -rf $(VENV) out build dist *.egg-info web/node_modules hasys/manager/page .mypy_cache .ruff_cache .pytest_cache .hypothesis
+	@rm -rf $(VENV) out build dist *.egg-info web/node_modules hasys/manager/page hasys/manager/help .mypy_cache .ruff_cache .pytest_cache .hypothesis

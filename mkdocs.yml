@@ -1,0 +1,210 @@
+# The manual's site, which is also the web manager's online help. `make docs` builds both.
+# The site must work without internet access: add no web fonts, no repo_url and no plugin that loads from another host.
+site_name: hasys manual
+site_dir: out/site
+use_directory_urls: false          # The links then work below any path, and in a directory without a web server.
+strict: true
+validation:
+  omitted_files: warn
+  absolute_links: warn
+  unrecognized_links: warn
+  anchors: warn
+hooks: [tools/manual/hooks.py]
+
+theme:
+  name: material
+  custom_dir: tools/manual/theme
+  font: false
+  favicon: assets/mark.svg
+  icon: {logo: material/book-open-variant}
+  features:
+    - content.code.copy
+    - navigation.footer
+    - navigation.indexes
+    - navigation.prune
+    - navigation.tabs
+    - search.highlight
+  palette:
+    - media: "(prefers-color-scheme: light)"
+      scheme: default
+      primary: custom
+      accent: custom
+      toggle: {icon: material/weather-night, name: Switch to dark mode}
+    - media: "(prefers-color-scheme: dark)"
+      scheme: slate
+      primary: custom
+      accent: custom
+      toggle: {icon: material/weather-sunny, name: Switch to light mode}
+extra_css: [assets/stylesheets/manual.css]
+
+markdown_extensions:
+  - pymdownx.highlight
+  - pymdownx.superfences
+  - sane_lists
+  - toc: {permalink: true, toc_depth: 3}
+
+plugins:
+  - search:
+      # Each search term matches as a prefix, so a Korean word is found with any particle after it. The pipeline has no
+      # trimmer, which would remove Hangul.
+      lang: en
+      pipeline: [stopWordFilter]
+      separator: '[\s\-,:;!?=\[\]()"/]+|\.(?!\d)|&[lg]t;'
+
+nav:
+  - Home: README.md
+  - Tutorial:
+      - tutorial/demo.md
+      - tutorial/first-cluster.md
+      - tutorial/first-database.md
+  - Guides:
+      - Set up a cluster:
+          - guides/install.md
+          - guides/members.md
+          - guides/two-nodes.md
+          - guides/fencing.md
+          - guides/networks.md
+          - guides/etcd.md
+          - guides/large-clusters.md
+          - guides/ansible.md
+          - guides/migration.md
+          - guides/uninstall.md
+      - Protect services and data:
+          - guides/protect-a-service.md
+          - guides/postgresql.md
+          - guides/directories.md
+          - guides/drbd.md
+          - guides/shared-disk.md
+          - guides/manifests.md
+          - guides/write-a-module.md
+          - guides/monitors.md
+          - guides/failover-policies.md
+          - guides/group-dependencies.md
+          - guides/drills.md
+      - Direct clients to a service:
+          - guides/farms.md
+          - guides/load-balancing.md
+          - guides/external-load-balancers.md
+          - guides/dns-names.md
+      - Operate a cluster:
+          - guides/daily-operation.md
+          - guides/maintenance.md
+          - guides/upgrade.md
+          - guides/backup.md
+          - guides/certificates.md
+          - guides/access-control.md
+          - guides/monitoring.md
+          - guides/nagios.md
+      - Recover from a failure:
+          - guides/troubleshooting.md
+          - guides/quorum-loss.md
+          - guides/disaster-recovery.md
+          - guides/quarantine.md
+      - Use the web manager:
+          - guides/web-manager.md
+          - guides/notifications.md
+          - guides/manager-history.md
+          - guides/manager-https.md
+          - guides/single-sign-on.md
+  - Concepts:
+      - concepts/how-it-works.md
+      - concepts/choosing.md
+      - concepts/guarantees.md
+      - concepts/data-safety.md
+      - concepts/security.md
+      - concepts/comparison.md
+      - concepts/glossary.md
+  - Reference:
+      - reference/README.md
+      - Configuration:
+          - reference/manifests.md
+          - reference/resources.md
+          - reference/modules.md
+          - reference/settings.md
+          - reference/packages.md
+          - reference/ports.md
+          - reference/access.md
+      - Interfaces:
+          - reference/command-line.md
+          - reference/json.md
+          - reference/api.md
+          - reference/events.md
+          - reference/metrics.md
+          - reference/manager.md
+      - Behavior:
+          - reference/directories.md
+          - reference/postgresql-settings.md
+          - reference/sites.md
+          - reference/placement.md
+          - reference/decisions.md
+          - reference/rights.md
+          - reference/limits.md
+          - reference/levels.md
+  - Development:
+      - development/README.md
+      - Architecture:
+          - development/architecture/README.md
+          - development/architecture/apply.md
+          - development/architecture/power-loss.md
+          - development/architecture/replicated-write.md
+          - development/architecture/postgresql-rewind.md
+          - development/architecture/directories.md
+          - development/architecture/farms.md
+      - development/testing.md
+      - development/lab.md
+      - development/features.md
+      - development/matrix.md
+      - development/threats.md
+      - development/proofs.md
+      - development/benchmarks.md
+      - Decision records:
+          - development/decisions/README.md
+          - development/decisions/0001-lease-layer.md
+          - development/decisions/0002-lease-rules-from-simulation.md
+          - development/decisions/0003-validation-rules-in-the-schema.md
+          - development/decisions/0004-kernel-enforced-lease-expiry.md
+          - development/decisions/0005-quorum-override.md
+          - development/decisions/0006-use-of-pysyncobj.md
+          - development/decisions/0007-two-node-ownership-tokens.md
+          - development/decisions/0008-monitors-are-not-resources.md
+          - development/decisions/0009-network-health-reports.md
+          - development/decisions/0010-shared-disk-release.md
+          - development/decisions/0011-alone-allowed-policy.md
+          - development/decisions/0012-arbiter-policy.md
+          - development/decisions/0013-one-systemd-unit-per-process.md
+          - development/decisions/0014-failover-gates-and-limits.md
+          - development/decisions/0015-watchdog-and-fence-agents.md
+          - development/decisions/0016-cluster-levels.md
+          - development/decisions/0017-idle-cluster-traffic.md
+          - development/decisions/0018-drbd-promotion.md
+          - development/decisions/0019-minimum-lease-duration.md
+          - development/decisions/0020-task-cancellation.md
+          - development/decisions/0021-watchdog-held-open.md
+          - development/decisions/0022-systemd-unit-control.md
+          - development/decisions/0023-waiting-for-the-previous-holder.md
+          - development/decisions/0024-join-protocol.md
+          - development/decisions/0025-postgresql-replica-record.md
+          - development/decisions/0026-volume-provisioning.md
+          - development/decisions/0027-volume-replica-record.md
+          - development/decisions/0028-web-manager-permissions.md
+          - development/decisions/0029-directory-rules-from-simulation.md
+          - development/decisions/0030-group-dependencies.md
+          - development/decisions/0031-resync-of-small-files.md
+          - development/decisions/0032-two-node-in-sync-set.md
+          - development/decisions/0033-stalled-disk-detection.md
+          - development/decisions/0034-replicas-with-automatic-two-node-takeover.md
+          - development/decisions/0035-site-takeover-generations.md
+          - development/decisions/0036-etcd-leader-election.md
+          - development/decisions/0037-asynchronous-directory-replication.md
+          - development/decisions/0038-drill-sandbox.md
+          - development/decisions/0039-nfs-server-state.md
+          - development/decisions/0040-no-asynchronous-drbd.md
+          - development/decisions/0041-message-codes.md
+  - 한국어:
+      - ko/README.md
+      - ko/first-cluster.md
+      - ko/first-database.md
+      - ko/daily-operation.md
+      - ko/troubleshooting.md
+      - ko/disaster-recovery.md
+      - ko/web-manager.md
