@@ -1,7 +1,7 @@
-"""The build backend of hasys. It builds the web UI and then delegates to setuptools.
+"""The build backend of hasys. It builds the web UI and the online help, and then delegates to setuptools.
 
 Installing from a clone or a Git URL therefore requires Node.js. If the machine has no recent enough version, Node.js
-is added as a build-only dependency. An sdist and a wheel contain the built UI.
+is added as a build-only dependency, as MkDocs always is. An sdist and a wheel contain the built UI and help.
 """
 
 from __future__ import annotations
@@ -9,6 +9,8 @@ from __future__ import annotations
 import os
 import shutil
 import subprocess
+import sys
+import tomllib
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -40,11 +42,11 @@ _STEPS = (("run", "generate"), ("run", "build"))
 
 
 def get_requires_for_build_wheel(settings: Any = None) -> list[str]:
-    return [*build_meta.get_requires_for_build_wheel(settings), *_node()]
+    return [*build_meta.get_requires_for_build_wheel(settings), *_node(), *_mkdocs()]
 
 
 def get_requires_for_build_sdist(settings: Any = None) -> list[str]:
-    return [*build_meta.get_requires_for_build_sdist(settings), *_node()]
+    return [*build_meta.get_requires_for_build_sdist(settings), *_node(), *_mkdocs()]
 
 
 def build_wheel(folder: str, settings: Any = None, metadata: str | None = None) -> str:
@@ -64,8 +66,25 @@ def _node() -> list[str]:
     return [] if _is_unpacked() or nodejs.is_here() else [nodejs.PACKAGE]
 
 
+def _mkdocs() -> list[str]:
+    """Return the requirements for building the online help."""
+    if _is_unpacked():
+        return []
+    development = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["dependency-groups"]["dev"]
+    return [requirement for requirement in development if requirement.startswith("mkdocs")]
+
+
+def _build_help() -> None:
+    # The versions are not locked here, and a new warning of a later MkDocs must not prevent an installation.
+    command = [sys.executable, "-m", "tools.manual", "--no-strict"]
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+    if done.returncode:
+        raise SystemExit(f"cannot build the online help of the web manager:\n{done.stdout}{done.stderr}")
+
+
 def _with_page(build: Callable[[], str]) -> str:
     if not _is_unpacked():
+        _build_help()
         shutil.rmtree(PAGE.parent, ignore_errors=True)
         npm, environment = _npm()
         for step in _STEPS if _is_installed() else (_INSTALL, *_STEPS):

@@ -1,4 +1,4 @@
-"""The HTTP layer of the manager: RPCs, the live WebSocket stream, and the static files of the web interface."""
+"""The HTTP layer of the manager: RPCs, the live WebSocket stream, the files of the web interface, and the help."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ from contextlib import aclosing
 from dataclasses import dataclass
 from mimetypes import guess_type
 from pathlib import Path
-from urllib.parse import urlsplit
+from urllib.parse import quote, urlsplit
 
 from google.protobuf.json_format import MessageToJson, Parse, ParseError
 from google.protobuf.message import DecodeError, Message
 from starlette.applications import Starlette
 from starlette.datastructures import Headers, QueryParams
 from starlette.requests import HTTPConnection, Request
-from starlette.responses import FileResponse, HTMLResponse, PlainTextResponse, Response
+from starlette.responses import FileResponse, HTMLResponse, PlainTextResponse, RedirectResponse, Response
 from starlette.routing import Route, WebSocketRoute
 from starlette.websockets import WebSocket, WebSocketDisconnect
 
@@ -62,6 +62,7 @@ _ERROR_STATUSES: tuple[tuple[type[HasysError], int, str], ...] = (
     (HasysError, 504, "unknown"),
 )
 """The HTTP status and error code for each error type. Subclasses come before their base classes."""
+_HELP_DIR = Path(__file__).with_name("help")
 _SAFE_PREFIX = re.compile(r"(/[\w.~-]+)*", re.ASCII)
 _ROOT_PLACEHOLDER = 'name="root" content=""'
 """The attributes in the built index.html that receive the path prefix of the web interface."""
@@ -82,6 +83,8 @@ class Routes:
     """The directory with the built web interface."""
     annotate_live: Callable[[pb.Live], None] = lambda _: None
     """Adds the fields that belong to no cluster to each live message."""
+    help_dir: Path = _HELP_DIR
+    """The directory with the built manual, which is the online help."""
 
     def create_app(self) -> Starlette:
         gateway = Gateway(self.clusters)
@@ -116,6 +119,8 @@ class Routes:
                 Route("/api/clusters/{cluster}/{service}/{method}", call_cluster, methods=["POST"]),
                 Route("/api/{service}/{method}", call_manager, methods=["POST"]),
                 WebSocketRoute("/api/live", self._serve_live_updates),
+                Route("/help", self._serve_help, methods=["GET"]),
+                Route("/help/{path:path}", self._serve_help, methods=["GET"]),
                 Route("/{path:path}", self._serve_static_file, methods=["GET"]),
             ]
         )
@@ -187,20 +192,10 @@ class Routes:
 
         Assets can be cached indefinitely, because their names change with their content.
         """
-        path = (self.static_dir / request.path_params["path"].replace("\0", "")).resolve()
-        gzipped = path.with_name(f"{path.name}.gz")  # the build has large text files only in this form
-        exists = gzipped.is_file() or path.is_file()
-        if exists and path.is_relative_to(self.static_dir.resolve()) and path.name != "index.html":
+        path = _find_file(self.static_dir, request.path_params["path"])
+        if path is not None and path.name != "index.html":
             cache_control = "public, max-age=31536000, immutable" if path.parent.name == "assets" else "no-cache"
-            headers, media_type = (
-                {**SECURITY_HEADERS, "Cache-Control": cache_control, "Vary": "Accept-Encoding"},
-                guess_type(path.name)[0],
-            )
-            if not gzipped.is_file():
-                return FileResponse(path, headers=headers, media_type=media_type)
-            if "gzip" in request.headers.get("Accept-Encoding", ""):
-                return FileResponse(gzipped, headers={**headers, "Content-Encoding": "gzip"}, media_type=media_type)
-            return Response(gzip.decompress(gzipped.read_bytes()), headers=headers, media_type=media_type)
+            return _file_response(path, request.headers, cache_control)
         if request.path_params["path"].startswith(("api/", "assets/")):
             return PlainTextResponse("not found\n", 404, SECURITY_HEADERS)
         index = self.static_dir / "index.html"
@@ -213,6 +208,52 @@ class Routes:
             .replace(_ROOT_PLACEHOLDER, f'{_ROOT_PLACEHOLDER[:-1]}{prefix}"')
         )
         return HTMLResponse(text, headers={**SECURITY_HEADERS, "Cache-Control": "no-cache"})
+
+    async def _serve_help(self, request: Request) -> Response:
+        """Serve a file of the manual. It needs no login, because it also explains how to reset a password."""
+        if not self.help_dir.is_dir():
+            return PlainTextResponse("the online help has not been built; run 'make docs'\n", 503, SECURITY_HEADERS)
+        name = request.path_params.get("path", "")
+        if path := _find_file(self.help_dir, name):
+            return _file_response(path, request.headers, "no-cache")
+        if index := _find_file(self.help_dir, f"./{name}/index.html"):
+            # The links of a page are relative, so they work only from the page's own URL.
+            page = quote(index.relative_to(self.help_dir.resolve()).as_posix())
+            return RedirectResponse(f"{_reverse_proxy_prefix(request.headers)}/help/{page}", headers=SECURITY_HEADERS)
+        return PlainTextResponse("not found\n", 404, SECURITY_HEADERS)
+
+
+def _find_file(directory: Path, name: str) -> Path | None:
+    """Return the path of a file below ``directory`` that exists in plain or in compressed form, or else None."""
+    try:
+        path = (directory / name.replace("\0", "")).resolve()
+        if directory.resolve() in path.parents and (_gzipped(path).is_file() or path.is_file()):
+            return path
+    except OSError:  # for example, the name is too long
+        pass
+    return None
+
+
+def _gzipped(path: Path) -> Path:
+    """Return the path of the compressed form of a file. The builds have large text files only in this form."""
+    return path.with_name(f"{path.name}.gz")
+
+
+def _file_response(path: Path, request_headers: Headers, cache_control: str) -> Response:
+    """Return a file in an encoding that the client accepts, or status 304 if the client's cached copy is current."""
+    headers = {**SECURITY_HEADERS, "Cache-Control": cache_control, "Vary": "Accept-Encoding"}
+    media_type = guess_type(path.name)[0]
+    if _gzipped(path).is_file():
+        path = _gzipped(path)
+        if "gzip" not in request_headers.get("Accept-Encoding", ""):
+            return Response(gzip.decompress(path.read_bytes()), headers=headers, media_type=media_type)
+        encoding = {"Content-Encoding": "gzip"}
+    else:
+        encoding = {}
+    response = FileResponse(path, headers={**headers, **encoding}, media_type=media_type, stat_result=path.stat())
+    if request_headers.get("If-None-Match") == response.headers["ETag"]:
+        return Response(status_code=304, headers={**headers, "ETag": response.headers["ETag"]})
+    return response
 
 
 def error_response(error: HasysError) -> tuple[pb.Refusal, int]:

@@ -1,4 +1,4 @@
-"""Tests for serving the static files of the built web UI."""
+"""Tests for serving the static files of the built web UI and of the online help."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import anyio
 import pytest
 
 from hasys.manager.cluster_registry import ClusterRegistry
-from hasys.manager.routes import Routes
+from hasys.manager.routes import SECURITY_HEADERS, Routes
 
 pytestmark = pytest.mark.anyio
 SCRIPT = b"console.log('a page')"
@@ -26,14 +26,30 @@ def web_root(tmp_path: Path) -> Path:
     return tmp_path / "page"
 
 
-async def get(root: Path, path: str, accept_encoding: str = "", prefix: str = "") -> tuple[int, dict[str, str], bytes]:
+@pytest.fixture
+def help_dir(web_root: Path) -> Path:
+    directory = web_root.with_name("help")
+    (directory / "ko").mkdir(parents=True)
+    for name in ("index.html", "ko/index.html"):
+        (directory / f"{name}.gz").write_bytes(gzip.compress(name.encode()))
+    return directory
+
+
+async def get(
+    root: Path, path: str, accept_encoding: str = "", prefix: str = "", etag: str = ""
+) -> tuple[int, dict[str, str], bytes]:
     """Request ``path`` through ASGI and return the status, the headers and the body."""
     unused: Any = None
-    routes = Routes(unused, unused, ClusterRegistry(root, lambda: 0.0), {}, lambda: 0.0, root)
+    routes = Routes(
+        unused, unused, ClusterRegistry(root, lambda: 0.0), {}, lambda: 0.0, root, help_dir=root.with_name("help")
+    )
     messages: list[Any] = []
     scope = {
         "type": "http", "method": "GET", "path": path, "raw_path": path.encode(), "query_string": b"", "root_path": "",
-        "headers": [(b"accept-encoding", accept_encoding.encode()), (b"x-forwarded-prefix", prefix.encode())],
+        "headers": [
+            (b"accept-encoding", accept_encoding.encode()), (b"x-forwarded-prefix", prefix.encode()),
+            (b"if-none-match", etag.encode()),
+        ],
     }  # fmt: skip
 
     async def receive() -> dict[str, Any]:
@@ -81,3 +97,36 @@ async def test_index_page_uses_valid_reverse_proxy_prefix(web_root: Path, header
     (web_root / "index.html").write_text('<meta name="root" content="" /><script src="./theme.js">')
     _, _, body = await get(web_root, "/clusters/demo", prefix=header)
     assert body.decode() == f'<meta name="root" content="{prefix}" /><script src="{prefix}/theme.js">'
+
+
+@pytest.mark.usefixtures("help_dir")
+async def test_help_has_same_security_headers_as_application(web_root: Path) -> None:
+    status, headers, body = await get(web_root, "/help/ko/index.html")
+    assert (status, body, headers["content-type"]) == (200, b"ko/index.html", "text/html; charset=utf-8")
+    assert {name: headers[name.lower()] for name in SECURITY_HEADERS} == SECURITY_HEADERS
+
+
+@pytest.mark.usefixtures("help_dir")
+@pytest.mark.parametrize(("path", "page"), [("", ""), ("/", ""), ("/ko", "ko/"), ("/ko/", "ko/")])
+async def test_help_directory_redirects_to_its_index_below_proxy_prefix(web_root: Path, path: str, page: str) -> None:
+    status, headers, _ = await get(web_root, f"/help{path}", prefix="/ops")
+    assert (status, headers["location"]) == (307, f"/ops/help/{page}index.html")
+
+
+@pytest.mark.usefixtures("help_dir")
+@pytest.mark.parametrize("name", ["missing.html", "../secret.txt", "../page", "x" * 300], ids=lambda name: name[:20])
+async def test_name_that_is_not_in_help_returns_404(web_root: Path, name: str) -> None:
+    assert (await get(web_root, f"/help/{name}"))[0] == 404
+
+
+async def test_cached_help_page_is_sent_again_only_after_it_changes(web_root: Path, help_dir: Path) -> None:
+    etag = (await get(web_root, "/help/index.html", "gzip"))[1]["etag"]
+    status, _, body = await get(web_root, "/help/index.html", "gzip", etag=etag)
+    assert (status, body) == (304, b"")
+    (help_dir / "index.html.gz").write_bytes(gzip.compress(b"the page of the next version"))
+    assert (await get(web_root, "/help/index.html", "gzip", etag=etag))[0] == 200
+
+
+async def test_missing_help_names_the_make_target(web_root: Path) -> None:
+    status, _, body = await get(web_root, "/help/")
+    assert (status, b"make docs" in body) == (503, True)

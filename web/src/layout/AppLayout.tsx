@@ -20,6 +20,7 @@ import classes from './AppLayout.module.css'
 import { Banners, LiveIndicator } from './Banners'
 import { DemoControls } from './DemoControls'
 import { ErrorBoundary } from './ErrorBoundary'
+import { HelpButton } from './HelpButton'
 import { LanguageToggle, ThemeToggle } from './Preferences'
 import { SearchButton } from './SearchButton'
 import { Sidebar } from './Sidebar'
@@ -77,6 +78,7 @@ export function AppLayout({ managerUpgraded }: { managerUpgraded: boolean }) {
           <LiveIndicator />
           <LanguageToggle />
           <ThemeToggle />
+          <HelpButton />
           <UserMenu />
         </div>
       </AppShell.Header>

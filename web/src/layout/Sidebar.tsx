@@ -1,10 +1,12 @@
 import { ScrollArea, TextInput } from '@mantine/core'
+import IconBook from '@tabler/icons-react/icons/IconBook'
 import { useMemo, useState } from 'react'
 import { Link, useLocation } from 'wouter'
 import { HealthDot } from '../components/Health'
 import { useI18n } from '../i18n/format'
 import { PAGES } from '../pages'
 import { getClusterCondition, getGroupRowsByCluster, getWorstCondition } from '../state/health'
+import { helpUrl } from '../state/help'
 import { useSnapshot } from '../state/liveStore'
 import { clusterPath, groupPath } from '../state/url'
 import { useVisitor } from '../state/visitor'
@@ -15,7 +17,7 @@ const FILTER_THRESHOLD = 12
 
 /** Render the menu and the list of clusters, with the groups of the open cluster. */
 export function Sidebar() {
-  const { t } = useI18n()
+  const { t, language } = useI18n()
   const { administrator } = useVisitor()
   const [path] = useLocation()
   const [filter, setFilter] = useState('')
@@ -38,6 +40,12 @@ export function Sidebar() {
               </li>
             ),
           )}
+          <li>
+            <a href={helpUrl('manual', language)} target="_blank" rel="noreferrer" className={classes.item}>
+              <IconBook size={18} aria-hidden />
+              {t('layout.help')}
+            </a>
+          </li>
         </ul>
         <h2 className={classes.heading}>{t('layout.clusters')}</h2>
         {snapshot.clusters.size > FILTER_THRESHOLD && (

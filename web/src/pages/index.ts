@@ -9,6 +9,7 @@ import IconLayoutGrid from '@tabler/icons-react/icons/IconLayoutGrid'
 import IconServer2 from '@tabler/icons-react/icons/IconServer2'
 import IconTopologyStar3 from '@tabler/icons-react/icons/IconTopologyStar3'
 import IconUsers from '@tabler/icons-react/icons/IconUsers'
+import type { HelpTopic } from '../state/help'
 import { type AnyPage, lazyPage, prefetchedPage } from './lazyPage'
 import OverviewPage from './Overview'
 
@@ -16,6 +17,8 @@ export interface PageRoute {
   /** Segments that start with a colon are passed to the page as props, as in /clusters/:cluster. */
   path: string
   page: AnyPage
+  /** The topic that the help button opens. The default is the guide to the web manager. */
+  help?: HelpTopic
   /** If set, the page appears in the menu with the text `menu.NAME`. */
   menu?: string
   icon?: typeof IconLayoutDashboard
@@ -25,39 +28,85 @@ export interface PageRoute {
 
 /** The pages that show the current state are loaded up front, or right after the first render. */
 export const PAGES: PageRoute[] = [
-  { path: '/', page: OverviewPage, menu: 'overview', icon: IconLayoutDashboard },
+  { path: '/', help: 'status', page: OverviewPage, menu: 'overview', icon: IconLayoutDashboard },
   {
     path: '/clusters',
+    help: 'clusters',
     page: prefetchedPage(() => import('./Clusters')),
     menu: 'clusters',
     icon: IconTopologyStar3,
   },
-  { path: '/nodes', page: prefetchedPage(() => import('./Nodes')), menu: 'nodes', icon: IconServer2 },
-  { path: '/side', page: lazyPage(() => import('./Wallboard')), menu: 'side', icon: IconLayoutGrid },
-  { path: '/events', page: lazyPage(() => import('./Events')), menu: 'events', icon: IconHistory },
-  { path: '/moves', page: lazyPage(() => import('./Moves')), menu: 'moves', icon: IconArrowsExchange },
+  {
+    path: '/nodes',
+    help: 'status',
+    page: prefetchedPage(() => import('./Nodes')),
+    menu: 'nodes',
+    icon: IconServer2,
+  },
+  {
+    path: '/side',
+    help: 'status',
+    page: lazyPage(() => import('./Wallboard')),
+    menu: 'side',
+    icon: IconLayoutGrid,
+  },
+  {
+    path: '/events',
+    help: 'history',
+    page: lazyPage(() => import('./Events')),
+    menu: 'events',
+    icon: IconHistory,
+  },
+  {
+    path: '/moves',
+    help: 'history',
+    page: lazyPage(() => import('./Moves')),
+    menu: 'moves',
+    icon: IconArrowsExchange,
+  },
   {
     path: '/availability',
+    help: 'history',
     page: lazyPage(() => import('./Availability')),
     menu: 'availability',
     icon: IconCalendarStats,
   },
-  { path: '/clusters/:cluster', page: prefetchedPage(() => import('./Cluster')) },
-  { path: '/clusters/:cluster/groups/:group', page: prefetchedPage(() => import('./Group')) },
-  { path: '/clusters/:cluster/nodes/:node', page: prefetchedPage(() => import('./Node')) },
-  { path: '/clusters/:cluster/settings', page: lazyPage(() => import('./ClusterSettings')) },
+  { path: '/clusters/:cluster', help: 'status', page: prefetchedPage(() => import('./Cluster')) },
+  { path: '/clusters/:cluster/groups/:group', help: 'group', page: prefetchedPage(() => import('./Group')) },
+  { path: '/clusters/:cluster/nodes/:node', help: 'status', page: prefetchedPage(() => import('./Node')) },
+  {
+    path: '/clusters/:cluster/settings',
+    help: 'configuration',
+    page: lazyPage(() => import('./ClusterSettings')),
+  },
   { path: '/account', page: lazyPage(() => import('./Account')) },
-  { path: '/clusters/:cluster/groups/:group/flow', page: lazyPage(() => import('./FlowEditor')) },
-  { path: '/clusters/:cluster/groups/:group/settings', page: lazyPage(() => import('./GroupSettings')) },
-  { path: '/new', page: lazyPage(() => import('./NewService')), menu: 'new', icon: IconCirclePlus },
+  {
+    path: '/clusters/:cluster/groups/:group/flow',
+    help: 'configuration',
+    page: lazyPage(() => import('./FlowEditor')),
+  },
+  {
+    path: '/clusters/:cluster/groups/:group/settings',
+    help: 'configuration',
+    page: lazyPage(() => import('./GroupSettings')),
+  },
+  {
+    path: '/new',
+    help: 'configuration',
+    page: lazyPage(() => import('./NewService')),
+    menu: 'new',
+    icon: IconCirclePlus,
+  },
   {
     path: '/notifications',
+    help: 'notifications',
     page: lazyPage(() => import('./Notifications')),
     menu: 'notifications',
     icon: IconBell,
   },
   {
     path: '/people',
+    help: 'users',
     page: lazyPage(() => import('./Users')),
     menu: 'users',
     icon: IconUsers,
@@ -65,10 +114,15 @@ export const PAGES: PageRoute[] = [
   },
 ]
 
+/** Return the route that matches a path. */
+export function findPage(path: string): PageRoute | undefined {
+  const matchesPath = (route: PageRoute) => new RegExp(`^${route.path.replace(/:\w+/g, '[^/]+')}$`).test(path)
+  return PAGES.find(matchesPath)
+}
+
 /** Load the page for a path, so that it is ready when the layout renders. */
 export async function loadPage(path: string): Promise<void> {
-  const matchesPath = (route: PageRoute) => new RegExp(`^${route.path.replace(/:\w+/g, '[^/]+')}$`).test(path)
-  await PAGES.find(matchesPath)
+  await findPage(path)
     ?.page.load?.()
     .catch(() => {}) // The error is reported when the page renders.
 }

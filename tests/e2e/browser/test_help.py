@@ -1,0 +1,126 @@
+"""Test the online help in a browser. The manager runs on loopback, without a cluster."""
+
+from __future__ import annotations
+
+import gzip
+import json
+import os
+import re
+import subprocess
+import sys
+from collections.abc import Iterator
+
+import pytest
+from playwright.sync_api import BrowserContext, Page, expect
+
+from tests import ROOT
+from tests.e2e.browser.conftest import UI_TIMEOUT_MS
+from tests.support.ports import free_port
+
+HELP_DIR = ROOT / "hasys/manager/help"
+
+
+@pytest.fixture(scope="module")
+def url(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    """Start a manager and yield the link that creates its first administrator."""
+    address, data = f"127.0.0.1:{free_port()}", tmp_path_factory.mktemp("help") / "data"
+    command = [sys.executable, "-m", "hasys", "manager", "run", "--listen", address, "--data", str(data)]
+    environment = {**os.environ, "PYTHONUNBUFFERED": "1"}
+    with subprocess.Popen(command, cwd=ROOT, env=environment, stdout=subprocess.PIPE, text=True) as manager:
+        try:
+            assert manager.stdout is not None
+            path = next(match[0] for line in manager.stdout if (match := re.search(r"/enter#\S+", line)))
+            yield f"https://{address}{path}"
+        finally:
+            manager.terminate()
+
+
+@pytest.fixture
+def help_url(url: str) -> str:
+    return f"{url.partition('/enter')[0]}/help"
+
+
+@pytest.fixture
+def page(context: BrowserContext, external_requests: list[str]) -> Iterator[Page]:
+    """Yield a blank page. The test fails if the help breaks the policy, misses a file or contacts another host."""
+    expect.set_options(timeout=UI_TIMEOUT_MS)
+    errors: list[str] = []
+    context.on("weberror", lambda error: errors.append(str(error.error)))
+    context.on("console", lambda line: errors.append(line.text) if "Content Security Policy" in line.text else None)
+    context.on("response", lambda reply: errors.append(reply.url) if reply.status == 404 else None)
+    yield context.new_page()
+    assert (errors, external_requests) == ([], [])
+
+
+def read_page(name: str) -> str:
+    return gzip.decompress((HELP_DIR / f"{name}.gz").read_bytes()).decode()
+
+
+def test_search_finds_english_and_korean_words(page: Page, help_url: str) -> None:
+    page.goto(help_url)
+    search = page.get_by_role("textbox", name="Search")
+    for words, expected in {
+        "RPO": "concepts/guarantees",
+        "uninstall": "guides/uninstall",
+        "재해 복구": "ko/disaster-recovery",
+        "절체": "ko/daily-operation",
+    }.items():
+        search.clear()
+        search.press_sequentially(words)
+        search.press("End")  # The theme searches on a key event, and Playwright sends none for Hangul.
+        among_first_five = f".md-search-result__item:nth-child(-n+5) > a[href*='/help/{expected}.html']"
+        expect(page.locator(among_first_five).first).to_be_visible()
+
+
+def test_copy_button_copies_commands_without_prompt(page: Page, help_url: str) -> None:
+    page.context.grant_permissions(["clipboard-read"])
+    page.goto(f"{help_url}/guides/web-manager.html")
+    page.locator(".highlight", has_text="n1# hasys manager list").get_by_title("Copy to clipboard").click()
+    assert page.evaluate("navigator.clipboard.readText()") == "hasys manager list"
+
+
+def test_dark_mode_follows_the_browser_and_the_choice_is_remembered(page: Page, help_url: str) -> None:
+    page.emulate_media(color_scheme="dark")
+    page.goto(help_url)
+    expect(page.locator("body")).to_have_attribute("data-md-color-scheme", "slate")
+    page.get_by_title("Switch to light mode").click()
+    page.goto(f"{help_url}/tutorial/demo.html")
+    expect(page.locator("body")).to_have_attribute("data-md-color-scheme", "default")
+
+
+def test_help_links_of_the_manager_follow_its_page_and_language(page: Page, url: str, help_url: str) -> None:
+    page.goto(url)
+    page.get_by_label("Username").fill("kim")
+    for password in (page.get_by_label(re.compile("^Password")), page.get_by_label("Confirm password")):
+        password.fill("correct horse battery staple")
+    page.get_by_role("button", name="Set password").click()
+    expect(page.get_by_role("link", name="Help", exact=True)).to_have_attribute("href", "/help/index.html")
+    page.get_by_role("link", name="Users").click()
+    link = page.get_by_role("link", name="Help for this page")
+    expect(link).to_have_attribute("href", "/help/guides/web-manager.html#add-users")
+
+    page.get_by_role("button", name="한국어").click()
+    expect(page.get_by_role("link", name="도움말", exact=True)).to_have_attribute("href", "/help/ko/index.html")
+    with page.context.expect_page() as opened:
+        page.get_by_role("link", name="이 화면의 도움말").click()
+    manual = opened.value
+    manual.wait_for_load_state()
+    expect(manual.locator("html")).to_have_attribute("lang", "ko")
+    expect(manual.locator("h2:target")).to_contain_text("사용자 추가하기")
+    widths = manual.locator("article img").evaluate_all("images => images.map(image => image.naturalWidth)")
+    assert widths
+    assert all(widths)
+
+
+def test_every_help_topic_of_the_manager_exists() -> None:
+    topics = json.loads((ROOT / "web/src/state/helpTopics.json").read_text("utf-8"))
+    links = [link.partition("#") for topic in topics.values() for link in topic.values()]
+    assert [name + anchor for name, _, anchor in links if f'id="{anchor}' not in read_page(name)] == []
+
+
+def test_no_page_has_an_inline_script_or_loads_from_another_host() -> None:
+    """The browser tests open only a few pages. A link that the reader must click may lead to another host."""
+    names = [str(path.relative_to(HELP_DIR).with_suffix("")) for path in HELP_DIR.rglob("*.html.gz")]
+    assert len(names) > 100
+    forbidden = re.compile(r'<script>|<(?!a )\w+ [^>]*\b(?:src|href)="(?:\w+:)?//')
+    assert [name for name in names if forbidden.search(read_page(name))] == []
