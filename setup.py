@@ -1,10 +1,35 @@
-"""Build the optional C fast path if a compiler is available. pyproject.toml cannot express this."""
+"""The parts of the build that pyproject.toml cannot express: the version, and the optional C fast path."""
 
+import runpy
 from glob import glob
 from pathlib import Path
 
 from setuptools import Extension, setup
 from setuptools.command.bdist_wheel import bdist_wheel
+from setuptools.command.build_py import build_py
+from setuptools.command.sdist import sdist
+
+versioning = runpy.run_path("tools/version.py")
+VERSION = str(versioning["build_version"]())
+
+
+class Modules(build_py):
+    """A build command that writes the version into the built package. An editable install runs the source as it is."""
+
+    def run(self) -> None:
+        super().run()
+        if not self.editable_mode:
+            # An earlier build leaves a file that is newer than the source, which setuptools would not replace.
+            Path(self.build_lib, versioning["VERSION_FILE"]).write_bytes(Path(versioning["VERSION_FILE"]).read_bytes())
+            versioning["write_version"](Path(self.build_lib), VERSION)
+
+
+class Sdist(sdist):
+    """An sdist command that writes the version into the archive, so that a wheel built from it gets the same one."""
+
+    def make_release_tree(self, base_dir: str, files: list[str]) -> None:
+        super().make_release_tree(base_dir, files)
+        versioning["write_version"](Path(base_dir), VERSION)
 
 
 class Wheel(bdist_wheel):
@@ -16,6 +41,7 @@ class Wheel(bdist_wheel):
 
 
 setup(
+    version=VERSION,
     ext_modules=[
         Extension(
             "hasys.directories.native._native",
@@ -27,6 +53,6 @@ setup(
             optional=True,
         )
     ],
-    cmdclass={"bdist_wheel": Wheel},
+    cmdclass={"bdist_wheel": Wheel, "build_py": Modules, "sdist": Sdist},
     options={"bdist_wheel": {"py_limited_api": "cp311"}},
 )

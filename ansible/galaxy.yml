@@ -1,6 +1,6 @@
 namespace: hasys
 name: cluster
-version: 0.1.0 # The build sets this to the version of hasys.
+version: 0.0.0 # The build sets this to the version of hasys.
 readme: README.md
 authors:
   - The hasys developers

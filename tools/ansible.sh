@@ -9,7 +9,7 @@ home=$VENV/ansible
     touch "$home/bin/ansible-lint"
 }
 PATH=$home/bin:$PATH
-version=$(sed -n 's/^version = "\(.*\)"/\1/p' pyproject.toml)
+version=$("$VENV/bin/python" -m tools.version --semver)
 work=$(mktemp -d); trap 'rm -rf "$work"' EXIT
 export ANSIBLE_HOME="$work/.ansible" ANSIBLE_COLLECTIONS_PATH="$work" PYTHONWARNINGS=ignore LC_ALL=C.UTF-8
 collection=$work/ansible_collections/hasys/cluster

@@ -3,20 +3,23 @@
 # includes its generated code.
 set -eu
 cd "$(dirname "$0")/.."
-version=$(sed -n 's/^version = "\(.*\)"/\1/p' pyproject.toml)
+version=$("$VENV/bin/python" -m tools.version --semver)
 work=$(mktemp -d); trap 'rm -rf "$work"' EXIT
 mkdir -p dist
+rm -f dist/hasys-client-*.tgz dist/hasys-client-go-*.tar.gz
 
 VENV=$VENV sh tools/proto.sh --check
 "$VENV/bin/python" -m tools.packages.client
 
 cd sdk/typescript
 npm ci --silent
-npm version --silent --no-git-tag-version --allow-same-version "$version" >/dev/null
 npm run --silent build
 npm test --silent
-npm pack --silent --pack-destination ../../dist
 cd ../..
+# The version is set in a staging directory, because a change to package.json would make later builds dirty.
+mkdir "$work/npm"
+cp -r sdk/typescript/package.json sdk/typescript/dist "$work/npm/"
+(dist=$PWD/dist && cd "$work/npm" && npm pkg set version="$version" && npm pack --silent --pack-destination "$dist")
 
 # The Go libraries come from Debian's packages, so no module is downloaded.
 export GO111MODULE=off GOPATH="$work:/usr/share/gocode"
@@ -33,4 +36,4 @@ PATH="$work/bin:$PATH" "$VENV/bin/python" -m grpc_tools.protoc -I proto --go_out
     $placed $(printf 'hasys/v1/%s.proto ' $names)
 go vet hasys/client
 tar -C "$work/src/hasys" -czf "dist/hasys-client-go-$version.tar.gz" client
-ls dist/hasys_client-"$version"-*.whl dist/hasys-client-"$version".tgz dist/hasys-client-go-"$version".tar.gz
+ls dist/hasys_client-*.whl dist/hasys-client-*.tgz dist/hasys-client-go-"$version".tar.gz

@@ -27,6 +27,20 @@ def test_package_script_has_no_placeholder_or_syntax_error(script: str) -> None:
     assert (result.returncode, result.stderr) == (0, "")
 
 
+def test_packages_of_a_development_build_use_the_tilde_notation() -> None:
+    release = Release("1.2.3.dev20260101120000", "x86_64", 0)
+    for template in ("debian/control", "rpm/hasys.spec"):
+        assert "\nVersion: 1.2.3~dev20260101120000\n" in release.render_template(template)
+
+
+def test_progress_reaches_a_pipe_before_the_step_ends() -> None:
+    """``os._exit`` discards buffered output."""
+    code = "import os; from tools.packages.progress import Progress; Progress()('building'); os._exit(0)"
+    assert re.fullmatch(
+        r"\[0:\d\d\] building\n", subprocess.check_output([sys.executable, "-E", "-c", code], text=True)
+    )
+
+
 def test_installed_package_is_queried_with_new_cluster_level() -> None:
     assert f"renew --for-level {LEVEL}\n" in RELEASE.render_template("debian/preinst")
     assert f"renew --for-level {LEVEL}\n" in RELEASE.render_template("rpm/hasys.spec", {"TREE": "/tree"})

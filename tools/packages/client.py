@@ -12,7 +12,8 @@ import sys
 import tomllib
 from pathlib import Path
 
-from tools.packages import ROOT, Release
+from tools.packages import ROOT, Release, remove_earlier_builds
+from tools.version import build_version, write_version
 
 DEPENDENCIES = ("grpcio", "grpcio-health-checking", "protobuf", "PyYAML")
 _LIST_MODULES_SCRIPT = """
@@ -53,6 +54,8 @@ def build(release: Release, work: Path, dist: Path) -> Path:
     directory = work / "client"
     shutil.rmtree(directory, ignore_errors=True)
     copy_modules(directory)
+    write_version(directory, release.version)
+    remove_earlier_builds(dist, "hasys_client-*.whl")
     project = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"]
     requirements = [
         requirement
@@ -69,5 +72,4 @@ def build(release: Release, work: Path, dist: Path) -> Path:
 
 
 if __name__ == "__main__":
-    version = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"]["version"]
-    build(Release(version, platform.machine(), epoch=0), ROOT / "build", ROOT / "dist")
+    build(Release(str(build_version()), platform.machine(), epoch=0), ROOT / "build", ROOT / "dist")

@@ -9,7 +9,7 @@ import shutil
 import subprocess
 from pathlib import Path
 
-from tools.packages import PACKAGING_DIR, Release, tree
+from tools.packages import PACKAGING_DIR, Release, remove_earlier_builds, tree
 
 ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 _MAINTAINER_SCRIPTS = ("preinst", "postinst", "prerm", "postrm")
@@ -31,7 +31,8 @@ def build(tree_root: Path, work: Path, release: Release, dist: Path) -> Path:
     tree.write_gzip(root / "usr/share/doc/hasys/changelog.gz", changelog)
     tree.normalize(root, release.epoch)
     _write_control_files(root, release, architecture)
-    package = dist / f"hasys_{release.version}_{architecture}.deb"
+    remove_earlier_builds(dist, f"hasys_*_{architecture}.deb")
+    package = dist / f"hasys_{release.native_version}_{architecture}.deb"
     options = ["--root-owner-group", "--threads-max=1", "-Zzstd", "-z10"]
     environment = {**os.environ, "SOURCE_DATE_EPOCH": str(release.epoch)}
     subprocess.run(

@@ -7,7 +7,7 @@ import shutil
 import subprocess
 from pathlib import Path
 
-from tools.packages import Release
+from tools.packages import Release, remove_earlier_builds
 
 
 def build(tree_root: Path, work: Path, release: Release, dist: Path) -> Path:
@@ -30,4 +30,5 @@ def build(tree_root: Path, work: Path, release: Release, dist: Path) -> Path:
     environment = {**os.environ, "SOURCE_DATE_EPOCH": str(release.epoch)}
     subprocess.run(command, env=environment, check=True, stdout=subprocess.DEVNULL)
     (package,) = (top / "RPMS").rglob("*.rpm")
+    remove_earlier_builds(dist, f"hasys-*.{release.machine}.rpm")
     return Path(shutil.move(package, dist / package.name))

@@ -13,7 +13,8 @@ import tarfile
 import zipfile
 from pathlib import Path
 
-from tools.packages import ROOT, Release
+from tools.packages import ROOT, Release, remove_earlier_builds
+from tools.packages.progress import Progress
 
 _RUN_HOOK_SCRIPT = (
     "import importlib, sys; sys.path.insert(0, 'web'); _, module, step, directory = sys.argv;"
@@ -21,16 +22,19 @@ _RUN_HOOK_SCRIPT = (
 )
 _BUILD_HOOKS = {"build_sdist": "backend", "build_wheel": "setuptools.build_meta"}
 """The module of each build hook. The first hook also builds the web manager's page, which the second reuses."""
+_STEPS = {"build_sdist": "building the web manager and the sdist", "build_wheel": "building the wheel"}
 
 
-def build(release: Release, dist: Path) -> tuple[Path, Path]:
+def build(release: Release, dist: Path, progress: Progress) -> tuple[Path, Path]:
     """Build the wheel and the sdist and return their paths."""
     for stale in (*ROOT.glob("build/lib*"), ROOT / "hasys.egg-info", *dist.glob("hasys-*.whl")):  # would be packaged
         shutil.rmtree(stale) if stale.is_dir() else stale.unlink(missing_ok=True)
+    remove_earlier_builds(dist, "hasys-[0-9]*.tar.gz")
     environment = {**os.environ, "SOURCE_DATE_EPOCH": str(release.epoch)}
     if release.machine != platform.machine():
         environment["CC"] = "false"  # skip the native fast path when cross-building; Python has a fallback
     for hook, module in _BUILD_HOOKS.items():
+        progress(_STEPS[hook])
         command = [sys.executable, "-c", _RUN_HOOK_SCRIPT, module, hook, str(dist)]
         result = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=False)
         if result.returncode:

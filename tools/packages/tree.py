@@ -15,7 +15,7 @@ import zipfile
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-from tools.packages import PACKAGING_DIR, shrink
+from tools.packages import PACKAGING_DIR, ROOT, shrink
 from tools.packages.wheels import ANY_PYTHON
 
 INSTALL_DIR = Path("usr/lib/hasys")
@@ -67,6 +67,7 @@ def build(root: Path, hasys_wheel: Path, wheels: Mapping[str, list[Path]], epoch
     (root / _DOC_DIR / "copyright").write_text(
         _COPYRIGHT + "".join(sorted(_license_lines(root / INSTALL_DIR / "lib"))), "utf-8"
     )
+    write_gzip(root / _DOC_DIR / "NEWS.gz", (ROOT / "CHANGELOG.md").read_text("utf-8"))
     normalize(root, epoch)
 
 

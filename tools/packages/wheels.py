@@ -16,6 +16,7 @@ from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name, parse_wheel_filename
 
 from tools.packages import ROOT
+from tools.packages.progress import Progress
 
 PYTHON_VERSIONS = ("3.11", "3.12", "3.13", "3.14")
 """The Python versions that one package supports: those of Debian 12 and 13, Ubuntu 24.04 and later, RHEL 9 and 10."""
@@ -31,7 +32,7 @@ _LOCK_ENTRY_PATTERN = re.compile(r"^([a-z0-9._-]+)==.*?(?=^[a-z])", re.M | re.S)
 _MARKER_PATTERN = re.compile(r"^([^\s;]+) *;[^\\\n]*")
 
 
-def fetch(machine: str, directory: Path) -> Mapping[str, list[Path]]:
+def fetch(machine: str, directory: Path, progress: Progress) -> Mapping[str, list[Path]]:
     """Return the wheels of all dependencies of hasys for an architecture (``x86_64`` or ``aarch64``).
 
     The result is keyed by Python version. Wheels that work with every version are under ``ANY_PYTHON``.
@@ -43,6 +44,7 @@ def fetch(machine: str, directory: Path) -> Mapping[str, list[Path]]:
         shared = {_project_name(wheel) for wheel in by_python[ANY_PYTHON]}
         needed = _required_projects(python) - shared
         if {_project_name(wheel) for wheel in version_dir.glob("*.whl")} != needed:
+            progress(f"downloading {len(needed)} libraries for Python {python}")
             _download(needed, machine, python, version_dir)
         wheels = sorted(version_dir.glob("*.whl"))
         by_python[python] = [wheel for wheel in wheels if _is_specific_to(wheel, python)]
