@@ -156,6 +156,7 @@ nav:
       - development/matrix.md
       - development/threats.md
       - development/proofs.md
+      - development/releasing.md
       - development/benchmarks.md
       - Decision records:
           - development/decisions/README.md
