@@ -52,7 +52,10 @@ plugins:
       separator: '[\s\-,:;!?=\[\]()"/]+|\.(?!\d)|&[lg]t;'
 
 nav:
-  - Home: README.md
+  - Home:
+      - README.md
+      - project/CHANGELOG.md
+      - project/SECURITY.md
   - Tutorial:
       - tutorial/demo.md
       - tutorial/first-cluster.md
@@ -142,6 +145,7 @@ nav:
           - reference/levels.md
   - Development:
       - development/README.md
+      - project/CONTRIBUTING.md
       - Architecture:
           - development/architecture/README.md
           - development/architecture/apply.md
