@@ -12,6 +12,7 @@ from typing import Any, NoReturn
 import click
 
 from hasys.cli import exit_codes
+from hasys.cli.help_format import add_examples_to_help, write_paragraph, write_rows
 from hasys.cli.output_translation import translate
 from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import HasysError
@@ -30,6 +31,7 @@ class LazyCommand:
         """Import the module and return the command."""
         command = getattr(importlib.import_module(self.module), self.attribute)
         assert isinstance(command, click.Command)
+        add_examples_to_help(command)
         return command
 
 
@@ -61,11 +63,20 @@ class LazyGroup(click.Group):
     """The root command group. It loads commands lazily, lists them in sections, and maps errors to exit statuses."""
 
     def __init__(
-        self, *args: Any, table: Mapping[str, LazyCommand], suggestions: Mapping[str, str] | None = None, **kwargs: Any
+        self,
+        *args: Any,
+        table: Mapping[str, LazyCommand],
+        suggestions: Mapping[str, str] | None = None,
+        footer: Sequence[str] = (),
+        **kwargs: Any,
     ) -> None:
-        """Create the group. ``suggestions`` maps command names of other tools to advice on the hasys equivalent."""
+        """Create the group.
+
+        ``suggestions`` maps command names of other tools to advice on the hasys equivalent. ``footer`` has the last
+        paragraphs of the help.
+        """
         super().__init__(*args, **kwargs)
-        self.table, self.suggestions = table, suggestions or {}
+        self.table, self.suggestions, self.footer = table, suggestions or {}, footer
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         return list(self.table)
@@ -100,11 +111,19 @@ class LazyGroup(click.Group):
             )
         return super().resolve_command(ctx, args)
 
-    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+    def format_help(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """Write the help in the user's language. Commands come first, because newcomers need them most."""
+        self.format_usage(ctx, formatter)
+        write_paragraph(formatter, self.help or "")
+        name_width = max(map(len, self.table))
         for section in dict.fromkeys(entry.section for entry in self.table.values()):
             rows = [(name, entry.summary) for name, entry in self.table.items() if entry.section == section]
-            with formatter.section(section):
-                formatter.write_dl(rows)
+            write_rows(formatter, section, rows, name_width)
+        options = [record for parameter in self.params if (record := parameter.get_help_record(ctx))]
+        options.append(("-h, --help", msg("help.help_option", "Show this message and exit.")))
+        write_rows(formatter, msg("help.options", "Options"), options, max(len(name) for name, _ in options))
+        for paragraph in self.footer:
+            write_paragraph(formatter, paragraph)
 
     def main(
         self,

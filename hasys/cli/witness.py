@@ -13,13 +13,14 @@ from hasys.model.coded_messages import concat, msg
 from hasys.model.errors import ConfigRefused, HasysError
 
 USAGE = "usage: hasys-witness --config FILE   (the witness's node.yaml, as written by 'hasys init')"
+EXAMPLE = "hasys-witness --config /etc/hasys/shop/w/node.yaml"
 
 
 def main() -> int:
     """Run the witness until SIGTERM. Return 0 after a stop, 1 after a refusal or failure, and 2 for a usage error."""
     arguments = sys.argv[1:]
     if arguments in (["-h"], ["--help"]):
-        sys.stdout.write(USAGE + "\n")
+        sys.stdout.write(f"{USAGE}\n\nExamples:\n  {EXAMPLE}\n")
         return 0
     if len(arguments) != 2 or arguments[0] != "--config":
         sys.stderr.write(USAGE + "\n")

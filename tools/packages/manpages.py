@@ -11,8 +11,9 @@ from pathlib import Path
 import click
 from click.shell_completion import get_completion_class
 
+from hasys.cli.help_format import examples_of, wrap_example
 from hasys.cli.main import COMMANDS, app
-from hasys.cli.witness import USAGE
+from hasys.cli.witness import EXAMPLE, USAGE
 
 _COMPLETION_PATHS = {
     "bash": "bash-completion/completions/hasys",
@@ -54,6 +55,7 @@ def _render_pages() -> dict[str, str]:
     witness = ".SH NAME\nhasys\\-witness \\- the witness of a cluster as one process\n"
     witness += f".SH SYNOPSIS\n{_escape(usage)}\n.SH DESCRIPTION\n"
     witness += "It votes and runs nothing. No root, no supervisor: systemd starts it again.\n"
+    witness += f".SH EXAMPLE\n{_escape(EXAMPLE)}\n"
     subcommand_page = pages["hasys-witness"]  # documents 'hasys witness run', the supervised form
     pages["hasys-witness"] = witness + subcommand_page[subcommand_page.index(".SH DESCRIPTION") :].replace(
         ".SH DESCRIPTION", ".SH THE SAME WITH A SUPERVISOR", 1
@@ -67,6 +69,7 @@ def _render_page(title: str, summary: str, command: click.Command, context: clic
         f".SH NAME\n{_escape(title)} \\- {_escape(summary.rstrip('.'))}\n.SH SYNOPSIS\n"
         f"\\fB{_escape(context.command_path)}\\fR {_escape(usage)}\n.SH DESCRIPTION\n{_render_help(command.help or '')}"
         + _render_options(command, context)
+        + _render_examples(context, ".SH EXAMPLES")
         + "".join(_render_subcommands(command, context))
     )
 
@@ -82,6 +85,7 @@ def _render_subcommands(command: click.Command, context: click.Context) -> Itera
         usage = " ".join(subcommand.collect_usage_pieces(subcontext))
         yield f".SH {_escape(subcontext.command_path.upper())}\n\\fB{_escape(subcontext.command_path)}\\fR {_escape(usage)}\n.PP\n"
         yield _render_help(subcommand.help or "") + _render_options(subcommand, subcontext, ".SS Options")
+        yield _render_examples(subcontext, ".SS Examples")
         yield from _render_subcommands(subcommand, subcontext)
 
 
@@ -89,6 +93,14 @@ def _render_options(command: click.Command, context: click.Context, title: str =
     records = [record for parameter in command.get_params(context) if (record := parameter.get_help_record(context))]
     rows = [f".TP\n\\fB{_escape(flags)}\\fR\n{_escape(description)}\n" for flags, description in records]
     return f"{title}\n{''.join(rows)}" if rows else ""
+
+
+def _render_examples(context: click.Context, title: str) -> str:
+    """Return the examples of a command. A group has none, because its page has those of its subcommands."""
+    if isinstance(context.command, click.Group):
+        return ""
+    lines = [f"{_escape(line)}\n" for example in examples_of(context) for line in wrap_example(example)]
+    return f"{title}\n.nf\n{''.join(lines)}.fi\n"
 
 
 def _render_footer(see_also: str) -> str:

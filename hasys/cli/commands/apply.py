@@ -50,6 +50,9 @@ def apply(
     Either the whole input is accepted or none of it. Prints "KIND/NAME created|configured|unchanged|pruned" for each
     object. If an address or a disk moves from one group to another, the new owner is stored after the previous node has
     released it.
+
+    The recommended way to protect a service is 'hasys module install'. Write and apply a manifest if no module fits, or
+    to keep the configuration in version control.
     """
     if not (files or names):
         raise click.UsageError(msg("cli_apply.no_input", "no manifest given; use -f FILE, or -f - for standard input"))

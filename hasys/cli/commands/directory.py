@@ -52,10 +52,6 @@ def directory() -> None:
     """Inspect and verify replicated directories.
 
     A replicated directory has the same content on every server of its group.
-
-    \b
-    hasys new directory /var/lib/mysql --unit mariadb.service --address 192.0.2.170/24
-    hasys directory status
     """
 
 

@@ -59,10 +59,6 @@ def docs(page: str, listed: bool) -> None:
     """Print a page of the manual or an example.
 
     Without PAGE, prints the table of contents.
-
-    \b
-    hasys docs two-nodes
-    hasys docs examples/web.yaml > web.yaml
     """
     if listed:
         click.echo("\n".join(list_pages()))

@@ -142,10 +142,6 @@ def init(
     each of the other members. On a terminal, it prompts for required settings that were not given as options.
 
     With --out, it only writes DIR/NODE/ for every node and the witness, DIR/client/ and DIR/ca/.
-
-    \b
-    hasys init --cluster shop --node n1=192.0.2.11 --node n2=192.0.2.12 \\
-               --witness w=192.0.2.13
     """
     members = [parse_member(n, "Voter") for n in nodes]
     members += [parse_member(w, "Witness") for w in witnesses]

@@ -41,10 +41,6 @@ def quarantine() -> None:
 
     hasys quarantines data instead of overwriting it unless it can prove that the data exists elsewhere. Each entry is
     announced by a DataQuarantined event and stays until you delete it.
-
-    \b
-    hasys quarantine list
-    hasys run n2 -- hasys quarantine list
     """
 
 

@@ -74,10 +74,10 @@ def _wrap_paragraph(paragraph: str, width: int) -> list[str]:
     if not item and paragraph.startswith(_CODE_INDENT):
         return [paragraph]
     indent = " " * (item.end() if item else len(paragraph) - len(paragraph.lstrip()))
-    return _wrap_text(paragraph, width, indent)
+    return wrap_text(paragraph, width, indent)
 
 
-def _wrap_text(text: str, width: int, indent: str = "") -> list[str]:
+def wrap_text(text: str, width: int, indent: str = "") -> list[str]:
     """Wrap text at spaces, but keep inline code together if it fits on one line, because users copy commands."""
     protected = _INLINE_CODE.sub(
         lambda m: m[0].replace(" ", _NO_BREAK_SPACE) if len(m[0]) + len(indent) <= width else m[0], _add_fillers(text)
@@ -111,9 +111,9 @@ def _render_table(rows: list[list[str]], width: int) -> Iterator[str]:
     widths = _column_widths([header, *body], width - len(COLUMN_GAP) * (len(header) - 1))
     if not widths:
         for first, *others in body:
-            yield from _wrap_text(first, width)
+            yield from wrap_text(first, width)
             for name, cell in zip(header[1:], others, strict=False):
-                yield from _wrap_text(f"  {name}: {cell}" if name else f"  {cell}", width, "    ") if cell else ()
+                yield from wrap_text(f"  {name}: {cell}" if name else f"  {cell}", width, "    ") if cell else ()
             yield ""
         return
     if any(header):
@@ -128,7 +128,7 @@ def _render_table(rows: list[list[str]], width: int) -> Iterator[str]:
 
 
 def _render_row(row: Sequence[str], widths: Sequence[int]) -> Iterator[str]:
-    cells = [_wrap_text(cell, width) for cell, width in zip(row, widths, strict=False)]
+    cells = [wrap_text(cell, width) for cell, width in zip(row, widths, strict=False)]
     for parts in zip_longest(*cells, fillvalue=""):
         padded = (part + " " * (width - _display_width(part)) for part, width in zip(parts, widths, strict=False))
         yield COLUMN_GAP.join(padded).rstrip()

@@ -46,10 +46,8 @@ def _complete_module_name(ctx: click.Context, parameter: click.Parameter, incomp
 def module() -> None:
     """Make a service highly available from a few parameters.
 
-    \b
-    hasys module list
-    hasys module install mariadb --set address=192.0.2.120/24
-    hasys module upgrade db
+    A module is a template for one kind of service. The recommended way to protect a service is 'hasys module install'.
+    See 'hasys docs protect-a-service'.
     """
 
 
@@ -132,6 +130,9 @@ def install(
 
     Prompts for missing parameters, checks that every server is ready, shows the objects to be created, and applies
     them. Run this command on the server that currently has the service.
+
+    This is the recommended way to protect a service. 'hasys module list' shows the modules; 'mirror' fits any systemd
+    service with one data directory. See 'hasys docs protect-a-service'.
     """
     definition = sources.load_module(name, partial(_confirm_trust_in_signer, key))
     _install(

@@ -23,7 +23,11 @@ APPLY_TIMEOUT_SECONDS = 600.0
 
 @click.group("new")
 def new() -> None:
-    """Prepare a service and write the manifest for it."""
+    """Prepare a service and write the manifest for it.
+
+    The recommended way to protect a service is 'hasys module install'. Use these commands if you want to maintain the
+    manifest yourself, or need an option that the module lacks.
+    """
 
 
 @new.command()
@@ -74,9 +78,8 @@ def postgresql(
     servers and kept in sync, so that the loss of a server loses no acknowledged commit. The command writes a manifest;
     nothing changes until you apply it. It prompts for values that no option provides.
 
-    \b
-    hasys new postgresql --address 192.0.2.120/24
-    hasys new postgresql --address 192.0.2.120/24 --disk /dev/sdb
+    The recommended way to protect a service is 'hasys module install'. Use this command for a read-only address, an
+    empty shared disk, or a manifest that you maintain.
     """
     if os.geteuid() != 0:
         raise Refused(
@@ -131,9 +134,8 @@ def new_mariadb(volume: str, address: str | None, elsewhere: Sequence[str], grou
 
     Run this command as root on the server where the volume's group is running.
 
-    \b
-    hasys volume create data -g shop --mount /srv/shop --disk /dev/sdb1
-    hasys new mariadb --volume data --address 192.0.2.120/24
+    The recommended way to protect a service is 'hasys module install'. Use this command for a new database on a volume
+    that 'hasys volume create' has created.
     """
     if os.geteuid() != 0:
         raise Refused(
@@ -171,8 +173,8 @@ def new_directory(
     Run this command as root on the server that has the files to keep. The command writes a manifest; nothing changes
     until you apply it.
 
-    \b
-    hasys new directory /var/lib/mysql --unit mariadb.service --address 192.0.2.170/24
+    The recommended way to protect a service is 'hasys module install'. Use this command for a directory without a
+    service, or for a manifest that you maintain.
     """
     if os.geteuid() != 0:
         raise Refused(

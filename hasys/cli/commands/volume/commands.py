@@ -82,12 +82,7 @@ def _parse_per_node_values(option: str, arguments: Sequence[str]) -> dict[str, s
 
 @click.group("volume")
 def volume() -> None:
-    """Manage volumes that DRBD replicates between two nodes.
-
-    \b
-    hasys volume create data -g shop --mount /srv/shop --disk /dev/sdb1
-    hasys volume status
-    """
+    """Manage volumes that DRBD replicates between two nodes."""
 
 
 @volume.command()
@@ -131,10 +126,8 @@ def create(
     The volume NAME gets a replica on both nodes of GROUP. Both nodes are checked before anything changes, and a disk
     that is not empty is refused. If the command is interrupted, run it again to resume.
 
-    \b
-    hasys volume create data -g shop --mount /srv/shop --disk /dev/sdb1
-    hasys volume create data -g shop --mount /srv/shop --disk n1=/dev/sdb1 --disk n2=/dev/vg0/data
-    hasys volume create data -g shop --mount /srv/shop --size 10G
+    The recommended way to protect a service is 'hasys module install'. With --set data=volume, it also creates the
+    volume. Use this command for a group whose manifest you maintain.
     """
     from hasys.workflows.volumes.create import VolumeRequest
     from hasys.workflows.volumes.create import create as make
@@ -301,10 +294,6 @@ def remove(name: str, group: str, erase: str) -> None:
     """Remove a volume from its group and from DRBD.
 
     The data stays on both disks and can be mounted, unless you pass --erase.
-
-    \b
-    hasys volume remove data
-    hasys volume remove data --erase data
     """
     from hasys.workflows.volumes import resize_remove
 
