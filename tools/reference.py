@@ -20,7 +20,7 @@ from hasys.placement.role_table import ROLE_TABLE, AutomationPolicy, GroupSituat
 
 ROOT = Path(__file__).resolve().parent.parent
 sys.path.insert(0, str(ROOT))  # makes the tools package importable in a script
-from tools import decisions, limits  # noqa: E402
+from tools import command_reference, decisions, limits, rpc_reference  # noqa: E402
 from tools.proto_comments import read_comments  # noqa: E402
 
 PAGES_DIR = ROOT / "docs" / "reference"
@@ -285,6 +285,8 @@ def main() -> int:
         "rights.md": render_rights(),
         "access.md": render_access(),
         "levels.md": render_levels(),
+        "commands.md": command_reference.render_page(GENERATED_NOTICE),
+        "rpcs.md": rpc_reference.render_page(GENERATED_NOTICE),
         "limits.md": limits.render_page(GENERATED_NOTICE),
     }
     for name, text in pages.items():
