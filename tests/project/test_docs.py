@@ -16,6 +16,7 @@ from hasys.config.node_yaml_parser import load
 from hasys.model.errors import ConfigRefused
 from tests import ROOT
 from tests.proofs import PROOFS_PAGE, proofs, render_page
+from tests.support.cli.command_parsing import usage_errors
 
 TEST_REFERENCE = re.compile(r"`(tests/[\w./-]+?\.(?:py|txt))(?:::(\w+))?`")
 LINK = re.compile(r"\]\(([^)#\s]+)(?:#[^)]*)?\)")
@@ -170,6 +171,13 @@ def _qualified_names(scope: ast.AST, prefix: str = "") -> Iterator[str]:
 def test_referenced_commands_and_options_exist(page: Path) -> None:
     commands = [m[1] for line in _code_snippets(page) if (m := re.match(r"(?:sudo )?hasys ([a-z-].*)", line))]
     assert [c for c in commands if _first_unknown_argument(c.split("  #")[0].split())] == []
+
+
+@pytest.mark.parametrize("page", COMMAND_PAGES, ids=lambda p: str(p.relative_to(ROOT)))
+def test_commands_after_a_prompt_parse(page: Path) -> None:
+    blocks = re.findall(r"^ *```console[^\n]*\n(.*?)^ *```", page.read_text("utf-8"), re.M | re.S)
+    lines = [line for block in blocks for line in re.findall(r"^ *[\w-]+[#$] (.*)", block.replace("\\\n", " "), re.M)]
+    assert [error for line in lines for error in usage_errors(line)] == []
 
 
 @pytest.mark.parametrize("page", COMMAND_PAGES, ids=lambda p: str(p.relative_to(ROOT)))

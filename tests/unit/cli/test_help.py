@@ -1,0 +1,71 @@
+"""Tests for the overview in ``hasys --help`` and for the examples of the commands."""
+
+from __future__ import annotations
+
+import re
+import shlex
+
+import click
+import pytest
+
+from hasys.cli import witness
+from hasys.cli.examples import EXAMPLES
+from hasys.cli.help_format import wrap_example
+from hasys.cli.main import COMMANDS
+from tests.support.cli.command_parsing import usage_errors
+from tests.support.cli.fixtures import Run
+from tools.command_reference import walk_commands
+
+
+def test_every_command_shows_an_example_of_itself(hasys: Run) -> None:
+    contexts = list(walk_commands())
+    leaves = {ctx.command_path for ctx in contexts if not isinstance(ctx.command, click.Group)}
+    assert leaves == {f"hasys {name}" for name in EXAMPLES}
+    for ctx in contexts:
+        examples = hasys(*ctx.command_path.split()[1:], "--help").stdout.partition("\nExamples:\n")[2]
+        assert examples.startswith(f"  {ctx.command_path}"), ctx.command_path
+
+
+def test_every_example_parses_and_fits_a_terminal() -> None:
+    for example in (line for lines in EXAMPLES.values() for line in lines):
+        assert usage_errors(example) == []
+        assert max(map(len, wrap_example(example))) <= 78
+        assert shlex.split("\n".join(wrap_example(example)).replace("\\\n", "")) == shlex.split(example)
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "hasys nonsense", "hasys member", "hasys member remove", "hasys drain n1 n2", "hasys status --colour | cat",
+        "hasys pause web --for soon", "hasys check --bogus", "true && sudo hasys run n2 -- hasys quarantine lst",
+    ],
+)  # fmt: skip
+def test_parser_of_examples_rejects_invalid_commands(line: str) -> None:
+    assert usage_errors(line)
+
+
+def test_witness_program_shows_example(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
+    monkeypatch.setattr("sys.argv", ["hasys-witness", "--help"])
+    assert witness.main() == 0
+    assert "Examples:\n  hasys-witness --config /" in capsys.readouterr().out
+
+
+@pytest.mark.parametrize("language", ["en", "ko"])
+def test_overview_begins_with_first_steps_and_ends_with_manual(
+    hasys: Run, monkeypatch: pytest.MonkeyPatch, language: str
+) -> None:
+    monkeypatch.setenv("HASYS_LANG", language)
+    text = hasys("--help").stdout
+    names = re.findall(r"^  ([a-z][a-z-]*)  ", text, re.M)
+    assert names[:7] == ["demo", "doctor", "init", "join", "module", "status", "switchover"]
+    assert names == list(COMMANDS)
+    assert "'hasys docs" in text.split("\n\n")[-1]
+    assert max(len(line.encode("euc_kr")) for line in text.splitlines()) <= 80  # EUC-KR has one byte per column.
+    assert all(re.search("[가-힣]", part) for part in text.split("\n\n")[1:]) == (language == "ko")
+
+
+@pytest.mark.parametrize(
+    "command", ["new", "new postgresql", "new mariadb", "new directory", "apply", "import", "volume create"]
+)
+def test_other_ways_to_protect_a_service_point_to_modules(hasys: Run, command: str) -> None:
+    assert "'hasys module install'" in " ".join(hasys(*command.split(), "--help").stdout.split())
