@@ -128,9 +128,11 @@ nav:
           - reference/ports.md
           - reference/access.md
       - Interfaces:
+          - reference/commands.md
           - reference/command-line.md
           - reference/json.md
           - reference/api.md
+          - reference/rpcs.md
           - reference/events.md
           - reference/metrics.md
           - reference/manager.md
