@@ -51,7 +51,7 @@ test: $(STAMP)  ## run everything that CI runs, including a short test of every 
 	@$(MAKE) --no-print-directory --jobs=2 --output-sync=target SIDES=1 fast sources
 	@$(MAKE) --no-print-directory --keep-going lab browser overload
 
-SUITES := deep long matrix-etcd databases shares monitoring modules sdk ansible install-test vm-test \
+SUITES := deep long matrix-etcd databases shares monitoring modules sdk ansible install-test manual vm-test \
 	lifecycle chaos disasters restarts silences endurance directories postgresql-faults \
 	sim sim-leases histories linearize linearize-etcd kills powercuts fuzz pythons lowest newest pips
 # The randomized suites run briefly here. docs/development/testing.md gives the lengths for a release.
@@ -196,7 +196,7 @@ postgresql-faults: $(STAMP)  ## suite: only the random faults of PostgreSQL repl
 	@$(BIN)/python -m tests.integration.postgresql.kernel.random $(ARGS)
 
 # The lab runs the kernel directories of tests/integration, and each directory of tests/e2e that is not listed here.
-OWN_TARGET := $(addprefix tests/e2e/,ansible browser databases install modules monitoring sdk shares vm)
+OWN_TARGET := $(addprefix tests/e2e/,ansible browser databases install manual modules monitoring sdk shares vm)
 CLUSTERS := $(filter-out $(OWN_TARGET),$(patsubst %/__init__.py,%,$(sort $(wildcard tests/e2e/*/__init__.py))))
 DRIVERS := $(sort $(wildcard tests/integration/*/kernel))
 KERNELS := $(CLUSTERS) $(DRIVERS)
@@ -251,6 +251,11 @@ install-test: $(STAMP)  ## suite: install, use and remove the packages on bare D
 	@sh tools/debian.sh mmdebstrap dpkg-dev elfutils
 	@$(BIN)/python -m tools.packages deb
 	@$(BIN)/pytest -q -s tests/e2e/install $(ARGS)
+
+manual: $(STAMP)  ## suite: run the commands of the tutorial and the guides on Debian machines (root, long); ARGS="-k backup"
+	@sh tools/debian.sh mmdebstrap dpkg-dev elfutils
+	@$(BIN)/python -m tools.packages deb
+	@$(BIN)/pytest -q -n 3 --dist load --maxschedchunk 1 tests/e2e/manual $(ARGS)
 
 vm-test: $(STAMP)  ## suite: real boots, power cuts, watchdogs, DRBD and IPVS in QEMU guests (root, half an hour)
 	@sh tools/debian.sh $(GUESTS) mariadb-server

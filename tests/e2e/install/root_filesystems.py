@@ -43,24 +43,26 @@ env -u APT_CONFIG chroot "$root" apt-get update -qq
 """Runs after the base system is installed, and downloads the given packages and their dependencies to the mirror."""
 
 
-def ensure_rootfs(suite: str, packages: Sequence[Path]) -> Path:
+def ensure_rootfs(suite: str, packages: Sequence[Path], extra: Sequence[str] = ()) -> Path:
     """Return the root file system of a release, building it if necessary. Use it read-only.
 
-    Its mirror has the dependencies of ``packages`` and the :data:`MIRRORED_PACKAGES`, including recommended packages.
+    Its mirror has the dependencies of ``packages``, the :data:`MIRRORED_PACKAGES` and the ``extra`` packages, including
+    recommended packages.
     """
-    mirrored = [*map(str, packages), *MIRRORED_PACKAGES[suite]]
+    mirrored = [*map(str, packages), *MIRRORED_PACKAGES[suite], *extra]
+    name = f"extended-{suite}" if extra else suite
     cache_key = [
         suite,
         BASE_PACKAGES,
         _FILL_MIRROR_SCRIPT,
         *(_dependencies(Path(p)) if p.endswith(".deb") else p for p in sorted(mirrored)),
     ]
-    rootfs_dir = CACHE_DIR / f"{suite}-{hashlib.sha256(repr(cache_key).encode()).hexdigest()[:12]}"
+    rootfs_dir = CACHE_DIR / f"{name}-{hashlib.sha256(repr(cache_key).encode()).hexdigest()[:12]}"
     CACHE_DIR.mkdir(parents=True, exist_ok=True)
     with (CACHE_DIR / "lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not rootfs_dir.is_dir():
-            for old in CACHE_DIR.glob(f"{suite}-*"):
+            for old in CACHE_DIR.glob(f"{name}-*"):
                 shutil.rmtree(old)
             _build(suite, mirrored, rootfs_dir)
     return rootfs_dir

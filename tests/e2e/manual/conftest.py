@@ -1,0 +1,67 @@
+"""Fixtures for the tests that follow the pages of the manual.
+
+A test names its page with ``@pytest.mark.page("guides/backup.md")``, followed by headings if it takes only the steps
+below those. It fails unless it takes all of these steps. tests/project/test_manual_coverage.py checks that every step
+of the tutorial and the guides belongs to a test.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Generator, Iterator
+from pathlib import Path
+
+import pytest
+
+from tests import ROOT
+from tests.e2e.manual.images import Images
+from tests.e2e.manual.reader import Reader
+from tests.e2e.manual.servers import Servers
+from tests.support.lab.environment import lab_or_skip
+
+TIMEOUT_SECONDS = 1200
+
+
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    for item in items:
+        if item.path.parent == Path(__file__).parent:
+            item.add_marker(pytest.mark.timeout(TIMEOUT_SECONDS))
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> Generator[None, object, object]:
+    """Check that a test has finished its page, and print the state of the machines if it fails."""
+    reader, servers = pyfuncitem.funcargs.get("page"), pyfuncitem.funcargs.get("servers")
+    try:
+        result = yield
+        if isinstance(reader, Reader):
+            reader.assert_finished()
+    except Exception:
+        if isinstance(servers, Servers):
+            print(servers.diagnostics())
+        raise
+    return result
+
+
+@pytest.fixture(scope="session")
+def images(tmp_path_factory: pytest.TempPathFactory) -> Images:
+    """Return images with the newest .deb in dist/. ``HASYS_CHECKOUT=1`` replaces its code with this checkout's."""
+    directory = Path(os.environ.get("HASYS_PACKAGES", ROOT / "dist"))
+    packages = sorted(directory.glob("hasys_*.deb"), key=lambda path: path.stat().st_mtime)
+    if not packages:
+        pytest.skip(f"no package in {directory}: make packages")
+    return Images(packages[-1], tmp_path_factory.mktemp("checkout") if os.environ.get("HASYS_CHECKOUT") else None)
+
+
+@pytest.fixture
+def servers(images: Images) -> Iterator[Servers]:
+    """Yield a lab in which no machine has been booted yet."""
+    with lab_or_skip() as lab:
+        yield Servers(lab, images)
+
+
+@pytest.fixture
+def page(request: pytest.FixtureRequest, servers: Servers) -> Reader:
+    """Return a reader of the page that the test's marker names."""
+    name, *headings = request.node.get_closest_marker("page").args
+    return Reader(servers, name, headings)

@@ -1,0 +1,107 @@
+"""Root file systems for the machines of the manual: a fresh Debian 12, and cached layers of installed software.
+
+A page that only requires a package gets a layer in which that package is already installed. Installing it on every
+machine in every test would take most of the suite's time.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import hashlib
+import shutil
+import subprocess
+import sys
+from collections.abc import Sequence
+from pathlib import Path
+
+from tests import ROOT
+from tests.e2e.install.bare_machine import PATH
+from tests.e2e.install.root_filesystems import CACHE_DIR, ensure_rootfs
+
+MIRRORED_PACKAGES = (
+    "ansible-core", "bind9", "bind9-dnsutils", "curl", "etcd-client", "etcd-server", "fence-agents", "firewalld",
+    "haproxy", "ipmitool", "ipvsadm", "mariadb-server", "openssh-server", "openssl", "python3-venv", "redis-server",
+    "rsync", "ufw",
+)  # fmt: skip
+"""The packages that pages require or install, besides those that every mirror has."""
+COMMON_PACKAGES = ("curl", "openssh-server")
+"""The packages that the manual expects on any server."""
+_INSTALLED_SOURCE_DIR = "usr/lib/hasys/lib/all/hasys"
+
+_LAYER_SCRIPT = f"""
+set -e
+lower=$1 layer=$2 script=$3; shift 3
+mkdir "$layer/files" "$layer/work" "$layer/root"
+mount -t overlay overlay -o "lowerdir=$lower,upperdir=$layer/files,workdir=$layer/work" "$layer/root"
+cd "$layer/root"
+mount -t proc proc proc
+[ $# -eq 0 ] || cp "$@" tmp/
+printf '#!/bin/sh\\nexit 101\\n' >usr/sbin/policy-rc.d
+chmod +x usr/sbin/policy-rc.d
+chroot . env -i {PATH} HOME=/root LANG=C.UTF-8 DEBIAN_FRONTEND=noninteractive sh -ec "$script"
+rm -f usr/sbin/policy-rc.d tmp/*.deb
+"""
+"""Runs a script in a new layer. The arguments are the lower layers, the layer, the script and files for its /tmp."""
+
+_COMMON_SCRIPT = f"""
+echo force-unsafe-io >/etc/dpkg/dpkg.cfg.d/lab
+apt-get -y -qq install {" ".join(COMMON_PACKAGES)}
+mkdir -p -m 700 /root/.ssh
+ssh-keygen -q -t ed25519 -N '' -f /root/.ssh/id_ed25519
+cp /root/.ssh/id_ed25519.pub /root/.ssh/authorized_keys
+echo "* $(cat /etc/ssh/ssh_host_ed25519_key.pub)" >/root/.ssh/known_hosts
+"""
+"""Lets root log in from every machine to every other one, as the pages that use ``scp`` require."""
+
+
+class Images:
+    """Builds and caches the layers. Each method returns the ``lowerdir`` option of an overlay mount."""
+
+    def __init__(self, package: Path, checkout_layer: Path | None = None) -> None:
+        """Prepare images for the hasys .deb ``package``.
+
+        If ``checkout_layer`` is an empty directory, the source files of this checkout are copied into it and replace
+        the installed ones. A change can then be tested without building the package again.
+        """
+        self.package = package
+        self._rootfs = str(ensure_rootfs("bookworm", [package], MIRRORED_PACKAGES))
+        self._checkout_layer = checkout_layer
+        if checkout_layer:
+            target = checkout_layer / _INSTALLED_SOURCE_DIR
+            shutil.copytree(ROOT / "hasys", target)
+            subprocess.run([sys.executable, "-m", "compileall", "-qq", str(target)], check=False)
+
+    def without_hasys(self, software: Sequence[str] = ()) -> str:
+        """Return a Debian server with the packages ``software``."""
+        return _with_software(_add_layer(self._rootfs, _COMMON_SCRIPT), software)
+
+    def with_hasys(self, software: Sequence[str] = ()) -> str:
+        """Return a Debian server with hasys and the packages ``software``."""
+        common = _add_layer(self._rootfs, _COMMON_SCRIPT)
+        installed = _add_layer(common, f"apt-get -y -qq install /tmp/{self.package.name}", [self.package])
+        layers = _with_software(installed, software)
+        return f"{self._checkout_layer}:{layers}" if self._checkout_layer else layers
+
+
+def _with_software(lower: str, software: Sequence[str]) -> str:
+    return _add_layer(lower, f"apt-get -y -qq install {' '.join(sorted(software))}") if software else lower
+
+
+def _add_layer(lower: str, script: str, files: Sequence[Path] = ()) -> str:
+    """Return ``lower`` with one more layer, which holds the changes that ``script`` makes."""
+    key = [lower, script, _LAYER_SCRIPT, *((file.name, file.stat().st_size, file.stat().st_mtime) for file in files)]
+    layer = CACHE_DIR / "layers" / hashlib.sha256(repr(key).encode()).hexdigest()[:12]
+    layer.parent.mkdir(exist_ok=True)
+    with layer.with_suffix(".lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not (layer / "complete").exists():
+            shutil.rmtree(layer, ignore_errors=True)
+            layer.mkdir()
+            namespaces = ("unshare", "--mount", "--pid", "--net", "--ipc", "--uts", "--fork", "--kill-child")
+            result = subprocess.run(
+                [*namespaces, "sh", "-c", _LAYER_SCRIPT, "layer", lower, str(layer), script, *map(str, files)],
+                stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False,
+            )  # fmt: skip
+            assert result.returncode == 0, f"{script}\n{result.stdout[-3000:]}"
+            (layer / "complete").touch()
+    return f"{layer / 'files'}:{lower}"

@@ -1,0 +1,168 @@
+"""The example machines of the manual, as Debian servers in the lab."""
+
+from __future__ import annotations
+
+import json
+import re
+import shlex
+import shutil
+from collections.abc import Mapping, Sequence
+
+from hasys.lab.cluster import group_of, is_ready, runs
+from hasys.lab.feed import Status
+from hasys.lab.shell import LabError, until
+from tests.e2e.install.bare_machine import BareMachine, CommandResult
+from tests.e2e.manual.images import Images
+from tests.e2e.manual.reader import Reader
+from tests.e2e.manual.terminal import run_on_terminal
+from tests.support.lab.instrumented import Lab
+
+ADDRESSES = {
+    "n1": "192.0.2.11", "n2": "192.0.2.12", "w": "192.0.2.13", "n3": "192.0.2.14", "n4": "192.0.2.15",
+    "ns": "192.0.2.53", "dr1": "198.51.100.7",
+}  # fmt: skip
+_NETWORKS = ("192.0.2.0/24", "198.51.100.0/24")
+"""Both networks share one switch, and every machine has a direct route to each."""
+WAIT_SECONDS = 90.0
+"""Far more than the cluster normally needs to reach a state."""
+
+
+class Servers:
+    """Boots machines by name, and runs commands on them. The lab's client has the address 192.0.2.200."""
+
+    def __init__(self, lab: Lab, images: Images) -> None:
+        self.lab, self.images = lab, images
+        self.machines: dict[str, BareMachine] = {}
+        self._directories: dict[str, str] = {}
+        lab.client.run("ip", "addr", "add", "192.0.2.200/24", "dev", "eth0")
+        lab.client.run("ip", "route", "add", _NETWORKS[1], "dev", "eth0")
+
+    def __getitem__(self, name: str) -> BareMachine:
+        return self.machines[name]
+
+    def boot(
+        self,
+        *names: str,
+        software: Sequence[str] = (),
+        installed: bool = True,
+        addresses: Mapping[str, str] = ADDRESSES,
+        shared_devices: Mapping[str, str] | None = None,
+    ) -> None:
+        """Boot new machines that have the Debian packages ``software``.
+
+        Unless ``installed``, hasys is not installed and its .deb is in root's home directory. ``shared_devices`` gives
+        the loop device that becomes a machine's /dev/sdb.
+        """
+        layers = self.images.with_hasys(software) if installed else self.images.without_hasys(software)
+        routes = "".join(f"\n  up ip route replace {network} dev eth0" for network in _NETWORKS)
+        for name in names:
+            device = (shared_devices or {}).get(name, "")
+            self.machines[name] = BareMachine(
+                self.lab, name, len(self.machines) + 1, layers, f"{addresses[name]}/24{routes}", device
+            )
+        for name in names:
+            self[name].wait_booted()
+            if not installed:
+                shutil.copy(self.images.package, self[name].machine.root / "root")
+            if "postgresql" in software:  # Real servers do not share a system identifier.
+                self[name].run("pg_dropcluster --stop 15 main && pg_createcluster --start 15 main")
+
+    def create_cluster(self, software: Sequence[str] = ()) -> None:
+        """Boot n1, n2 and w, and create the cluster ``shop`` with the tutorial's commands.
+
+        The two servers have the Debian packages ``software``.
+        """
+        self.boot("n1", "n2", software=software)
+        self.boot("w")
+        tutorial = Reader(self, "tutorial/first-cluster.md", ["Create the cluster"])
+        tutorial.remaining = [step for step in tutorial.remaining if step.text.startswith("hasys ")]
+        tutorial.run_rest()
+        tutorial.assert_finished()
+
+    def create_web(self) -> None:
+        """Create the tutorial's group ``web``, and wait until it is redundant."""
+        self.follow("tutorial/first-cluster.md", "Start a web server")
+        self.wait_redundant("web")
+
+    def create_database(self) -> None:
+        """Create the tutorial's group ``db`` on servers that have PostgreSQL, and wait until it is redundant."""
+        Reader(self, "tutorial/first-database.md").run_only("hasys new postgresql")
+        self.wait_redundant("db")
+
+    def follow(self, page: str, *headings: str) -> None:
+        """Take the steps below some headings of a page that is a prerequisite of the page under test."""
+        reader = Reader(self, page, headings)
+        assert reader.remaining, f"{page} has no steps below {headings}"
+        reader.run_rest()
+        reader.assert_finished()
+
+    def type(self, machine: str, command: str, answers: str | None = None) -> CommandResult:
+        """Run a command in a root shell on a terminal. The shell keeps its working directory between commands."""
+        directory = self._directories.get(machine, "/root")
+        if command in ("reboot", "poweroff"):
+            return self._shut_down(machine, command)
+        if re.fullmatch(r"cd( \S+)?", command):
+            result = self[machine].run(f"cd {directory} && {command} && pwd", check=False)
+            self._directories[machine] = result.output.strip() if result.status == 0 else directory
+            return result
+        return run_on_terminal(self[machine].machine, f"cd {directory}; {command}", answers or "")
+
+    def _shut_down(self, name: str, command: str) -> CommandResult:
+        self[name].machine.spawn(command)
+        until(lambda: not self[name].machine.on, WAIT_SECONDS, f"{name} to shut down", every=0.2)
+        self[name].power_off()
+        if command == "reboot":
+            self[name].power_on()
+        return CommandResult(0, "")
+
+    def write(self, machine: str, path: str, content: str) -> None:
+        """Create a file, and its directory if necessary. A relative path starts at the shell's working directory."""
+        directory, file = self._directories.get(machine, "/root"), shlex.quote(path)
+        self[machine].run(f'cd {directory} && mkdir -p "$(dirname {file})" && printf %s {shlex.quote(content)} >{file}')
+
+    def get(self, url: str) -> str:
+        """Return the page at ``url`` as the client receives it, or an empty string if there is no response."""
+        try:
+            return self.lab.client.run("curl", "--silent", "--noproxy", "*", "--max-time", "3", url).strip()
+        except LabError:
+            return ""
+
+    def wait_page(self, url: str, text: str) -> None:
+        """Wait until the client receives a page that contains ``text``."""
+        until(lambda: text in self.get(url), WAIT_SECONDS, f"{text!r} at {url}", every=0.3)
+
+    def wait_success(self, machine: str, command: str) -> str:
+        """Wait until a command that checks a state succeeds, and return its output."""
+
+        def attempt() -> CommandResult | None:
+            result = self[machine].run(command, check=False)
+            return result if result.status == 0 else None
+
+        return until(attempt, WAIT_SECONDS, f"{command} on {machine}", every=1).output
+
+    def status(self, machine: str = "n1") -> Status:
+        """Return the output of ``hasys status -o json``."""
+        parsed: Status = json.loads(self[machine].run("hasys status -o json").output)
+        return parsed
+
+    def wait_redundant(self, group: str, machine: str = "n1") -> Status:
+        """Wait until every member is ready and the group is redundant, and return the group's status."""
+
+        def poll() -> Status | None:
+            try:
+                status = self.status(machine)
+                found = group_of(status, group)
+            except (AssertionError, KeyError):  # The machine is still booting.
+                return None
+            return found if is_ready(status) and runs(status, group) and found["redundant"] else None
+
+        return until(poll, WAIT_SECONDS, f"{group} to be redundant", every=1)
+
+    def diagnostics(self) -> str:
+        """Return the status, the latest events and the end of each running machine's journal."""
+        running = [machine for machine in self.machines.values() if machine.machine.on]
+        commands = [(machine, "journalctl -n 25 --no-pager -o cat") for machine in running]
+        commands += [
+            (machine, "timeout 15 hasys status; timeout 15 hasys events --limit 25") for machine in running[:1]
+        ]
+        return "\n".join(f"--- {m.name}# {command}\n{m.run(command, check=False).output}" for m, command in commands)
