@@ -38,6 +38,8 @@ ln -s /proc/self/fd/0 dev/stdin
 ln -s /proc/self/fd/1 dev/stdout
 ln -s /proc/self/fd/2 dev/stderr
 for device in null zero full random urandom tty; do cp -a /dev/$device dev/$device; done
+[ ! -e /dev/fuse ] || mknod -m 666 dev/fuse c 10 229
+[ ! -e /dev/loop-control ] || cp -a /dev/loop* dev/
 [ -z "$shared" ] || cp -a "$shared" dev/sdb
 pivot_root . mnt
 umount -l /mnt
@@ -46,7 +48,8 @@ exec env -i container=lab {PATH} /lib/systemd/systemd --show-status=no
 """PID 1 of a machine.
 
 The arguments are the shared root file system, the machine's own disk, and the device for its /dev/sdb, if any. All
-machines share one kernel, so they can change their network settings but not the other kernel settings.
+machines share one kernel, so they can change their network settings but not the other kernel settings. They also
+share its loop devices, so a test must let the kernel choose a free one.
 """
 
 ROOT_SHELL = ("env", "-i", "HOME=/root", "USER=root", "LANG=C.UTF-8", "TERM=xterm", PATH, "bash", "-c")
