@@ -6,6 +6,7 @@ in a root shell and inherit nothing from the environment of this process.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -15,11 +16,15 @@ from tests.support.lab.instrumented import Lab
 PATH = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 _BOOT_SCRIPT = f"""
 set -e
-root=$1 disk=$2 shared=$3
+root=$1 disk=$2 shared=$3; shift 3
 mkdir -p "$disk/root" "$disk/work"
 ip addr flush dev eth0 scope global
 mount -t overlay overlay -o "lowerdir=$root,upperdir=$disk/files,workdir=$disk/work" "$disk/root"
 cd "$disk/root"
+for path; do
+  [ -d "$disk/native$path" ] || {{ mkdir -p ".$path" "$disk/native$path"; cp -a ".$path/." "$disk/native$path"; }}
+  mount --bind "$disk/native$path" ".$path"
+done
 mount -t proc proc proc
 for tree in kernel vm fs; do
   mount --bind proc/sys/$tree proc/sys/$tree
@@ -47,9 +52,9 @@ exec env -i container=lab {PATH} /lib/systemd/systemd --show-status=no
 """
 """PID 1 of a machine.
 
-The arguments are the shared root file system, the machine's own disk, and the device for its /dev/sdb, if any. All
-machines share one kernel, so they can change their network settings but not the other kernel settings. They also
-share its loop devices, so a test must let the kernel choose a free one.
+The arguments are the shared root file system, the machine's own disk, the device for its /dev/sdb, if any, and the
+directories that bypass the overlay. All machines share one kernel, so they can change their network settings but not
+the other kernel settings. They also share its loop devices, so a test must let the kernel choose a free one.
 """
 
 ROOT_SHELL = ("env", "-i", "HOME=/root", "USER=root", "LANG=C.UTF-8", "TERM=xterm", PATH, "bash", "-c")
@@ -72,11 +77,22 @@ class CommandResult:
 class BareMachine:
     """A freshly installed machine, as a new user has it."""
 
-    def __init__(self, lab: Lab, name: str, host: int, root: Path | str, address: str, shared_device: str = "") -> None:
+    def __init__(
+        self,
+        lab: Lab,
+        name: str,
+        host: int,
+        root: Path | str,
+        address: str,
+        shared_device: str = "",
+        native_directories: Sequence[str] = (),
+    ) -> None:
         """Create and boot the machine.
 
         ``root`` is its root file system, or several layers separated by colons. ``address`` is the address, with prefix
-        length, that was given to the Debian installer. ``shared_device`` becomes its /dev/sdb.
+        length, that was given to the Debian installer. ``shared_device`` becomes its /dev/sdb. The
+        ``native_directories`` are on the host's file system instead of the overlay, which replicated directories do not
+        support.
         """
         self.lab, self.name = lab, name
         self.disk = lab.record.data / name
@@ -84,7 +100,7 @@ class BareMachine:
         self._write_file("etc/hosts", f"127.0.0.1 localhost\n127.0.1.1 {name}\n")
         interface = f"auto lo\niface lo inet loopback\n\nauto eth0\niface eth0 inet static\n  address {address}\n"
         self._write_file("etc/network/interfaces", interface)
-        boot = ("sh", "-c", _BOOT_SCRIPT, "boot", str(root), str(self.disk), shared_device)
+        boot = ("sh", "-c", _BOOT_SCRIPT, "boot", str(root), str(self.disk), shared_device, *native_directories)
         self.machine = lab.machine(name, host, boot, pid1=True)
         self._shared_device = shared_device
         self._register_device()

@@ -47,18 +47,21 @@ class Servers:
         installed: bool = True,
         addresses: Mapping[str, str] = ADDRESSES,
         shared_devices: Mapping[str, str] | None = None,
+        native_directories: Sequence[str] = (),
     ) -> None:
         """Boot new machines that have the Debian packages ``software``.
 
         Unless ``installed``, hasys is not installed and its .deb is in root's home directory. ``shared_devices`` gives
-        the loop device that becomes a machine's /dev/sdb.
+        the loop device that becomes a machine's /dev/sdb. ``native_directories`` are not on the overlay, so that they
+        can contain a replicated directory.
         """
         layers = self.images.with_hasys(software) if installed else self.images.without_hasys(software)
         routes = "".join(f"\n  up ip route replace {network} dev eth0" for network in _NETWORKS)
         for name in names:
             device = (shared_devices or {}).get(name, "")
+            address = f"{addresses[name]}/24{routes}"
             self.machines[name] = BareMachine(
-                self.lab, name, len(self.machines) + 1, layers, f"{addresses[name]}/24{routes}", device
+                self.lab, name, len(self.machines) + 1, layers, address, device, native_directories
             )
         for name in names:
             self[name].wait_booted()
@@ -70,10 +73,12 @@ class Servers:
     def create_cluster(self, software: Sequence[str] = ()) -> None:
         """Boot n1, n2 and w, and create the cluster ``shop`` with the tutorial's commands.
 
-        The two servers have the Debian packages ``software``.
+        The two servers have the Debian packages ``software``. A machine that the test has already booted is used as it
+        is.
         """
-        self.boot("n1", "n2", software=software)
-        self.boot("w")
+        self.boot(*(name for name in ("n1", "n2") if name not in self.machines), software=software)
+        if "w" not in self.machines:
+            self.boot("w")
         tutorial = Reader(self, "tutorial/first-cluster.md", ["Create the cluster"])
         tutorial.remaining = [step for step in tutorial.remaining if step.text.startswith("hasys ")]
         tutorial.run_rest()
