@@ -12,7 +12,11 @@ _START_STOP_HINT = msg(
     "use 'hasys stop GROUP' and 'hasys start GROUP'; 'hasys retry GROUP' starts failed resources",
 )
 COMMAND_SUGGESTIONS = {
-    **dict.fromkeys(("create", "replace", "patch", "set", "config"), _APPLY_HINT),
+    "create": msg(
+        "command_hint.create",
+        "use 'hasys module install MODULE' to protect a service, or 'hasys apply -f FILE' for a manifest",
+    ),
+    **dict.fromkeys(("replace", "patch", "set", "config"), _APPLY_HINT),
     "explain": msg(
         "command_hint.explain",
         "'hasys get KIND/NAME -o yaml' shows the fields in use, and 'hasys docs reference/manifests' lists all fields",

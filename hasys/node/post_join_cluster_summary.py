@@ -38,14 +38,7 @@ async def _poll_cluster(config: NodeConfig) -> str:
                 pass
             else:
                 if status.cluster.quorum and not (unready := _describe_unready_members(status)):
-                    running = ", ".join(node.name for node in status.nodes)
-                    return msg(
-                        "join.cluster_ready",
-                        "cluster {cluster} is ready; running members: {names}. Next, on any server: hasys "
-                        "apply -f FILE",
-                        cluster=config.cluster,
-                        names=running,
-                    )
+                    return _describe_ready_cluster(config.cluster, status)
                 if status.cluster.quorum:
                     problem = msg("join.members_not_ready", "it has quorum, but {reason}", reason=unready)
                 elif unreachable := await asyncio.to_thread(_describe_unreachable_voters, config):
@@ -64,6 +57,22 @@ async def _poll_cluster(config: NodeConfig) -> str:
         cluster=config.cluster,
         reason=problem,
     )
+
+
+def _describe_ready_cluster(cluster: str, status: api.StatusResponse) -> str:
+    """Name the running members and, if the cluster has no group yet, the command that creates one."""
+    names = ", ".join(node.name for node in status.nodes)
+    ready = msg(
+        "join.cluster_ready", "cluster {cluster} is ready; running members: {names}", cluster=cluster, names=names
+    )
+    if status.groups:
+        return ready
+    next_step = msg(
+        "join.next_step",
+        "Next, on the server that runs your service: hasys module install MODULE "
+        "('hasys module list' shows the modules)",
+    )
+    return concat(ready, ". ", next_step)
 
 
 def _describe_unready_members(status: api.StatusResponse) -> str:

@@ -88,7 +88,11 @@ def status(name: str, output: str) -> None:
         )
     else:
         print_message(
-            msg("cli_directory.none", "no replicated directories; write a manifest for one with 'hasys new directory'")
+            msg(
+                "cli_directory.none",
+                "no replicated directories; 'hasys module install MODULE' replicates the data of a service, and "
+                "'hasys new directory' any other directory",
+            )
         )
 
 

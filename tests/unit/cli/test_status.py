@@ -193,7 +193,7 @@ def test_status_without_leader_omits_facts_that_member_cannot_know(hasys: Run, c
     assert (parsed["cluster"]["failoverBound"], parsed["groups"][0]["failoverBound"]) == ("", "")
 
 
-def test_empty_cluster_suggests_apply_only_when_it_has_quorum(hasys: Run, cluster: FakeCluster) -> None:
+def test_empty_cluster_suggests_a_module_only_when_it_has_quorum(hasys: Run, cluster: FakeCluster) -> None:
     cluster.view.Clear()
     assert has_message(hasys("status").stdout, "status_view.no_groups_known")
     cluster.view.cluster.quorum = True

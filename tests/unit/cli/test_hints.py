@@ -1,0 +1,35 @@
+"""Test that hints name the recommended command, in a form that works when it is typed."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from typing import Any
+from unittest.mock import AsyncMock, MagicMock
+
+import pytest
+
+from hasys.node.post_join_cluster_summary import wait_for_cluster
+from hasys.v1 import api_pb2 as api
+from tests.support.messages import english, has_message
+
+
+@pytest.mark.parametrize(
+    "code", ["join.next_step", "status_view.no_groups_yet", "cli_directory.none", "command_hint.create"]
+)
+def test_hints_for_a_first_group_name_the_recommended_command(code: str) -> None:
+    assert "hasys module install" in english(code)
+
+
+@pytest.mark.parametrize("groups", [[], ["web"]])
+def test_join_suggests_a_first_group_only_if_there_is_none(groups: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
+    status = api.StatusResponse(groups=[api.GroupView(name=name) for name in groups])
+    status.cluster.quorum = True
+    client = MagicMock()
+    client.return_value.__aenter__.return_value.status = AsyncMock(return_value=status)
+    monkeypatch.setattr("hasys.api.client.Client", client)
+    monkeypatch.setattr("hasys.api.client.from_node_config", lambda config: None)
+    monkeypatch.setattr("hasys.node.post_join_cluster_summary.replace", lambda context, **changes: context)
+    config: Any = SimpleNamespace(cluster="shop")
+    summary = wait_for_cluster(config)
+    assert has_message(summary, "join.cluster_ready", cluster="shop")
+    assert has_message(summary, "join.next_step") == (not groups)
