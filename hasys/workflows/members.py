@@ -188,7 +188,7 @@ def check_can_leave(name: str, members: Iterable[api.MemberView], groups: Iterab
             msg(
                 "member_workflow.two_node_policy",
                 "a two-node cluster with policy {policy} needs both nodes; to remove the cluster, run 'hasys "
-                "install --remove' on each",
+                "uninstall' on each",
                 policy=policy,
             )
         )
@@ -196,7 +196,7 @@ def check_can_leave(name: str, members: Iterable[api.MemberView], groups: Iterab
         raise Refused(
             msg(
                 "member_workflow.only_server",
-                "{node} is the only server; to remove the cluster, run 'hasys install --remove' on each member",
+                "{node} is the only server; to remove the cluster, run 'hasys uninstall' on each member",
                 node=name,
             )
         )

@@ -56,12 +56,15 @@ def install(path: Path, write: bool, start: bool, remove: bool, directory: Path 
                     "--remove cannot be combined with --apply, --start or --command-files",
                 )
             )
-        remove_service(load(path), echo, unit_dir)
+        config = load(path)
+        remove_service(config, echo, unit_dir)
         echo(
             msg(
-                "cli_install.data_kept",
-                "the keys and data in {path} were kept; 'hasys install --start' uses them again",
-                path=load(path).path.parent,
+                "cli_install.removed_data_kept",
+                "the keys and data in {path} were kept; to start the node again: "
+                "hasys install --config {config} --start",
+                path=config.path.parent,
+                config=config.path,
             )
         )
         return

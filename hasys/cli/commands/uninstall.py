@@ -23,7 +23,7 @@ def uninstall(ctx: click.Context, path: Path | None, yes: bool, unit_dir: Path) 
     """Stop this machine's node and remove its systemd units (root).
 
     The node hands over its groups first. Its keys and data are kept, and so is the hasys program. This is the same as
-    'hasys install --remove', and 'hasys install --start' undoes it.
+    'hasys install --config FILE --remove', and 'hasys install --config FILE --start' undoes it.
 
     The machine remains a member of its cluster, and counts as down. To take it out of a cluster that keeps running, use
     'hasys leave' instead. For all steps, see 'hasys docs uninstall'.

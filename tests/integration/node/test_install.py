@@ -216,7 +216,7 @@ def test_remove_stops_node_gracefully_and_deletes_only_its_units(
     result = hasys("install", "--config", cluster_dir / "n1", "--unit-dir", unit_dir, "--remove")
     assert result.exit_code == 0, result.output
     assert has_message(result.stdout, "install.node_removed", unit="hasys-demo-n1.service")
-    assert has_message(result.stdout, "cli_install.data_kept", path=cluster_dir / "n1")
+    assert has_message(result.stdout, "cli_install.removed_data_kept", path=cluster_dir / "n1")
     role_units = " ".join(f"hasys-demo-n1-{role}.service" for role in ("store", "guard", "agent"))
     assert systemctl.calls == ["disable --now hasys-demo-n1.service", f"stop {role_units}", "daemon-reload"]
     assert {path.name for path in unit_dir.iterdir()} == set(render_units(load(cluster_dir / "n2")))

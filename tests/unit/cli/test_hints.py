@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from types import SimpleNamespace
 from typing import Any
 from unittest.mock import AsyncMock, MagicMock
@@ -9,6 +10,7 @@ from unittest.mock import AsyncMock, MagicMock
 import pytest
 
 from hasys.node.post_join_cluster_summary import wait_for_cluster
+from hasys.util.i18n import korean_catalog
 from hasys.v1 import api_pb2 as api
 from tests.support.messages import english, has_message
 
@@ -33,3 +35,9 @@ def test_join_suggests_a_first_group_only_if_there_is_none(groups: list[str], mo
     summary = wait_for_cluster(config)
     assert has_message(summary, "join.cluster_ready", cluster="shop")
     assert has_message(summary, "join.next_step") == (not groups)
+
+
+def test_hints_pass_the_required_config_option_to_install() -> None:
+    hints = re.findall(r"hasys install -[^'&\n]*", "\n".join(korean_catalog().templates.values()))
+    assert hints
+    assert [hint for hint in hints if "--config" not in hint] == []
