@@ -1,0 +1,169 @@
+"""Follow the guides that configure a group: manifests, monitors, failover policies, networks and dependencies."""
+
+from collections.abc import Iterator
+
+import pytest
+
+from hasys.lab.shell import until
+from tests.e2e.manual.images import Images
+from tests.e2e.manual.prose import run_inline
+from tests.e2e.manual.reader import Reader
+from tests.e2e.manual.servers import WAIT_SECONDS, Servers
+from tests.e2e.manual.web_cluster import WEB, WEB_SERVER_PID, reset_web, web_cluster
+
+pytestmark = [pytest.mark.lab, pytest.mark.long]
+
+LISTING = "Directory listing"
+FIREWALL = "table inet office { chain input { type filter hook input priority 0; tcp dport 23 drop; }; }"
+
+
+@pytest.fixture(scope="module")
+def cluster(images: Images) -> Iterator[Servers]:
+    with web_cluster(images, ["postgresql"]) as servers:
+        yield servers
+
+
+@pytest.fixture
+def servers(cluster: Servers) -> Servers:
+    return reset_web(cluster)
+
+
+@pytest.mark.page("guides/manifests.md")
+def test_manifests(servers: Servers, page: Reader) -> None:
+    page.run_through("--dry-run")
+    assert "intranet" not in servers["n1"].run("hasys get groups").output
+    assert "200 OK" in page.run_through("curl")
+    assert "Running" in page.run_through("hasys describe")
+    run_inline(page, "n1# hasys retry intranet")
+    assert "intranet-ip" in page.run_through("hasys get resources")
+    assert "web" not in page.run_through("hasys get groups")
+    assert "status:" in page.run_through("-o yaml")
+
+    page.run_through("--wait")
+    assert LISTING in servers.get("http://192.0.2.101:8082/")
+    page.run_through("previous.yaml --wait")
+    assert LISTING in servers.get("http://192.0.2.101:8081/")
+    run_inline(page, "n1# sed -i s/8082/8081/ intranet.yaml")
+    run_inline(page, "n1# EDITOR='sed -i s/8081/8083/' hasys edit app/intranet-app", "configured")
+    servers.wait_page("http://192.0.2.101:8083/", LISTING)
+
+    assert "VirtualIP/intranet-ip pruned" in page.run_through("--prune --wait")
+    assert LISTING in servers.get("http://192.0.2.102:8081/")
+    assert servers.get("http://192.0.2.101:8081/") == ""
+    run_inline(page, "n1# hasys delete virtualip intranet-vip", "intranet-app", status=1)
+
+    page.run_rest()
+    assert servers.get("http://192.0.2.102:8081/") == ""
+    run_inline(page, "n1# hasys docs examples/database.yaml | grep kind:", "Group")
+
+
+@pytest.mark.page("guides/monitors.md")
+def test_monitors(servers: Servers, page: Reader) -> None:
+    assert "passed" in page.run_through("hasys try -f")
+    assert "page" in page.run_through("hasys status")
+    assert "passed" in page.run_through("hasys try page")
+
+    hung = servers["n1"].run(f"echo {WEB_SERVER_PID}").output.strip()
+    servers["n1"].run(f"kill -STOP {hung}")
+    servers.wait_success("n1", "hasys events web | grep MonitorFailed")
+    run_inline(page, "n1# hasys try page", status=1)
+    run_inline(page, "n1# hasys status", "Failed")
+    servers["n1"].run(f"kill -0 {hung}")  # An alert restarts nothing.
+
+    page.run_through("hasys apply")
+    servers.wait_page(WEB, "Hello from n1")
+    run_inline(page, "n1# hasys events web", "MonitorRestart")
+
+    page.run_rest()
+    assert servers.get(WEB) == "Hello from n1"
+
+
+@pytest.mark.page("guides/failover-policies.md")
+def test_failover_policies(servers: Servers, page: Reader) -> None:
+    page.run_through("apply -f manual.yaml")
+    servers["n1"].power_off()
+    servers.wait_success("n2", "hasys status | grep Blocked")
+    assert servers.get(WEB) == ""
+    run_inline(page, "n2# hasys switchover web")
+    assert servers.get(WEB) == "Hello from n2"
+    servers["n1"].power_on()
+    servers.wait_redundant("web")
+
+    assert "passed" in page.run_through("hasys try may-serve")
+    servers["n1"].run("touch /etc/no-failover")
+    servers.wait_success("n1", "hasys status | grep 'may-serve.*Failed'")
+    run_inline(page, "n1# hasys switchover web", "may-serve", status=1)
+    run_inline(page, "n1# hasys failover web --force --to n1")
+    assert servers.get(WEB) == "Hello from n1"
+    servers["n1"].run("rm /etc/no-failover")
+
+    page.run_through("apply -f limit.yaml")
+    run_inline(page, "n1# hasys get group web -o yaml", "failovers: 3")
+    page.run_through("apply -f failback.yaml")
+    run_inline(page, "n1# hasys get group web -o yaml", "failback:")
+
+    page.run_through("apply -f reboot.yaml")
+    assert servers.wait_redundant("web")["active"] == "n1"
+    servers["n1"].run(f"mv /srv/tutorial /srv/broken && kill {WEB_SERVER_PID}")
+    servers.wait_page(WEB, "Hello from n2")
+    until(lambda: not servers["n1"].machine.on, WAIT_SECONDS, "n1 to reboot", every=0.2)
+    servers["n1"].power_off()  # A lab machine does not boot again by itself.
+    servers["n1"].power_on()
+    servers["n1"].run("mv /srv/broken /srv/tutorial")
+    servers.wait_success("n1", "hasys retry web")
+    servers.wait_redundant("web")
+
+    assert "rebootFailedNode: true" in page.run_through("hasys get group")
+    page.run_rest()
+    assert "rebootFailedNode: false" in servers["n1"].run("hasys get group web -o yaml").output
+    assert servers.get(WEB) == "Hello from n2"
+
+
+@pytest.mark.page("guides/networks.md")
+def test_networks(servers: Servers, page: Reader) -> None:
+    assert page.run_through("hasys networks").count("healthy") == 3
+    assert "n2" in page.run_through("hasys what-if")
+    servers["n1"].machine.cable(False)
+    try:
+        servers.wait_page(WEB, "Hello from n2")
+        print(servers.wait_success("n2", "hasys networks | grep 'n1 - n2.*no response'"))
+    finally:
+        servers["n1"].machine.cable(True)
+    servers.wait_redundant("web")
+    page.run_through("hasys events")
+    run_inline(page, "n1# hasys events --reason NodeLost", "n1")
+
+    assert "gateway: Ignore" in page.run_through("hasys get group")
+    run_inline(page, "n1# sed -i /network:/d web-group.yaml && hasys apply -f web-group.yaml", "configured")
+    run_inline(page, "n1# hasys switchover web --to n1")
+
+    servers["n1"].run(f"nft '{FIREWALL}'")
+    assert "nftables.conf" not in page.run_rest()
+    saved = servers["n1"].run("cat /etc/nftables.conf").output
+    assert "hasys_" not in saved
+    run_inline(page, "n1# nft -f /etc/nftables.conf")
+    assert servers["n1"].run("nft list ruleset").output.count("dport 23") == 1
+    servers.wait_success("n1", "nft list tables | grep hasys_")
+    assert servers.get(WEB) == "Hello from n1"
+
+
+@pytest.mark.page("guides/group-dependencies.md")
+def test_group_dependencies(servers: Servers, page: Reader) -> None:
+    servers.create_database()
+    assert "- db" in page.run_through("hasys get group")
+    page.run_through("hasys status")
+
+    run_inline(page, "n1# hasys delete group db", "web", status=1)
+    run_inline(page, "n1# hasys stop db", "web", "Stop db anyway", answers="y")
+    assert servers.get(WEB) == "Hello from n1"
+    run_inline(page, "n1# hasys switchover web", "db", status=1)
+    run_inline(page, "n1# hasys stop web")
+    run_inline(page, "n1# hasys start web", "waiting for db", status=1)
+    run_inline(page, "n1# hasys status", "waiting for db")
+    assert servers.get(WEB) == ""
+    run_inline(page, "n1# hasys start db")
+    servers.wait_page(WEB, "Hello")
+
+    page.run_rest()
+    run_inline(page, "n1# hasys delete group db")
+    assert "Hello" in servers.get(WEB)
