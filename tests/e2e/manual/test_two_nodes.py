@@ -1,0 +1,76 @@
+"""Follow the guide to clusters of two nodes without a witness."""
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.e2e.manual.images import Images
+from tests.e2e.manual.prose import run_inline
+from tests.e2e.manual.reader import Reader
+from tests.e2e.manual.servers import Servers
+from tests.e2e.manual.web_cluster import WEB
+from tests.support.lab.arbiter_disk import ArbiterDisk, shared_disk
+
+pytestmark = [pytest.mark.lab, pytest.mark.long]
+
+ARBITER = "/dev/disk/by-id/scsi-36001405abcd"
+
+
+@pytest.fixture
+def disk(images: Images, tmp_path: Path) -> Iterator[ArbiterDisk]:
+    """Yield a shared disk. It depends on ``images`` so that a skipped test attaches no loop device."""
+    with shared_disk(tmp_path / "arbiter") as attached:
+        yield attached
+
+
+def start_web(servers: Servers) -> None:
+    """Start the tutorial's group, and wait until n2 is its Standby."""
+    servers.follow("tutorial/first-cluster.md", "Start a web server")
+    print(servers.wait_success("n2", "hasys status | grep -E '^web +Running +n1 +n2'"))
+
+
+@pytest.mark.page(
+    "guides/two-nodes.md",
+    "Create the cluster",
+    "Check the result",
+    "Fail over manually",
+    "Add a witness, replace a node or change the policy",
+)
+def test_safe_policy(servers: Servers, page: Reader) -> None:
+    servers.boot("n1", "n2")
+    assert "policy safe" in page.run_through("hasys status")
+    start_web(servers)
+
+    servers["n1"].power_off()
+    run_inline(page, "n2# hasys switchover web --to n2", "majority", status=1)
+    assert servers.get(WEB) == ""
+    assert "WARNING" in page.run_through("hasys failover", answers="y")
+    page.run_through("hasys status")
+    servers.wait_page(WEB, "Hello from n2")
+    servers["n1"].power_on()
+    servers.wait_success("n1", "hasys status | grep -E '^web +Running +n2 +n1'")
+    assert servers.get(WEB) == "Hello from n2"
+
+    servers.boot("w")
+    page.run_through("n1# hasys uninstall", answers="y")
+    page.run_through("n2# hasys uninstall", answers="y")
+    page.run_rest()
+    assert servers.wait_redundant("web")["active"] == "n1"
+    assert servers.get(WEB) == "Hello from n1"
+
+
+@pytest.mark.page("guides/two-nodes.md", "Use an arbiter disk")
+def test_arbiter_policy(disk: ArbiterDisk, servers: Servers, page: Reader) -> None:
+    servers.boot("n1", "n2", shared_devices=disk.device)
+    for name, address in (("n1", "198.51.100.11"), ("n2", "198.51.100.12")):
+        servers[name].run(f"ip route del 198.51.100.0/24 && ip addr add {address}/24 dev eth1")
+        servers[name].run(f"mkdir -p /dev/disk/by-id && ln -s /dev/sdb {ARBITER}")  # The lab has no udev.
+    servers["n1"].run(f"yes old data | head -c 256K | dd of={ARBITER} conv=fsync")
+    assert "arbiter" in page.run_rest()
+    start_web(servers)
+    run_inline(page, "n2# hasys status", "policy arbiter")
+
+    servers["n1"].power_off()
+    servers.wait_page(WEB, "Hello from n2")
+    run_inline(page, "n2# hasys status")
