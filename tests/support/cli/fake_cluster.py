@@ -203,7 +203,7 @@ def contract_view() -> api.StatusResponse:
     view.cluster.name, view.cluster.leader, view.cluster.term = "demo", "n1", 4
     view.cluster.quorum, view.cluster.voters, view.cluster.profile = True, 3, "default"
     view.cluster.failover_bound.FromMilliseconds(1400)
-    node = view.nodes.add(name="n1", role="Voter", state="Ready", version="0.1.0")
+    node = view.nodes.add(name="n1", role="Voter", state="Ready", version="0.2.0")
     node.lease.valid, node.lease.epoch = True, 3
     node.guard.armed, node.guard.watchdog = True, "none"
     group = view.groups.add(name="web", mode="Mirror", failover_mode="Auto", active="n1", epoch=2, phase="Running")
