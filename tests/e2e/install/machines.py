@@ -81,7 +81,7 @@ def boot_machines(
     the root file system.
     """
     layers = f"{layer}:{root}" if layer else str(root)
-    with lab_or_skip() as lab, _shared_disk(shared_image) as loops:
+    with lab_or_skip() as lab, shared_disk(shared_image) as loops:
         lab.client.run("ip", "addr", "add", CLIENT_ADDRESS, "dev", "eth0")
         booted = {}
         for host, (name, address) in enumerate(ADDRESSES.items(), start=1):
@@ -94,7 +94,7 @@ def boot_machines(
 
 
 @contextmanager
-def _shared_disk(image: Path | None) -> Iterator[Mapping[str, str]]:
+def shared_disk(image: Path | None) -> Iterator[Mapping[str, str]]:
     """Yield a separate loop device for each server.
 
     The machines share one kernel, which would refuse operations on a single device that two kernels allow.
