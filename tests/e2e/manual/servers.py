@@ -35,7 +35,7 @@ class Servers:
         self.machines: dict[str, BareMachine] = {}
         self._directories: dict[str, str] = {}
         lab.client.run("ip", "addr", "add", "192.0.2.200/24", "dev", "eth0")
-        lab.client.run("ip", "route", "add", _NETWORKS[1], "dev", "eth0")
+        lab.client.run("ip", "route", "add", _NETWORKS[1], "dev", "eth0", "src", "192.0.2.200")
 
     def __getitem__(self, name: str) -> BareMachine:
         return self.machines[name]
