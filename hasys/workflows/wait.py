@@ -43,9 +43,10 @@ class UnmetCondition(NamedTuple):
 async def wait_until_running(cluster: Client, applied: Iterable[Ref], timeout: float) -> list[str]:
     """Wait until every group and resource in ``applied`` runs with its current spec, on any node.
 
-    Returns a line for each node on which a group has failed.
+    Other objects, such as the Cluster, do not run and are ignored. Returns a line for each node on which a group has
+    failed.
     """
-    refs = tuple(applied)
+    refs = tuple(ref for ref in applied if ref.kind in _WATCHED_KINDS)
     groups = dict.fromkeys(Ref("Group", "", ref.group) for ref in refs if ref.group)
 
     def condition(objects: ObjectCache) -> list[str]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from hasys.api.schema.kinds import Ref, wrap
+from hasys.api.schema.kinds import KINDS, MEMBER_KINDS, Ref, wrap
 from hasys.model.errors import HasysError, NoMajority, Refused, TimedOut, Unknown, Unreached
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows.wait import unmet_conditions, wait_until_gone, wait_until_running
@@ -21,6 +21,14 @@ async def test_wait_returns_when_group_and_resources_run() -> None:
     cluster.put(web_group("Starting"), web_ip("Starting"))
     cluster.changes = [modified(web_ip()), modified(web_group())]
     await wait_until_running(cluster, [GROUP, ADDRESS], 5.0)
+
+
+@pytest.mark.parametrize("kind", sorted(KINDS.keys() - {"Group", *MEMBER_KINDS}))
+async def test_wait_ignores_objects_that_do_not_run(kind: str) -> None:
+    """A manifest may configure the cluster or a node together with a group."""
+    cluster = FakeCluster()
+    cluster.put(web_group(), web_ip())
+    assert await wait_until_running(cluster, [GROUP, Ref(kind, "", "shop"), ADDRESS], 1.0) == []
 
 
 async def test_status_of_previous_generation_is_ignored() -> None:
