@@ -149,10 +149,11 @@ class TableLayout:
     def _find_message_column(self) -> int | None:
         """Return the index of the message column, or None if there is none.
 
-        That is the last column if it has a multi-word cell, and otherwise the column with the longest text.
+        That is the last column if it has a multi-word cell, and otherwise the column with the longest text. The
+        first column names the row, so it is the message only if it is the only column.
         """
         last = len(self._text_widths) - 1
-        longest = max(range(last + 1), key=lambda index: self._text_widths[index])
+        longest = max(range(1, last + 1), key=lambda index: self._text_widths[index], default=last)
         if self._text_widths[last]:
             return last
         return longest if self._text_widths[longest] >= MIN_MESSAGE_WIDTH else None

@@ -72,6 +72,21 @@ def test_optional_columns_are_dropped_on_narrow_terminal() -> None:
     ]
 
 
+def test_first_column_stays_first_when_no_row_has_a_message() -> None:
+    """The tree prefix of a resource contains a space, which must not make its name count as a message."""
+    columns = ("GROUP", "PHASE", "ACTIVE", "STANDBY", "FAILOVER", "BOUND", "REASON")
+    rows = [
+        ("crm", "Running", "n1", "n2", "Auto", "601.255s", ""),
+        (" └ ReplicatedDirectory/crm-data", "Running", "n1", "", "", "", ""),
+    ]
+    lines = render_to_text(_terminal(80), make_table(columns, rows, optional=("FAILOVER",))).splitlines()
+    assert lines == [
+        "GROUP                            PHASE    ACTIVE  STANDBY  BOUND     REASON",
+        "crm                              Running  n1      n2       601.255s",
+        " └ ReplicatedDirectory/crm-data  Running  n1",
+    ]
+
+
 def test_column_that_does_not_fit_moves_below_its_row_with_heading() -> None:
     rows = [(f"/etc/hasys/{name}/node.crt", "x" * 36, "2036-12-17T17:53:16Z") for name in ("n1", "n2")]
     lines = render_to_text(_terminal(70), make_table(("FILE", "CLUSTER", "NOT AFTER"), rows)).splitlines()
