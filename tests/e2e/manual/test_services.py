@@ -1,0 +1,121 @@
+"""Follow the guides that protect a MariaDB server with existing data, with a module and by hand."""
+
+import pytest
+
+from tests.e2e.manual.expectations import expect_phrases, leave_only_outdated_replica, run_inline
+from tests.e2e.manual.reader import Reader
+from tests.e2e.manual.servers import Servers
+
+pytestmark = [pytest.mark.lab, pytest.mark.long]
+
+EXISTING_DATA = """
+create database shop; create table shop.orders (item varchar(20)); insert into shop.orders values ('keyboard');
+create user app identified by 'secret'; grant all on shop.* to app
+"""
+MYAPP_UNIT = """\
+[Service]
+ExecStart=/usr/bin/python3 -m http.server 8000 --directory /srv/myapp
+[Install]
+WantedBy=multi-user.target
+"""
+LISTEN_ON_ALL_ADDRESSES = "[mysqld]\nbind-address = 0.0.0.0\n"
+SECOND_DIRECTORY = """\
+---
+apiVersion: hasys/v1
+kind: ReplicatedDirectory
+metadata: {name: uploads, group: data}
+spec: {path: /var/lib/uploads}
+"""
+
+
+@pytest.fixture(autouse=True)
+def mariadb_on_n1(servers: Servers) -> None:
+    """Create a cluster in which only n1 has MariaDB, with a table and a user."""
+    servers.boot("n1", software=["mariadb-server"], native_directories=["/var/lib", "/srv/myapp"])
+    servers.boot("n2", native_directories=["/var/lib", "/srv/myapp"])
+    servers.create_cluster()
+    servers["n1"].run(f'mariadb -e "{EXISTING_DATA}"')
+
+
+def _sql(address: str, statement: str) -> str:
+    return f'mariadb -h {address} -u app -psecret -N shop -e "{statement}"'
+
+
+def _orders(servers: Servers, address: str, machine: str = "n2") -> list[str]:
+    return servers[machine].run(_sql(address, "select item from orders order by item")).output.split()
+
+
+@pytest.mark.page("guides/protect-a-service.md")
+def test_protect_a_service(servers: Servers, page: Reader) -> None:
+    address = "192.0.2.125"
+    page.run_through("--out preview.yaml")
+    servers["n1"].run("test -s preview.yaml && systemctl is-active mariadb && systemctl is-enabled mariadb")
+    page.run_through("hasys module install mariadb")
+    assert _orders(servers, address) == ["keyboard"]
+
+    servers.wait_redundant("crm")
+    expect_phrases(page, page.run_through("hasys directory status"), "n2 InStep")
+    expect_phrases(page, run_inline(servers, "n2", "hasys quarantine list"), "crm/crm-data")
+    page.run_through("--to n2")
+    servers["n1"].run(_sql(address, "insert into orders values ('mouse')"))
+    page.run_through("--to n1")
+    assert _orders(servers, address) == ["keyboard", "mouse"]
+
+    for name in ("n1", "n2"):
+        servers.write(name, "/etc/systemd/system/myapp.service", MYAPP_UNIT)
+    servers["n1"].run("echo 'my page' >/srv/myapp/index.html && systemctl enable --now myapp")
+    page.run_through("hasys module install mirror")
+    servers.wait_redundant("myapp")
+    run_inline(servers, "n1", "hasys switchover myapp --to n2")
+    servers.wait_page("http://192.0.2.124:8000/", "my page")
+
+    for step in ("n1# apt install -y drbd-utils", "n2# apt install -y drbd-utils", "data=volume"):
+        page.skip(step, "the lab's kernel has no DRBD; tests/e2e/vm covers volumes")
+
+    page.run_through("--set socket")
+    assert _orders(servers, address) == ["keyboard", "mouse"]
+
+    page.run_rest()
+    assert _orders(servers, "192.0.2.11") == ["keyboard", "mouse"]
+    assert servers["n2"].run(f"ping -c 1 -W 1 {address}", check=False).status != 0
+    assert servers["n1"].run("systemctl show --value -p Restart mariadb").output.strip() != "no"
+
+
+@pytest.mark.page("guides/directories.md")
+def test_directories(servers: Servers, page: Reader) -> None:
+    address = "192.0.2.170"
+    page.run_through("apt install")
+    for name in ("n1", "n2"):
+        servers.write(name, "/etc/mysql/mariadb.conf.d/90-shop.cnf", LISTEN_ON_ALL_ADDRESSES)
+    page.run_through("hasys apply")
+    assert _orders(servers, address) == ["keyboard"]
+
+    servers.wait_redundant("data")
+    page.run_through("--to n2")
+    servers["n1"].run(_sql(address, "insert into orders values ('mouse')"))
+    page.run_through("--to n1")
+    assert _orders(servers, address) == ["keyboard", "mouse"]
+    servers.wait_redundant("data")
+    servers["n2"].run("test -f /var/lib/mysql/shop/orders.ibd && ! touch /var/lib/mysql/file")
+    page.run_through("hasys directory compare")
+
+    servers["n1"].run(
+        f"mkdir /var/lib/uploads && echo scan >/var/lib/uploads/a && echo '{SECOND_DIRECTORY}' >>data.yaml"
+    )
+    servers["n2"].run("mkdir /var/lib/uploads && echo other >/var/lib/uploads/a")
+    page.run_through("hasys start")
+    servers.wait_redundant("data")
+    assert servers.wait_success("n2", "grep scan /var/lib/uploads/a").strip() == "scan"
+
+    leave_only_outdated_replica(servers, "data", "n1", "n2", _sql(address, "insert into orders values ('lost')"))
+    run_inline(servers, "n2", "hasys status")
+    page.run_through("hasys failover")
+    assert _orders(servers, address) == ["keyboard", "mouse"]
+    servers["n1"].power_on()
+    assert servers.wait_redundant("data")["active"] == "n2"
+    expect_phrases(page, run_inline(servers, "n1", "hasys quarantine list"), "data/data-data")
+
+    page.run_rest()
+    assert servers["n2"].run("systemctl show --value -p Restart mariadb").output.strip() != "no"
+    assert _orders(servers, "192.0.2.12", "n1") == ["keyboard", "mouse"]
+    servers["n1"].run("test -d /var/lib/mysql/.hasys -a -f /var/lib/mysql/shop/orders.ibd")
