@@ -1,0 +1,164 @@
+"""Follow the guide to disaster recovery: add a site, move to it, lose the primary site, and return."""
+
+import pytest
+
+from hasys.lab.cluster import is_ready
+from hasys.lab.shell import until
+from tests.e2e.manual.expectations import expect_phrases, run_inline, wait_phase
+from tests.e2e.manual.reader import Reader
+from tests.e2e.manual.servers import WAIT_SECONDS, Servers
+
+pytestmark = [pytest.mark.lab, pytest.mark.long]
+
+PRIMARY_SITE = ("n1", "n2", "w")
+PRIMARY_URL, REMOTE_URL = "http://192.0.2.100:8080/", "http://198.51.100.100:8080/"
+FILES = "/srv/files"
+
+
+@pytest.mark.page("guides/disaster-recovery.md")
+def test_disaster_recovery(servers: Servers, page: Reader) -> None:
+    servers.boot("n1", "n2", "dr1", native_directories=[FILES])
+    servers.create_cluster()
+    servers.create_web()
+    for name in ("n1", "n2", "dr1"):
+        servers.write(name, "/srv/index.html", f"Hello from {name}")
+
+    _add_site(servers, page)
+    _move_as_planned(servers, page)
+    _lose_primary_site_and_return(servers, page)
+    run_inline(servers, "n1", "hasys delete group files")
+    _resolve_split_brain(servers, page)
+    _restart_primary_site_without_wan_link(servers, page)
+    _lose_remote_site_during_move(servers, page)
+    _remove_site(servers, page)
+
+
+def _wait_until_all_ready(servers: Servers, machine: str) -> None:
+    def are_ready() -> bool:
+        try:
+            return is_ready(servers.status(machine))
+        except (AssertionError, ValueError):  # The machine has no quorum yet.
+            return False
+
+    until(are_ready, WAIT_SECONDS, "all nodes to be Ready", every=1)
+
+
+def _wait_for_replicas(servers: Servers, machine: str, *replicas: str) -> None:
+    for replica in replicas:
+        servers.wait_success(machine, f"hasys directory status | tr -s ' ' | grep '{replica}'")
+
+
+def _expect_served_by(servers: Servers, name: str) -> None:
+    serving, idle = (REMOTE_URL, PRIMARY_URL) if name == "dr1" else (PRIMARY_URL, REMOTE_URL)
+    servers.wait_page(serving, f"Hello from {name}")
+    assert servers.get(idle) == ""
+
+
+def _power_off_primary_site(servers: Servers) -> None:
+    for name in reversed(PRIMARY_SITE):  # The Active goes last, so that no other node takes over in between.
+        servers[name].power_off()
+
+
+def _power_on_primary_site(servers: Servers) -> None:
+    for name in PRIMARY_SITE:
+        servers[name].power_on()
+
+
+def _add_site(servers: Servers, page: Reader) -> None:
+    """Add dr1, and also a replicated directory, so that the later steps have data to keep or to lose."""
+    page.run_through("hasys site checklist")
+    expect_phrases(page, servers["n1"].run("cat checklist.txt").output, "Kim, 010-1234-5678", "dr1")
+    servers.write("n1", f"{FILES}/first", "written on n1")
+    run_inline(servers, "n1", f"hasys new directory {FILES} --group files && hasys apply -f files.yaml --wait")
+    _wait_until_all_ready(servers, "n1")
+    _wait_for_replicas(servers, "n1", "n2 InStep", "dr1 Following")
+    page.run_through("hasys what-if")
+    run_inline(servers, "n1", "hasys directory status")
+
+
+def _move_as_planned(servers: Servers, page: Reader) -> None:
+    page.run_through("--to dr1")
+    _expect_served_by(servers, "dr1")
+    page.run_through("--to n1")
+    _expect_served_by(servers, "n1")
+
+    servers.write("n1", f"{FILES}/second", "written on n1")
+    page.run_through("hasys site move busan", answers="y")
+    page.run_through("hasys status")
+    _expect_served_by(servers, "dr1")
+    servers["dr1"].run(f"test -s {FILES}/second && echo 'written on dr1' >{FILES}/third")
+    _wait_until_all_ready(servers, "dr1")
+    _wait_for_replicas(servers, "dr1", "n1 Following", "n2 Following")
+    page.run_through("hasys site move n1", answers="y")
+    _expect_served_by(servers, "n1")
+    servers["n1"].run(f"test -s {FILES}/third")
+
+
+def _lose_primary_site_and_return(servers: Servers, page: Reader) -> None:
+    _wait_until_all_ready(servers, "n1")
+    _wait_for_replicas(servers, "n1", "n2 InStep", "dr1 Following")
+    servers.lab.partition(PRIMARY_SITE, ["dr1"])
+    servers["n1"].run(f"echo 'too late' >{FILES}/unsent && sync {FILES}/unsent {FILES}")
+    _power_off_primary_site(servers)
+    servers.lab.heal()
+
+    page.run_through("hasys status")
+    refusal = page.run_through("hasys site recover", status=1)
+    expect_phrases(page, refusal, "this site can take over after 10m without contact")
+    takeover = page.run_through("--others-are-off", answers="y")
+    expect_phrases(page, takeover, "files starts here; loses all writes after", "UTC (n1's clock)")
+    wait_phase(servers, "dr1", "files", "Running")
+    page.run_through("hasys status")
+    _expect_served_by(servers, "dr1")
+    assert servers["dr1"].run(f"ls {FILES}").output.split() == ["first", "second", "third"]
+
+    _power_on_primary_site(servers)
+    _wait_until_all_ready(servers, "dr1")
+    _wait_for_replicas(servers, "dr1", "n1 Following", "n2 Following")
+    expect_phrases(page, page.run_through("n1# hasys quarantine list"), "files/files-data")
+    page.run_through("hasys site move n1", answers="y")
+    page.run_through("hasys status")
+    _expect_served_by(servers, "n1")
+    assert servers["n1"].run(f"ls {FILES}").output.split() == ["first", "second", "third"]
+    _wait_until_all_ready(servers, "n1")
+
+
+def _resolve_split_brain(servers: Servers, page: Reader) -> None:
+    servers.lab.partition(PRIMARY_SITE, ["dr1"])
+    servers.wait_success("n1", "hasys status | grep '^dr1 ' | grep -vw Ready")
+    run_inline(servers, "dr1", "hasys site recover --others-are-off --yes")
+    servers.wait_page(REMOTE_URL, "Hello from dr1")
+    servers.lab.heal()
+    servers.wait_success("n1", "hasys status | grep 'dr1 has taken over and is also serving'")
+    page.run_through("hasys site yield", answers="y")
+    _wait_until_all_ready(servers, "n1")
+    _expect_served_by(servers, "n1")
+
+
+def _restart_primary_site_without_wan_link(servers: Servers, page: Reader) -> None:
+    _power_off_primary_site(servers)
+    servers.lab.partition(PRIMARY_SITE, ["dr1"])
+    _power_on_primary_site(servers)
+    servers.wait_success("n1", "hasys status | grep 'dr1 may have taken over and cannot be reached'")
+    assert servers.get(PRIMARY_URL) == ""
+    page.run_through("hasys site confirm", answers="y")
+    servers.wait_page(PRIMARY_URL, "Hello from")
+    servers.lab.heal()
+    _wait_until_all_ready(servers, "n1")
+
+
+def _lose_remote_site_during_move(servers: Servers, page: Reader) -> None:
+    journal = "timeout 90 journalctl --follow --no-tail --since=-1s 2>/dev/null"
+    servers["n1"].run("systemd-run --unit=site-move hasys site move busan --yes")
+    servers["dr1"].run(f"grep -m 1 'takes over and starts a new cluster generation' <({journal})")
+    servers["dr1"].power_off()
+    servers["n1"].run("systemctl kill --signal=KILL site-move", check=False)
+    expect_phrases(page, run_inline(servers, "n1", "hasys status"), "dr1")
+    page.run_through("--others-are-off", answers="y")
+    servers.wait_page(PRIMARY_URL, "Hello from")
+
+
+def _remove_site(servers: Servers, page: Reader) -> None:
+    page.run_rest()
+    assert [node["name"] for node in servers.status()["nodes"]] == list(PRIMARY_SITE)
+    servers.wait_page(PRIMARY_URL, "Hello from")
