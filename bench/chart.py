@@ -1,9 +1,9 @@
 """Draw the results of the failover benchmark as an SVG chart.
 
-    python -m bench.chart RESULTS.json docs/images/failover.svg
+    python -m bench.chart RESULTS.json... docs/images/failover.svg
 
 Each run is a dot on a logarithmic axis, and the median is a bar. A row is red if two machines ever held the address at
-the same time.
+the same time. Several result files make one chart, so the products can be measured separately.
 """
 
 from __future__ import annotations
@@ -49,8 +49,7 @@ def render_chart(results: dict[str, Any]) -> str:
             lines += _render_row(y, entry)
             y += ROW_HEIGHT
         y += 10
-    runs = max(len(s["outages"]) for s in series)
-    title = f"How long a client misses the virtual IP ({runs} runs each; a dot is a run, the bar is the median)"
+    title = "Outage of the virtual IP (a dot is a run, and the bar is the median)"
     header = [
         _render_text(12, 22, title, bold=True),
         _render_text(12, 40, results["machine"], color=_MUTED_COLOR, size=11),
@@ -78,8 +77,8 @@ def _render_row(y: float, series: dict[str, Any]) -> Iterable[str]:
     median = statistics.median(outages)
     x = x_position(median)
     yield f'<line x1="{x:.1f}" y1="{y + 4}" x2="{x:.1f}" y2="{y + 20}" stroke="{color}" stroke-width="2.5"/>'
-    note = f"{format_duration(median)}, worst {format_duration(max(outages))}" + (
-        f", two holders {overlap_count} times" if overlap_count else ""
+    note = f"{format_duration(median)}, worst of {len(outages)}: {format_duration(max(outages))}" + (
+        ", two holders" if overlap_count else ""
     )
     yield _render_text(PLOT_LEFT + PLOT_WIDTH + 10, y + 16, note, color=color, size=11)
 
@@ -90,9 +89,14 @@ def _render_text(x: float, y: float, text: str, color: str = _TEXT_COLOR, size: 
 
 
 def main() -> None:
-    """Read the results file named by the first argument and write the chart to the second."""
-    source, target = map(Path, sys.argv[1:3])
-    target.write_text(render_chart(json.loads(source.read_text())), encoding="utf-8")
+    """Read the result files named by the arguments and write the chart to the last argument."""
+    if len(sys.argv) < 3 or not sys.argv[-1].endswith(".svg"):
+        sys.exit("usage: python -m bench.chart RESULTS.json... CHART.svg")
+    *sources, target = map(Path, sys.argv[1:])
+    results = [json.loads(source.read_text()) for source in sources]
+    machine = results[0]["machine"].partition(", load")[0]  # The load differs between the files.
+    series = [entry for result in results for entry in result["series"]]
+    target.write_text(render_chart({"machine": machine, "series": series}), encoding="utf-8")
 
 
 if __name__ == "__main__":
