@@ -258,7 +258,8 @@ manual: $(STAMP)  ## suite: run the commands of the tutorial and the guides on D
 	@$(BIN)/pytest -q -n 3 --dist load --maxschedchunk 1 tests/e2e/manual $(ARGS)
 
 vm-test: $(STAMP)  ## suite: real boots, power cuts, watchdogs, DRBD and IPVS in QEMU guests (root, half an hour)
-	@sh tools/debian.sh $(GUESTS) mariadb-server
+	@sh tools/debian.sh $(GUESTS) mariadb-server dpkg-dev elfutils
+	@$(BIN)/python -m tools.packages deb
 	@$(BIN)/pytest -q -s tests/e2e/vm $(ARGS)
 
 bench: $(STAMP)  ## measure failover against keepalived and Pacemaker (root, long); ARGS="--runs 30"

@@ -85,13 +85,16 @@ spec:
 """
 
 
-def missing_prerequisite() -> str:
-    """Return the reason why this host cannot run guests, or an empty string if it can."""
+def missing_prerequisite(*, shares_checkout: bool = True) -> str:
+    """Return the reason why this host cannot run guests, or an empty string if it can.
+
+    ``shares_checkout`` says whether the guests run hasys from this checkout, and not from an installed package.
+    """
     if os.geteuid() != 0:
         return "guests need root (a network namespace, taps)"
     if not shutil.which("qemu-system-x86_64"):
         return "QEMU is missing: apt-get install --no-install-recommends qemu-system-x86 mmdebstrap"
-    if shadowed := next((path for path in ("/tmp", "/var") if ROOT.is_relative_to(path)), None):
+    if shares_checkout and (shadowed := next((path for path in ("/tmp", "/var") if ROOT.is_relative_to(path)), None)):
         return f"guests have a {shadowed} of their own, and would not see {ROOT}: clone it elsewhere"
     if absent := [program for program in uml_nftables.TOOLS if not shutil.which(program)]:
         return f"{absent[0]} is missing: apt-get install {' '.join(uml_nftables.TOOLS)}"
@@ -128,18 +131,21 @@ def accelerator() -> str:
 
 
 def create_guest(
-    name: str, taps: Mapping[str, str], disks: Sequence[str], memory: int, directory: Path, init: str, *, use_uml: bool
-) -> Any:
+    name: str, taps: Mapping[str, str], disks: Sequence[str], memory: int, directory: Path, init: str, *, use_uml: bool,
+    shares: Sequence[tuple[str, str]] = (),
+) -> Any:  # fmt: skip
     """Create a guest that is powered off.
 
     :param taps: the guest's address, with its prefix length, for each tap device.
     :param directory: its subdirectory ``cluster`` is mounted at /cluster in the guest.
     :param use_uml: run the guest under User Mode Linux instead of QEMU.
+    :param shares: pairs of a host directory and its mount point, which replace this checkout and /cluster.
     """
-    shares = [(str(ROOT), str(ROOT)), (str(directory / "cluster"), "/cluster")]
-    base = str(Path(sys.base_prefix).resolve())
-    if not base.startswith("/usr"):
-        shares.append((base, base))
+    if not shares:
+        shares = [(str(ROOT), str(ROOT)), (str(directory / "cluster"), "/cluster")]
+        base = str(Path(sys.base_prefix).resolve())
+        if not base.startswith("/usr"):
+            shares.append((base, base))
     run_dir = directory / "run"
     if use_uml:
         return uml.Guest(IMAGE_DIR, name, taps, disks, memory, run_dir, shares, init, prepare_guest_process)

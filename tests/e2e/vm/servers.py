@@ -91,7 +91,7 @@ class GuestMachine:
 
     def power_on(self) -> None:
         """Boot the guest, and wait until systemd has started all units."""
-        with _in_netns(self._switch.netns):
+        with in_switch_netns(self._switch.netns):
             self._guest.start()
         self._guest.wait_boot(1, BOOT_TIMEOUT)
         self._guest.sh("systemctl is-system-running --wait", timeout=BOOT_TIMEOUT, check=False)
@@ -158,7 +158,7 @@ class GuestCluster(cluster.Cluster):  # noqa: TID251  # The process tracker cann
 
 
 @contextmanager
-def _in_netns(netns: str) -> Iterator[None]:
+def in_switch_netns(netns: str) -> Iterator[None]:
     """Enter a network namespace for the duration of the block, so that new processes start in it."""
     original_netns = os.open("/proc/thread-self/ns/net", os.O_RDONLY | os.O_CLOEXEC)
     enter_netns(netns)

@@ -21,13 +21,14 @@ MASKED_UNITS = (
     " systemd-udevd.service systemd-udev-trigger.service systemd-udevd-control.socket systemd-udevd-kernel.socket"
 )
 """The units that are masked to make a guest boot faster."""
-SYSTEMD_SCRIPT = f"""for place in etc var; do
+PERSISTENCE_SCRIPT = """for place in etc var; do
   mkdir -p /state/$place /state/overlay-workdir/$place
   mount -t overlay -o lowerdir=/$place,upperdir=/state/$place,workdir=/state/overlay-workdir/$place $place /$place
 done
 mkdir -p /state/hasys /var/lib/hasys
 mount --bind /state/hasys /var/lib/hasys
-cd /etc/systemd/system
+"""
+SYSTEMD_SCRIPT = f"""cd /etc/systemd/system
 for unit in {MASKED_UNITS}; do ln -sf /dev/null $unit; done
 mkdir -p sysinit.target.wants
 cat >guest-agent.service <<END
@@ -44,13 +45,13 @@ exec /lib/systemd/systemd
 """
 
 
-def install_systemd_init(root: Path) -> None:
-    """Write the init script that starts systemd into the root file system of the guests."""
+def install_systemd_init(root: Path, program: str = INIT_PROGRAM, setup_script: str = PERSISTENCE_SCRIPT) -> None:
+    """Write the init script that runs ``setup_script`` and starts systemd into the root file system of the guests."""
     minimal_init = (root / "vml/guest-init").read_text()
     temporary = root / f"vml/.{os.getpid()}"
-    temporary.write_text(minimal_init[: minimal_init.index(AGENT_START_MARKER)] + SYSTEMD_SCRIPT)
+    temporary.write_text(minimal_init[: minimal_init.index(AGENT_START_MARKER)] + setup_script + SYSTEMD_SCRIPT)
     temporary.chmod(0o755)
-    temporary.rename(root / INIT_PROGRAM.lstrip("/"))
+    temporary.rename(root / program.lstrip("/"))
 
 
 class SystemdEnv(DrbdEnv):
