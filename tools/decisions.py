@@ -25,6 +25,7 @@ from hasys.model.placement_records import (
     GroupFailureRecord,
     GroupRecord,
     NodeRecord,
+    NodeState,
     OperationRecord,
     OperationState,
     Phase,
@@ -74,6 +75,8 @@ def _drain_n1(group: Group, nodes: dict[str, Node]) -> Group:
 def _stall_start(group: Group, nodes: dict[str, Node]) -> Group:
     """Leave the group in Starting, with no resource started, while n1 loses large packets."""
     nodes["n1"] = replace(nodes["n1"], seen=replace(nodes["n1"].seen, unreachable_addresses=(LARGE_PACKETS_LOST,)))
+    # The state must be recorded already. Otherwise the leader sees a fresh change and first waits for the node.
+    nodes["n1"] = replace(nodes["n1"], record=NodeRecord(state=NodeState.NOT_READY))
     record = replace(group.record, phase=Phase.STARTING)
     return replace(group, record=record, resources=(Resource("Application", "app"),))
 
@@ -123,7 +126,7 @@ SITUATIONS: dict[GroupSituation, Change] = {
 CONDITIONS: dict[str, Change] = {
     "Auto": _with_group_fields(),
     "Auto, n2 is lost too": lambda group, nodes: _lose_n2(group, nodes),
-    "Auto, a precondition fails on n2": _with_group_fields(unmet_preconditions={"n2": "gate g: check failed"}),
+    "Auto, a precondition fails on n2": _with_group_fields(unmet_preconditions={"n2": "precondition g: check failed"}),
     "Auto, the group previously failed on n2": _with_record_fields(
         failures={"n2": GroupFailureRecord(2, "exit code 1")}
     ),
