@@ -441,9 +441,9 @@ _REASONS = (
     ),
     EventReason(
         "FilesSetAside", W, "{resource}: {node} had diverging files, which are preserved in {cause}",
-        meaning="Both nodes wrote while they could not reach each other. The node that stopped preserves the files "
-        "that differ.",
-        advice="Check whether you still need any file in that directory, then delete the directory.",
+        meaning="A resync had to replace files that only this replica had, for example after a split brain. The node "
+        "quarantined them.",
+        advice="On that node, run `hasys quarantine list`, export the files that you need, then delete the entry.",
     ),
     EventReason(
         "ReplicaModified", W, "{group}: the replica on {node} was modified outside hasys: {cause}",
