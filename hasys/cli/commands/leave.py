@@ -20,7 +20,8 @@ def leave(path: Path | None, yes: bool) -> None:
     """Remove this machine from its cluster.
 
     Its groups move gracefully to other servers, and it is removed from their node lists. Its membership then ends, its
-    service is stopped and removed, and its keys and data are deleted.
+    service is stopped and removed, and its keys and its replica of the cluster state are deleted. Application data is
+    kept.
 
     The command is refused if the remaining members would have no majority or no node for a group. If it is interrupted,
     run it again to resume.

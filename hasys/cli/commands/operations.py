@@ -335,7 +335,7 @@ drain = _make_single_argument_command(
     _OperationType.Drain, NODE, "Move all groups off NODE, and place none there until 'hasys undrain'."
 )
 undrain = _make_single_argument_command(
-    _OperationType.Undrain, NODE, "Allow NODE to run groups again. Groups do not move back automatically."
+    _OperationType.Undrain, NODE, "Allow NODE to run groups again. Groups move back only with failback."
 )
 
 
