@@ -11,5 +11,6 @@ The guard is small enough to audit, and it outlives the agent. Read the modules 
 5.  :mod:`hasys.guard.protocol` and :mod:`hasys.guard.request_handler` define and handle the agent's requests.
 6.  :mod:`hasys.guard.main` runs the process.
 
-The agent imports only :mod:`hasys.guard.client` and :mod:`hasys.guard.protocol`.
+The agent imports only :mod:`hasys.guard.client`, :mod:`hasys.guard.protocol` and
+:mod:`hasys.guard.fence_plan_entries`.
 """
