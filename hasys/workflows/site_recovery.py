@@ -15,13 +15,14 @@ from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
 
 from hasys.config import NodeConfig
+from hasys.config.member_conversion import member_from_proto
 from hasys.model.coded_messages import msg
 from hasys.model.errors import HasysError, Refused
 from hasys.v1 import api_pb2 as api
 from hasys.workflows.progress import with_timeout
 
 if TYPE_CHECKING:
-    from hasys.api.client import Client
+    from hasys.api.client import Client, Context
 
 
 _Result = TypeVar("_Result")
@@ -39,9 +40,10 @@ async def find_yielding_site(context_path: Path, site: str) -> tuple[tuple[str, 
     context = load_context(context_path)
     async with Client(context) as any_client:
         status = await any_client.status()
+    all_servers = await _list_servers(context)
     site_name = next((node.site for node in status.nodes if node.name == site), site or status.cluster.home)
     addresses = {address for node in status.nodes if node.site == site_name for address in node.addresses}
-    servers = tuple(server for server in context.servers if server.rpartition(":")[0].strip("[]") in addresses)
+    servers = tuple(server for server in all_servers if server.rpartition(":")[0].strip("[]") in addresses)
     if site_name == status.cluster.home:
         return servers or context.servers, status
     if not servers:
@@ -64,9 +66,21 @@ async def surviving_servers_if_behind(context_path: Path, yielding_servers: tupl
     """
     from hasys.api.client import load_context
 
-    others = tuple(server for server in load_context(context_path).servers if server not in yielding_servers)
+    others = tuple(
+        server for server in await _list_servers(load_context(context_path)) if server not in yielding_servers
+    )
     status = await _fetch_member_status(context_path, others) if others else None
     return others if status is not None and status.cluster.behind else ()
+
+
+async def _list_servers(context: Context) -> tuple[str, ...]:
+    """Return the servers of the client settings, followed by those of the members that were added later."""
+    from hasys.api.client import Client
+
+    async with Client(context) as client:
+        members = [member_from_proto(view.name, view) for view in (await client.members()).members]
+    endpoints = [endpoint for member in members if member.has_store for endpoint in member.api_endpoints]
+    return tuple(dict.fromkeys((*context.servers, *endpoints)))
 
 
 async def run_with_client_for_servers(
