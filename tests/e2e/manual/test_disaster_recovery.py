@@ -97,6 +97,8 @@ def _move_as_planned(servers: Servers, page: Reader) -> None:
 def _lose_primary_site_and_return(servers: Servers, page: Reader) -> None:
     _wait_until_all_ready(servers, "n1")
     _wait_for_replicas(servers, "n1", "n2 InStep", "dr1 Following")
+    servers.write("n1", f"{FILES}/sent", "written on n1")
+    servers.wait_success("dr1", f"test -s {FILES}/sent")
     servers.lab.partition(PRIMARY_SITE, ["dr1"])
     servers["n1"].run(f"echo 'too late' >{FILES}/unsent && sync {FILES}/unsent {FILES}")
     _power_off_primary_site(servers)
@@ -110,7 +112,7 @@ def _lose_primary_site_and_return(servers: Servers, page: Reader) -> None:
     wait_phase(servers, "dr1", "files", "Running")
     page.run_through("hasys status")
     _expect_served_by(servers, "dr1")
-    assert servers["dr1"].run(f"ls {FILES}").output.split() == ["first", "second", "third"]
+    assert servers["dr1"].run(f"ls {FILES}").output.split() == ["first", "second", "sent", "third"]
 
     _power_on_primary_site(servers)
     _wait_until_all_ready(servers, "dr1")
@@ -119,7 +121,7 @@ def _lose_primary_site_and_return(servers: Servers, page: Reader) -> None:
     page.run_through("hasys site move n1", answers="y")
     page.run_through("hasys status")
     _expect_served_by(servers, "n1")
-    assert servers["n1"].run(f"ls {FILES}").output.split() == ["first", "second", "third"]
+    assert servers["n1"].run(f"ls {FILES}").output.split() == ["first", "second", "sent", "third"]
     _wait_until_all_ready(servers, "n1")
 
 
