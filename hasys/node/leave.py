@@ -58,7 +58,7 @@ async def _remove_from_cluster(config: NodeConfig, on_progress: ProgressCallback
             msg(
                 "leave.no_admin_certificate",
                 "{node} has no administrator certificate; run 'hasys member remove {node}' on a server, then "
-                "'hasys install --remove --config {path}' on this machine",
+                "'hasys uninstall --config {path}' on this machine",
                 node=name,
                 path=config.path,
             )
