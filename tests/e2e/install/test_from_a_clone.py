@@ -38,6 +38,7 @@ def source_cluster(packages: Sequence[Path]) -> Iterator[MachineSet]:
         yield machine_set
 
 
+@pytest.mark.page("guides/upgrade.md", "Switch from a clone to the package")
 def test_each_member_migrates_to_the_package_without_packet_loss(source_cluster: MachineSet) -> None:
     context = f"hasys {CONTEXT.replace('shop', 'hasys/shop')}"
     probe: Probe = source_cluster.lab.probe(ADDRESS)

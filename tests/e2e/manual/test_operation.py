@@ -1,0 +1,221 @@
+"""Follow the guides to operating a cluster. They share one cluster, which runs the tutorial's group ``web``."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+
+import pytest
+
+from tests.e2e.manual.administration import WEB, node_states, refusal, run, set_editor, wait_state
+from tests.e2e.manual.images import Images
+from tests.e2e.manual.reader import Reader
+from tests.e2e.manual.servers import Servers
+from tests.support.lab.environment import lab_or_skip
+from tests.support.messages import has_message
+
+pytestmark = [pytest.mark.lab, pytest.mark.long]
+
+
+@pytest.fixture(scope="module")
+def cluster(images: Images) -> Iterator[Servers]:
+    with lab_or_skip() as lab:
+        servers = Servers(lab, images)
+        servers.create_cluster()
+        servers.create_web()
+        yield servers
+
+
+@pytest.fixture
+def servers(cluster: Servers) -> Servers:
+    """Return the shared cluster with all machines on, and with ``web`` on n1."""
+    for machine in cluster.machines.values():
+        if not machine.machine.on:
+            machine.power_on()
+    if cluster.wait_redundant("web")["active"] != "n1":
+        cluster["n1"].run("hasys switchover web --to n1")
+    cluster.wait_page(WEB, "Hello from n1")
+    return cluster
+
+
+@pytest.mark.page("guides/daily-operation.md")
+def test_daily_operation(servers: Servers, page: Reader) -> None:
+    assert "quorum" in page.run_through("hasys status").splitlines()[0]
+    assert re.search("EXPECTED +AT MOST", page.run_through("hasys what-if"))
+    page.run_through("--dry-run")
+    assert servers.get(WEB) == "Hello from n1"
+    for step, node in (("monthly test", "n2"), ("--to n1", "n1"), ("hasys failover", "n2")):
+        page.run_through(step)
+        servers.wait_page(WEB, f"Hello from {node}")
+        servers.wait_redundant("web")
+    for role, node in (("standby", "n1"), ("active", "n2")):
+        run(servers, "n1", f"hasys resolve web --node n2 --role {role}")
+        servers.wait_page(WEB, f"Hello from {node}")
+        servers.wait_redundant("web")
+
+    page.run_through("hasys stop")
+    assert servers.get(WEB) == ""
+    page.run_through("hasys start")
+    servers.wait_page(WEB, "Hello")
+    page.run_through("hasys retry")
+    run(servers, "n1", "hasys retry web web-app")
+    run(servers, "n1", "hasys describe app web-app")
+    assert "GET /" in run(servers, "n1", "cat /run/hasys/shop-n1/output/web/*.log")
+    run(servers, "n1", "hasys events node/n1 --limit 3 && hasys events app/web-app --limit 3")
+    assert "monthly test" in page.run_through("hasys history")
+    assert "Mounted on" in page.run_rest()
+    assert "df -h /srv" in run(servers, "n1", "hasys history")
+
+
+def test_edit(servers: Servers) -> None:
+    command = "hasys edit app/web-app"
+    set_editor(servers, 'cat "$1"')
+    assert has_message(run(servers, "n1", command), "cli_edit.cancelled")
+
+    servers.write("n1", "/srv/edited/index.html", "Edited\n")
+    change_directory = 'sed -i s,/srv/tutorial,/srv/edited, "$1"'
+    set_editor(servers, f'{change_directory}; echo "  unknownField: 1" >>"$1"')
+    assert has_message(run(servers, "n1", command, status=1), "cli_edit.file_kept")
+
+    set_editor(servers, f"{change_directory}; sed s,/srv/tutorial,/srv, web.yaml | hasys apply -f -")
+    assert has_message(run(servers, "n1", command, status=1), "cli_edit.conflict")
+    run(servers, "n1", "hasys apply -f web.yaml --wait")
+
+    # A switchover changes only the object's status, which is no conflict.
+    set_editor(servers, f"{change_directory}; hasys switchover web --to n2; hasys switchover web --to n1")
+    run(servers, "n1", command)
+    servers.wait_page(WEB, "Edited")
+    run(servers, "n1", "hasys apply -f web.yaml --wait")
+    servers.wait_page(WEB, "Hello from n1")
+
+
+@pytest.mark.page("guides/access-control.md")
+def test_access_control(servers: Servers, page: Reader) -> None:
+    lee = "hasys --context /root/lee/client.yaml"
+    other = "{apiVersion: hasys/v1, kind: Group, metadata: {name: billing}, spec: {nodes: [{name: n1}, {name: n2}]}}"
+    run(servers, "n1", f"echo '{other}' | hasys apply -f -")
+    visible = page.run_through("--context")
+    assert "web" in visible
+    assert "billing" not in visible
+    run(servers, "n1", f"{lee} switchover web --to n2")
+    servers.wait_page(WEB, "Hello from n2")
+    assert "is not allowed to" in refusal(servers, "n1", f"{lee} delete group web")
+    assert "does not exist, or you are not allowed to view it" in refusal(servers, "n1", f"{lee} events billing")
+
+    token = page.run_through("manager invite").split()[-1]
+    run(servers, "n2", f"hasys manager join {token} --out /root/office")
+    assert "Editor" in page.run_through("manager list")
+    page.run_rest()
+    assert "office" not in run(servers, "n1", "hasys manager list")
+    assert "has no access to this cluster" in refusal(servers, "n1", f"{lee} status")
+    run(servers, "n1", "hasys delete group billing")
+
+
+@pytest.mark.page("guides/certificates.md")
+def test_certificates(servers: Servers, page: Reader) -> None:
+    def keys() -> set[str]:
+        command = "sha256sum /etc/hasys/shop/*/node.key /etc/hasys/shop/*/client.key 2>/dev/null | cut -c -64"
+        return {key for machine in servers.machines.values() for key in machine.run(command).output.split()}
+
+    old_keys = keys()
+    assert "admin-n2" in page.run_through("hasys cert show /root/renew")
+    assert re.search(r"\b73[01] +valid", page.run_through("n2# hasys cert show"))
+    page.run_rest()
+    assert len(keys() - old_keys) == len(old_keys) == 5
+    assert set(node_states(servers, "n2").values()) == {"Ready"}
+    assert servers.get(WEB) == "Hello from n1"
+
+    # New connections must present the new certificate, without a restart.
+    served = servers["n1"].run(
+        "openssl s_client -connect 192.0.2.12:7411 -alpn h2 -cert /etc/hasys/shop/client/client.crt"
+        " -key /etc/hasys/shop/client/client.key </dev/null 2>/dev/null | openssl x509"
+    )
+    assert served.output.strip() in servers["n2"].run("cat /etc/hasys/shop/n2/node.crt").output
+
+
+@pytest.mark.page("guides/troubleshooting.md")
+def test_troubleshooting(servers: Servers, page: Reader) -> None:
+    servers["n1"].run("kill $(pgrep -f 'http[.]server')")
+    print(servers.wait_success("n1", "hasys describe app web-app | grep -A5 output:"))
+    servers.wait_redundant("web")
+    servers["n1"].power_off()
+    servers.wait_page(WEB, "Hello from n2")
+    assert "no keep-alive" in run(servers, "n2", "hasys status")
+    servers["n1"].power_on()
+    servers.wait_redundant("web")
+
+    assert "n1 is lost: no keep-alive" in page.run_through("hasys history")
+    page.run_through("hasys apply")
+    assert "profile wan" in run(servers, "n1", "hasys status").splitlines()[0]
+    run(servers, "n1", "sed s/wan/default/ cluster.yaml | hasys apply -f -")
+    assert "profile wan" not in run(servers, "n1", "hasys status")
+    page.run_rest()
+    assert "n2" in run(servers, "n1", "tar -tf hasys-support-*")
+    assert "only root can read the settings in" in refusal(servers, "n1", "cd /; runuser -u nobody hasys status")
+    assert servers.get(WEB) == "Hello from n2"
+
+
+@pytest.mark.page("guides/maintenance.md")
+def test_maintenance(servers: Servers, page: Reader) -> None:
+    assert "Drained" in page.run_through("hasys status")
+    servers.wait_page(WEB, "Hello from n2")
+    page.run_through("hasys undrain")
+    assert servers.wait_redundant("web")["active"] == "n2"
+
+    page.run_through("hasys pause")
+    assert "automatic failover is paused" in run(servers, "n1", "hasys status")
+    servers["n2"].power_off()
+    wait_state(servers, "n2", "Lost")
+    assert "the group is paused" in run(servers, "n1", "hasys status")
+    assert servers.get(WEB) == ""
+    page.run_through("hasys resume")
+    servers.wait_page(WEB, "Hello from n1")
+    servers["n2"].power_on()
+    servers.wait_redundant("web")
+
+    page.run_through("--dry-run")
+    (page.values["ID"],) = re.findall(r"hasys cancel (switchover-\w+)", page.run_through("--at 02:00"))
+    assert page.values["ID"] in run(servers, "n1", "hasys status")
+    page.run_through("hasys cancel")
+    run(servers, "n1", "hasys switchover web --at 5s")
+    servers.wait_page(WEB, "Hello from n2")
+    servers.wait_redundant("web")
+
+    page.run_through("w# poweroff")
+    for name in ("n2", "n1", "w"):
+        servers[name].power_on()
+    for name in ("n2", "n1", "w"):
+        wait_state(servers, name, "Ready")
+    assert "Stopped" in page.run_through("hasys status")
+    assert servers.get(WEB) == ""
+    page.run_rest()
+    servers.wait_page(WEB, "Hello")
+
+
+@pytest.mark.page("guides/quorum-loss.md")
+def test_quorum_loss(servers: Servers, page: Reader) -> None:
+    servers["w"].power_off()
+    servers["n1"].power_off()
+    servers.wait_success("n2", "hasys status | grep 'no quorum'")
+    status = page.run_through("hasys status")
+    assert "no quorum: nothing can be changed, leases are not renewed" in status
+    assert "n2 cannot reach a majority" in status
+    assert "requires a majority" in refusal(servers, "n2", "hasys switchover web")
+
+    page.run_through("hasys failover", answers="y")
+    servers.wait_page(WEB, "Hello from n2")
+    assert "running on n2 under a quorum override" in page.run_through("hasys status")
+    page.run_through("hasys resolve")
+    assert servers.get(WEB) == ""
+
+    run(servers, "n2", "hasys resolve web --node n2 --role active --yes")
+    servers.wait_page(WEB, "Hello from n2")
+    web_process = servers["n2"].run("pgrep -f 'http[.]server'").output
+    servers["w"].power_on()
+    servers.wait_success("n2", "hasys events web | grep OathEnded")
+    events = page.run_rest()
+    assert "OathSworn" in events
+    assert "OathEnded" in events
+    servers["n1"].power_on()
+    assert servers.wait_redundant("web")["active"] == "n2"
+    assert servers["n2"].run("pgrep -f 'http[.]server'").output == web_process
