@@ -22,6 +22,7 @@ ALPHABET = "0123456789ABCDEFGHJKMNPQRSTVWXYZ"
 _SECRET_CHARS, _CHECKSUM_CHARS, _GROUP_CHARS = 17, 3, 5
 """The lengths of the secret (85 bits), of the checksum that follows it, and of a group between two hyphens."""
 _LOOK_ALIKES = str.maketrans("ILO", "110")
+_PRINTED_TOKEN = re.compile(r"[0-9a-f.:]+(-[0-9]+)?(-[0-9A-Z]{5}){4}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,6 +43,11 @@ class JoinToken:
 def create_token(address: str, port: int = JOIN_PORT) -> JoinToken:
     """Create a random token for the join server at this address."""
     return JoinToken(address, port, "".join(secrets.choice(ALPHABET) for _ in range(_SECRET_CHARS)))
+
+
+def find_token(text: str) -> str | None:
+    """Return the last word of ``text`` that has the form of a printed token, or None. The checksum is not verified."""
+    return next((word for word in reversed(text.split()) if _PRINTED_TOKEN.fullmatch(word)), None)
 
 
 def parse_token(text: str) -> JoinToken:

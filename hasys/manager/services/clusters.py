@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from hasys.api.join.token import find_token
 from hasys.manager.auth.accounts import AccountStore
 from hasys.manager.cluster_registry import ClusterRegistry
 from hasys.manager.rpc_dispatch import Requester
@@ -31,10 +32,8 @@ class Clusters:
         return pb.ListClustersResponse(clusters=entries)
 
     async def add(self, request: pb.AddClusterRequest, requester: Requester) -> pb.ListClustersResponse:
-        """Join a cluster. The token may include the command ``hasys manager join``, because users paste the whole
-        line.
-        """
-        token = request.token.strip().removeprefix("hasys manager join")
+        """Join a cluster. The token may be surrounded by other text, because users paste a command's whole output."""
+        token = find_token(request.token) or request.token.strip().removeprefix("hasys manager join")
         if not token.strip():
             raise Refused(
                 msg(
