@@ -82,9 +82,9 @@ export function startLiveUpdates(onSessionEnded: () => void, onReconnected: () =
   }
 }
 
-/** Return the current time by the manager's clock, in milliseconds. The local clock may be wrong. */
+/** Return the current time by the manager's clock, in whole milliseconds. The local clock may be wrong. */
 export function getManagerTime(): number {
-  return snapshot.time ? snapshot.time + performance.now() - lastMessageAt : Date.now()
+  return snapshot.time ? Math.round(snapshot.time + performance.now() - lastMessageAt) : Date.now()
 }
 
 /** Return the whole snapshot. Its parts keep their object identity until they change. */
