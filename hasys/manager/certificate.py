@@ -18,6 +18,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from hasys.linux.netlink import RouteNetlink
+from hasys.model.coded_messages import msg
 from hasys.model.errors import ConfigRefused
 from hasys.util.certificate_validity import EXPIRY_WARNING_SECONDS, read_validity
 from hasys.util.files import replace_files
@@ -53,6 +54,7 @@ class CertificateReloader:
                 ensure_certificate(self._files[0].parent)
             if (mtimes := self._mtimes()) != self._loaded_mtimes:
                 self._loaded_mtimes = mtimes
+                check_certificate(*self._files)  # A failed load would leave the context without a key.
                 self._context.load_cert_chain(*self._files)
                 log.info("loaded the new TLS certificate from %s", self._files[0])
         except (OSError, ConfigRefused) as error:  # includes ssl.SSLError
@@ -60,6 +62,22 @@ class CertificateReloader:
 
     def _mtimes(self) -> list[int]:
         return [file.stat().st_mtime_ns for file in self._files]
+
+
+def check_certificate(certificate: Path, key: Path) -> None:
+    """Raise ``ConfigRefused`` unless a TLS server can use this certificate with this key."""
+    try:
+        ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(certificate, key, password="")
+    except OSError as error:  # includes ssl.SSLError
+        raise ConfigRefused(
+            msg(
+                "manager_server.certificate_unusable",
+                "cannot use {certificate} with {key}: {error}; give a PEM certificate and its unencrypted key",
+                certificate=certificate,
+                key=key,
+                error=error.strerror or error,
+            )
+        ) from None
 
 
 def ensure_certificate(directory: Path) -> tuple[Path, Path]:

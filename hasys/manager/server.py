@@ -22,7 +22,7 @@ from hasys.manager.acknowledgements import AcknowledgementStore
 from hasys.manager.auth.accounts import AccountStore
 from hasys.manager.auth.sessions import SessionStore
 from hasys.manager.auth.sso import SingleSignOn
-from hasys.manager.certificate import CertificateReloader
+from hasys.manager.certificate import CertificateReloader, check_certificate
 from hasys.manager.cluster_registry import ClusterRegistry
 from hasys.manager.data_directory import DataDirectory
 from hasys.manager.database import Database
@@ -188,6 +188,7 @@ async def serve(settings: ManagerSettings, announce: Callable[[str], None]) -> N
     """Run the manager until a signal ends it. ``announce`` prints the URL for the user. Raises ``Refused``."""
     settings.data_dir.create()
     tls_files = settings.certificate or settings.data_dir.default_certificate()
+    check_certificate(*tls_files)
     descriptors = inherited_fds()
     listener = socket.socket(fileno=descriptors["page"]) if "page" in descriptors else _listen(settings)
     database = await asyncio.to_thread(Database, settings.database or settings.data_dir.database_url)

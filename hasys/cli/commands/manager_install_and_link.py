@@ -18,9 +18,9 @@ MANAGER_SERVICE = SandboxedService("hasys-manager", "manager: web interface")
 @click.command()
 @click.option("--listen", metavar="ADDRESS:PORT", default="0.0.0.0:7443", show_default=True,
               help="Address and port of the web interface.")  # fmt: skip
-@click.option("--certificate", metavar="FILE", type=click.Path(path_type=Path, exists=True, resolve_path=True),
+@click.option("--certificate", metavar="FILE", type=click.Path(path_type=Path, exists=True),
               help="TLS certificate of the web interface. Use with --key.")  # fmt: skip
-@click.option("--key", metavar="FILE", type=click.Path(path_type=Path, exists=True, resolve_path=True),
+@click.option("--key", metavar="FILE", type=click.Path(path_type=Path, exists=True),
               help="Private key for --certificate.")  # fmt: skip
 @click.option(
     "--proxy",
@@ -49,12 +49,17 @@ def install(listen: str, certificate: Path | None, key: Path | None, proxy: str,
         return
     options = ["--listen", listen, *(["--proxy", proxy] if proxy else [])]
     arguments = ["manager", "run", "--data", "/var/lib/hasys-manager", *options]
-    text = MANAGER_SERVICE.render_unit(arguments, (certificate, key) if certificate and key else None)
+    # Symbolic links are not resolved, because tools such as Certbot point them to new files at each renewal.
+    tls_files = (certificate.absolute(), key.absolute()) if certificate and key else None
+    text = MANAGER_SERVICE.render_unit(arguments, tls_files)
     if not start:
         click.echo(text)
         return
     with requires_extra("manager"):
+        from hasys.manager.certificate import check_certificate
         from hasys.manager.data_directory import DataDirectory, default_data_directory
+    if tls_files:
+        check_certificate(*tls_files)
     MANAGER_SERVICE.start(text, echo, warn)
     _print_login_link(DataDirectory(default_data_directory()), "", "")
 

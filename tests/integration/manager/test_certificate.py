@@ -7,11 +7,19 @@ from datetime import timedelta
 from pathlib import Path
 
 import pytest
+from click.testing import CliRunner
 from cryptography import x509
 
+from hasys.cli.commands.manager_install_and_link import install
 from hasys.manager import certificate
 from hasys.manager.certificate import CertificateReloader, ensure_certificate
+from hasys.manager.data_directory import DataDirectory
+from hasys.manager.server import ManagerSettings, serve
+from hasys.model.errors import ConfigRefused
+from hasys.node.manager_systemd_units import SandboxedService
 from hasys.util.certificate_validity import read_validity
+from tests.support.certs import issue, make_ca
+from tests.support.ports import free_port
 
 
 def load_certificate(directory: Path) -> x509.Certificate:
@@ -73,3 +81,46 @@ def test_reloader_loads_new_certificate_and_ignores_invalid_one(tmp_path: Path) 
     files[0].write_text("half a file")
     reloader.reload()
     assert presented_certificate(context) == new
+
+
+@pytest.fixture
+def mismatched_files(tmp_path: Path) -> tuple[Path, Path]:
+    """Return a certificate and the key of another certificate."""
+    first, second = (issue(make_ca(), tmp_path / name, name) for name in ("first", "second"))
+    return first.certificate, second.key
+
+
+def test_reloader_keeps_serving_when_only_the_certificate_was_replaced(
+    tmp_path: Path, mismatched_files: tuple[Path, Path]
+) -> None:
+    files = ensure_certificate(tmp_path)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(*files)
+    reloader = CertificateReloader(context, files, self_signed=False)
+    old = load_certificate(tmp_path)
+    mismatched_files[0].replace(files[0])
+    reloader.reload()
+    assert presented_certificate(context) == old
+
+
+@pytest.mark.anyio
+async def test_manager_names_the_files_that_it_cannot_use(tmp_path: Path, mismatched_files: tuple[Path, Path]) -> None:
+    settings = ManagerSettings(DataDirectory(tmp_path / "data"), "127.0.0.1", free_port(), certificate=mismatched_files)
+    with pytest.raises(ConfigRefused, match=r"first/node\.crt with .*second/node\.key"):
+        await serve(settings, print)
+
+
+def test_install_leaves_the_service_alone_if_the_key_does_not_match(
+    mismatched_files: tuple[Path, Path], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(SandboxedService, "start", lambda *_: pytest.fail("the service was restarted"))
+    options = ["--certificate", str(mismatched_files[0]), "--key", str(mismatched_files[1])]
+    assert isinstance(CliRunner().invoke(install, ["--start", *options]).exception, ConfigRefused)
+
+
+def test_unit_keeps_symbolic_links_that_a_renewal_redirects(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    for name, file in zip(("live.crt", "live.key"), ensure_certificate(tmp_path), strict=True):
+        (tmp_path / name).symlink_to(file)
+    monkeypatch.chdir(tmp_path)
+    unit = CliRunner().invoke(install, ["--certificate", "live.crt", "--key", "live.key"]).output
+    assert f"LoadCredential=page.crt:{tmp_path}/live.crt\nLoadCredential=page.key:{tmp_path}/live.key\n" in unit
