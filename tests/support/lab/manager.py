@@ -49,7 +49,9 @@ class Alert:
 class Receiver:
     """A webhook receiver on the lab's client machine."""
 
-    def __init__(self, lab: Lab) -> None:
+    def __init__(self, lab: Lab, address: str = "") -> None:
+        """Listen on ``address``, by default the client's address in the first lab network."""
+        address = address or lab.client.address()
         self.alerts: list[Alert] = []
         alerts = self.alerts
 
@@ -67,8 +69,8 @@ class Receiver:
             def server_bind(self) -> None:
                 self.socket.bind(self.server_address)  # Avoid the name lookup of the base class.
 
-        server = in_netns(lab.client.netns, lambda: Server((lab.client.address(), 0), Handler))
-        self.url = f"http://{lab.client.address()}:{server.socket.getsockname()[1]}/"
+        server = in_netns(lab.client.netns, lambda: Server((address, 0), Handler))
+        self.url = f"http://{address}:{server.socket.getsockname()[1]}/"
         threading.Thread(target=server.serve_forever, daemon=True).start()
         lab.on_close(server.server_close)
         lab.on_close(server.shutdown)
