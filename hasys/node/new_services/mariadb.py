@@ -22,7 +22,7 @@ _MY_CNF = """\
 datadir = {folder}/data
 socket = {folder}/sock
 pid-file = {folder}/pid
-log-error = {folder}/log
+log-error = {folder}/log.err
 bind-address = {address}
 skip-name-resolve
 """
@@ -31,7 +31,7 @@ _START_SCRIPT = """\
 cd {folder} && rm -f sock
 {server} --defaults-file={folder}/my.cnf &
 until mariadb-admin --no-defaults -S sock -u mysql --silent ping >/dev/null 2>&1; do
-  kill -0 $! || {{ tail -n 1 log; exit 1; }}
+  kill -0 $! || {{ tail -n 20 log.err | grep ERROR | grep -v Aborting | tail -n 1; exit 1; }}
   sleep 0.1
 done
 """

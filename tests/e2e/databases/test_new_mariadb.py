@@ -72,3 +72,16 @@ def test_b4_generated_mariadb_manifest_starts_the_server_admits_its_user_and_sto
     finally:
         assert run(*spec.stop).returncode == 0
     assert not (data_dir / "pid").exists()
+
+
+@pytest.mark.skipif(not mariadb.MARIADBD.exists() or os.geteuid() != 0, reason="needs root and MariaDB: make databases")
+def test_failed_start_prints_the_error_of_the_server(data_dir: Path) -> None:
+    init_database(data_dir, HOST, PASSWORD)
+    with (data_dir / "my.cnf").open("a") as settings:
+        settings.write("no-such-setting = 1\n")
+    command = ["setpriv", "--reuid=mysql", "--regid=mysql", "--init-groups", "--", "sh", str(data_dir / "start")]
+    result = subprocess.run(
+        command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=60, check=False
+    )
+    assert result.returncode == 1
+    assert "no-such-setting" in result.stdout.splitlines()[-1]
