@@ -114,7 +114,7 @@ def test_drbd(servers: GuestServers, page: Reader) -> None:
     page.run_through("n2# apt install mariadb-server")
     servers["n1"].run("systemctl start mariadb")  # A new installation would have started it.
     assert "MariaDB" in page.run_through("select version()")
-    servers["n1"].run("systemctl stop mariadb && cd /srv/orders/mysql && ls data my.cnf log")
+    servers["n1"].run("systemctl stop mariadb && cd /srv/orders/mysql && ls data my.cnf log.err")
     servers["n1"].run(f"{SQL} 'create database shop; create table shop.orders (n int); insert shop.orders values (1)'")
     wait_in_sync(servers)
     page.run_through("hasys volume verify")
@@ -137,7 +137,7 @@ def test_drbd(servers: GuestServers, page: Reader) -> None:
     refused = servers.type("n1", "hasys volume connect data")
     assert "hasys volume resolve data --victim" in refused.output, refused.output
     page.run_through("hasys retry")
-    image = "mount -o loop /var/lib/hasys/set-aside/data-*.img /mnt && cat /mnt/note && umount /mnt"
+    image = "modprobe loop && mount -o loop /var/lib/hasys/set-aside/data-*.img /mnt && cat /mnt/note && umount /mnt"
     assert servers["n2"].run(image).output == "discarded"
     wait_in_sync(servers)
     servers["n1"].run("hasys switchover orders --to n2")

@@ -1,8 +1,8 @@
 """Guests under Debian's User Mode Linux, a kernel that runs as a host process and includes DRBD 8.4.
 
 Programs in such a guest run on the real CPU, ten times faster than under QEMU's emulation. The guest has the interface
-of ``vmlab.qemu.Guest`` and boots from the same root file system. Its disks are files of fixed size, and it has no
-watchdog.
+of ``vmlab.qemu.Guest`` and boots from the same root file system. Its disks are files of fixed size, and its only
+watchdog is softdog.
 """
 
 from __future__ import annotations
@@ -24,6 +24,8 @@ from tests.e2e.vm import uml_nftables
 from tests.e2e.vm.vmlab.qemu import mac
 
 PACKAGE, KERNEL = "user-mode-linux", "linux.uml"
+_DISABLE_BUILTIN_WATCHDOG = "initcall_blacklist=harddog_miscdev_init"
+"""The built-in watchdog needs a helper program on the host, and would take /dev/watchdog away from softdog."""
 INIT_PATH = "vml/uml-init"
 INIT_SCRIPT = """#!/bin/sh
 # The first process: a writable layer over the tree, then what the lab's guests begin with.
@@ -102,7 +104,7 @@ class Guest:
             "taskset", "-c", str(sorted(os.sched_getaffinity(0))[int(name[-1]) % len(os.sched_getaffinity(0))]),
             "unshare", "--pid", "--mount-proc", "--fork", "--kill-child", "--",
             str(image_dir / KERNEL), f"mem={memory}M", "rootfstype=hostfs", f"rootflags={image_dir / 'root'}", "ro",
-            f"init=/{INIT_PATH}", "con=null", "con0=null,fd:1", "ssl=null",
+            f"init=/{INIT_PATH}", "con=null", "con0=null,fd:1", "ssl=null", _DISABLE_BUILTIN_WATCHDOG,
             *(f"vec{n}:transport=tap,ifname={tap},mac={mac(name, n)},depth=64,gro=1" for n, tap in enumerate(taps)),
             *(f"ubd{'abc'[n]}={disk}" for n, disk in enumerate(disks)),
             *(f"uml.share={source}:{target}" for source, target in shares),
