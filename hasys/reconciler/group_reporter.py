@@ -61,6 +61,8 @@ class GroupReporter:
             if runner is None:
                 self._report_resource(resource, ResourceCondition(), epoch, gone=resource.metadata.HasField("deleting"))
                 continue
+            if self._is_verifying_adoption(resource, runner, epoch):
+                continue  # A report would show a running resource as Stopped, and the group as Degraded.
             condition = runner.driver.condition
             self._record_transition(runner, epoch)
             if runner.progress is StepState.WAITING and not runner.stopping:
@@ -70,6 +72,16 @@ class GroupReporter:
                     condition, message=msg("agent.waiting_for_permit", "waiting for the guard's permit"), probing=False
                 )
             self._report_resource(resource, condition, epoch, generation=runner.resource.metadata.generation)
+
+    def _is_verifying_adoption(self, resource: Resource, runner: ResourceRunner, epoch: int) -> bool:
+        """Return whether an earlier agent reported this resource, and the new driver has not set a state yet."""
+        return (
+            runner.adopted
+            and runner.started
+            and not runner.stopping
+            and runner.driver.condition.state is State.STOPPED
+            and (resource.status.node, resource.status.epoch) == (self._context.node, epoch)
+        )
 
     def report_interruptions(self, epoch: int, runners: Mapping[str, ResourceRunner]) -> None:
         """Record when a required resource stops running while the group stays on this node, and when all run again.

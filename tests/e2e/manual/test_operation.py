@@ -7,10 +7,11 @@ from collections.abc import Iterator
 
 import pytest
 
+from hasys.lab.shell import until
 from tests.e2e.manual.administration import WEB, node_states, refusal, run, set_editor, wait_state
 from tests.e2e.manual.images import Images
 from tests.e2e.manual.reader import Reader
-from tests.e2e.manual.servers import Servers
+from tests.e2e.manual.servers import WAIT_SECONDS, Servers
 from tests.support.lab.environment import lab_or_skip
 from tests.support.messages import has_message
 
@@ -87,6 +88,21 @@ def test_edit(servers: Servers) -> None:
     servers.wait_page(WEB, "Edited")
     run(servers, "n1", "hasys apply -f web.yaml --wait")
     servers.wait_page(WEB, "Hello from n1")
+
+
+def test_agent_restart_leaves_the_group_running(servers: Servers) -> None:
+    """An upgrade restarts the agent, and must not raise a warning about a group that keeps serving."""
+
+    def count_events(target: str, reason: str) -> int:
+        return servers["n1"].run(f"hasys events {target} --reason {reason}").output.count(reason)
+
+    degradations = count_events("web", "GroupDegraded")
+    for _ in range(5):
+        adoptions = count_events("app/web-app", "ResourceAdopted")
+        servers["n1"].run("systemctl restart hasys-shop-n1-agent")
+        until(lambda n=adoptions: count_events("app/web-app", "ResourceAdopted") > n, WAIT_SECONDS, "the adoption")
+        assert servers.wait_redundant("web")["active"] == "n1"
+    assert count_events("web", "GroupDegraded") == degradations
 
 
 @pytest.mark.page("guides/access-control.md")

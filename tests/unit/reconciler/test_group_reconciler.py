@@ -297,6 +297,28 @@ async def test_new_agent_adopts_running_resources_without_changes(tmp_path: Path
         assert agent.store.reported_states("app") == ["Running"]
 
 
+@pytest.mark.parametrize("outcome", [State.RUNNING, State.FAILED])
+async def test_new_agent_keeps_stored_status_until_adopted_resource_is_checked(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, outcome: State
+) -> None:
+    async def check_slowly(driver: FakeDriver) -> None:
+        await anyio.sleep(2)
+        driver.set_state(outcome)
+        await anyio.sleep_forever()
+
+    monkeypatch.setattr(FakeDriver, "run", check_slowly)
+    async with running_agent(tmp_path) as agent:
+        agent.running.add("app")
+        stored = app()
+        stored.status.CopyFrom(pb.ResourceStatus(node="n1", epoch=1, state="Running"))
+        agent.permit("web", 1)
+        agent.put(group(), stored)
+        await settle(1)
+        assert agent.store.reported_states("app") == []
+        await settle(2)
+        assert agent.store.reported_states("app") == [outcome.value]
+
+
 @pytest.mark.parametrize(
     ("node", "runs", "is_kept"), [("n1", True, True), ("n1", False, False), ("n2", False, False), ("n2", True, False)]
 )
