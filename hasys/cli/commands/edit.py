@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import tempfile
+import time
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -14,6 +15,7 @@ from hasys.api.schema.manifest import Manifests, load
 from hasys.api.schema.render import dump_yaml, manifest_of
 from hasys.cli.cluster_connection import ClusterClient, run_with_client, timeout_option
 from hasys.cli.cluster_context_selection import context_option
+from hasys.cli.editor import run_editor
 from hasys.cli.manifest_sources import read_manifest_files
 from hasys.cli.name_completion import group_option
 from hasys.cli.object_selection import Selection, complete_selection, parse_targets, raise_if_not_found
@@ -26,6 +28,8 @@ from hasys.workflows.manifest_warnings import find_warnings
 
 _MAX_ATTEMPTS = 5
 """How often the write is tried. A status report between the last read and the write also makes it fail."""
+_IMMEDIATE_EXIT_SECONDS = 1.5
+"""An editor that exits sooner has probably passed the file to a window of another process."""
 
 
 @click.command()
@@ -53,9 +57,17 @@ def edit(what: Sequence[str], group: str, timeout: float) -> None:
         file.write(text)
     path = Path(name)
     try:
-        click.edit(filename=name)
+        opened = time.monotonic()
+        run_editor(path)
         if path.read_bytes().strip() in (text.strip(), b""):
             echo(msg("cli_edit.cancelled", "no changes were made"))
+            if time.monotonic() - opened < _IMMEDIATE_EXIT_SECONDS:
+                warn(
+                    msg(
+                        "cli_edit.editor_did_not_wait",
+                        "the editor exited immediately; if it opens a window, make it wait, as in EDITOR='code --wait'",
+                    )
+                )
         else:
             manifests = _load_edited(path, original)
             run_with_client(lambda cluster: _apply_edited(cluster, manifests, original, timeout))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import stat
 from collections.abc import Callable
 from pathlib import Path
@@ -37,7 +38,7 @@ def edit(hasys: Run, monkeypatch: pytest.MonkeyPatch) -> Edit:
 
     def run(change: Callable[[str], str]) -> Result:
         monkeypatch.setattr(
-            "click.edit", lambda filename: Path(filename).write_text(change(Path(filename).read_text()))
+            "hasys.cli.commands.edit.run_editor", lambda path: path.write_text(change(path.read_text()))
         )
         return hasys("edit", "group", "web")
 
@@ -146,7 +147,83 @@ def test_editing_group_of_module_warns(edit: Edit, cluster: FakeCluster) -> None
 def test_editor_opens_only_for_one_writable_object(
     hasys: Run, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, args: str, status: int
 ) -> None:
-    opened: list[str] = []
+    opened: list[Path] = []
     cluster.put(pb.Operation(metadata=pb.Metadata(name="op1")))
-    monkeypatch.setattr("click.edit", lambda filename: opened.append(filename))
+    monkeypatch.setattr("hasys.cli.commands.edit.run_editor", opened.append)
     assert (hasys("edit", *args.split()).exit_code, opened) == (status, [])
+
+
+def _set_editor_script(monkeypatch: pytest.MonkeyPatch, path: Path, script: str) -> None:
+    path.write_text(f"#!/bin/sh\n{script}\n")
+    path.chmod(0o755)
+    monkeypatch.setenv("EDITOR", str(path))
+
+
+@pytest.mark.parametrize(
+    ("editor", "code"),
+    [
+        ("", "cli_editor.none_installed"),
+        (" ", "cli_editor.none_installed"),
+        ("missing --wait", "cli_editor.cannot_start"),
+        ("vi '", "cli_editor.cannot_start"),
+        ("/bin/false", "cli_editor.failed"),
+    ],
+)
+def test_unusable_editor_is_explained(
+    hasys: Run, drafts: Path, monkeypatch: pytest.MonkeyPatch, editor: str, code: str
+) -> None:
+    monkeypatch.setenv("PATH", str(drafts))
+    monkeypatch.setenv("EDITOR", editor)
+    result = hasys("edit", "group/web")
+    assert (result.exit_code, list(drafts.iterdir())) == (1, [])
+    assert has_message(result.stderr, code)
+
+
+@pytest.mark.parametrize("editor", ["", "vi", "vi -n"])
+def test_terminal_editor_is_not_started_without_a_terminal(
+    hasys: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, editor: str
+) -> None:
+    _set_editor_script(monkeypatch, tmp_path / "vi", "exit 0")
+    monkeypatch.setenv("PATH", str(tmp_path))
+    monkeypatch.setenv("EDITOR", editor)
+    result = hasys("edit", "group/web")
+    assert result.exit_code == 1
+    assert has_message(result.stderr, "cli_editor.no_terminal")
+
+
+def test_editor_in_home_directory_is_found(hasys: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    _set_editor_script(monkeypatch, tmp_path / "mine", "exit 0")
+    monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.setenv("EDITOR", "~/mine --wait")
+    assert hasys("edit", "group/web").exit_code == 0
+
+
+@pytest.mark.parametrize(("limit", "hinted"), [(3600, True), (0, False)])
+def test_editor_that_returns_at_once_gets_a_hint(
+    hasys: Run, monkeypatch: pytest.MonkeyPatch, limit: int, hinted: bool
+) -> None:
+    monkeypatch.setattr("hasys.cli.commands.edit._IMMEDIATE_EXIT_SECONDS", limit)
+    monkeypatch.setenv("EDITOR", "true")
+    assert bool(has_message(hasys("edit", "group/web").stderr, "cli_edit.editor_did_not_wait")) == hinted
+
+
+@pytest.mark.parametrize(("ending", "status", "kept"), [("", 0, 0), ("kill -INT $$", 130, 1), ("exit 3", 1, 1)])
+def test_editor_decides_what_ctrl_c_means(
+    hasys: Run, drafts: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, ending: str, status: int, kept: int
+) -> None:
+    """A terminal sends Ctrl-C to both processes. Editors such as ed and Emacs continue after it."""
+    script = f"kill -INT {os.getpid()}; sed -i 's/priority: 100/priority: 120/' \"$1\"; {ending}"
+    _set_editor_script(monkeypatch, tmp_path / "mine", script)
+    assert (hasys("edit", "group/web").exit_code, len(list(drafts.iterdir()))) == (status, kept)
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "cp949"])
+def test_file_saved_on_windows_is_applied(
+    hasys: Run, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, encoding: str
+) -> None:
+    def save(path: Path) -> None:
+        path.write_text("# 우선순위 변경\n" + _raise_priority(path.read_text()), encoding, newline="\r\n")
+
+    monkeypatch.setattr("hasys.cli.commands.edit.run_editor", save)
+    assert hasys("edit", "group/web").exit_code == 0
+    assert cluster.objects[WEB].group.spec.nodes[0].priority == 120
