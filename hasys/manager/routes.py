@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gzip
+import hashlib
 import hmac
 import logging
 import re
@@ -18,7 +19,7 @@ from google.protobuf.message import DecodeError, Message
 from starlette.applications import Starlette
 from starlette.datastructures import Headers, QueryParams
 from starlette.requests import HTTPConnection, Request
-from starlette.responses import FileResponse, HTMLResponse, PlainTextResponse, RedirectResponse, Response
+from starlette.responses import HTMLResponse, PlainTextResponse, RedirectResponse, Response
 from starlette.routing import Route, WebSocketRoute
 from starlette.websockets import WebSocket, WebSocketDisconnect
 
@@ -63,6 +64,11 @@ _ERROR_STATUSES: tuple[tuple[type[HasysError], int, str], ...] = (
 )
 """The HTTP status and error code for each error type. Subclasses come before their base classes."""
 _HELP_DIR = Path(__file__).with_name("help")
+_HELP_NOT_FOUND = """<!doctype html>
+<title>hasys manual</title>
+<p lang="en">This version of the manual has no such page. See the <a href="{root}/index.html">contents</a>.</p>
+<p lang="ko">이 버전의 안내서에는 없는 페이지입니다. <a href="{root}/ko/index.html">목차</a>를 참고하십시오.</p>
+"""
 _SAFE_PREFIX = re.compile(r"(/[\w.~-]+)*", re.ASCII)
 _ROOT_PLACEHOLDER = 'name="root" content=""'
 """The attributes in the built index.html that receive the path prefix of the web interface."""
@@ -213,14 +219,14 @@ class Routes:
         """Serve a file of the manual. It needs no login, because it also explains how to reset a password."""
         if not self.help_dir.is_dir():
             return PlainTextResponse("the online help has not been built; run 'make docs'\n", 503, SECURITY_HEADERS)
-        name = request.path_params.get("path", "")
+        name, root = request.path_params.get("path", ""), f"{_reverse_proxy_prefix(request.headers)}/help"
         if path := _find_file(self.help_dir, name):
             return _file_response(path, request.headers, "no-cache")
         if index := _find_file(self.help_dir, f"./{name}/index.html"):
             # The links of a page are relative, so they work only from the page's own URL.
             page = quote(index.relative_to(self.help_dir.resolve()).as_posix())
-            return RedirectResponse(f"{_reverse_proxy_prefix(request.headers)}/help/{page}", headers=SECURITY_HEADERS)
-        return PlainTextResponse("not found\n", 404, SECURITY_HEADERS)
+            return RedirectResponse(f"{root}/{page}", headers=SECURITY_HEADERS)
+        return HTMLResponse(_HELP_NOT_FOUND.format(root=root), 404, SECURITY_HEADERS)
 
 
 def _find_file(directory: Path, name: str) -> Path | None:
@@ -250,10 +256,12 @@ def _file_response(path: Path, request_headers: Headers, cache_control: str) -> 
         encoding = {"Content-Encoding": "gzip"}
     else:
         encoding = {}
-    response = FileResponse(path, headers={**headers, **encoding}, media_type=media_type, stat_result=path.stat())
-    if request_headers.get("If-None-Match") == response.headers["ETag"]:
-        return Response(status_code=304, headers={**headers, "ETag": response.headers["ETag"]})
-    return response
+    # The size and the time do not identify a version, because reproducible builds can give every file the same time.
+    content = path.read_bytes()
+    headers["ETag"] = f'"{hashlib.sha256(content).hexdigest()[:32]}"'
+    if request_headers.get("If-None-Match") == headers["ETag"]:
+        return Response(status_code=304, headers=headers)
+    return Response(content, headers={**headers, **encoding}, media_type=media_type)
 
 
 def error_response(error: HasysError) -> tuple[pb.Refusal, int]:

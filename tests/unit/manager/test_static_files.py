@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gzip
+import os
 from pathlib import Path
 from typing import Any
 
@@ -130,3 +131,21 @@ async def test_cached_help_page_is_sent_again_only_after_it_changes(web_root: Pa
 async def test_missing_help_names_the_make_target(web_root: Path) -> None:
     status, _, body = await get(web_root, "/help/")
     assert (status, b"make docs" in body) == (503, True)
+
+
+async def test_changed_help_page_is_sent_although_size_and_time_are_the_same(web_root: Path, help_dir: Path) -> None:
+    """A build with a fixed SOURCE_DATE_EPOCH gives the files of every version the same time."""
+    page, etag = help_dir / "index.html.gz", ""
+    for text in (b"wait 3 s", b"wait 5 s"):
+        page.write_bytes(gzip.compress(text))
+        os.utime(page, (0, 0))
+        status, headers, _ = await get(web_root, "/help/index.html", "gzip", etag=etag)
+        assert status == 200
+        etag = headers["etag"]
+
+
+@pytest.mark.usefixtures("help_dir")
+async def test_missing_help_page_links_to_the_contents(web_root: Path) -> None:
+    status, headers, body = await get(web_root, "/help/guides/renamed.html", prefix="/ops")
+    assert (status, headers["content-type"]) == (404, "text/html; charset=utf-8")
+    assert b'href="/ops/help/index.html"' in body
