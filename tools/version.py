@@ -104,7 +104,6 @@ def find_source(root: Path = ROOT) -> Source | None:
             return _read_clone(root)
         except (OSError, subprocess.CalledProcessError) as error:
             print(f"version: cannot determine the commit: {error}", file=sys.stderr)
-            return None
     archive = root / ARCHIVE_FILE
     timestamp, _, subject = (archive.read_text("utf-8") if archive.exists() else "").strip().partition(" ")
     return Source(int(timestamp), subject) if timestamp.isdigit() else None
@@ -140,7 +139,7 @@ def commit_release(version: Version, root: Path = ROOT) -> None:
 
 
 def _read_clone(root: Path) -> Source:
-    log = _git(root, "log", "--no-show-signature", "--first-parent", "--format=%ct %s").removesuffix("\n")
+    log = _query_git(root, "log", "--no-show-signature", "--first-parent", "--format=%ct %s").removesuffix("\n")
     commits = [line.partition(" ") for line in log.split("\n")]
     # A rebase creates many commits within one second, and clocks can be wrong. Each commit therefore counts as at
     # least one second later than its parent.
@@ -152,8 +151,17 @@ def _read_clone(root: Path) -> Source:
 
 def _changed_files(root: Path) -> list[Path]:
     """Return the tracked files that differ from the commit."""
-    status = _git(root, "--no-optional-locks", "status", "--porcelain", "-z", "--no-renames", "--untracked-files=no")
+    status = _query_git(root, "status", "--porcelain", "-z", "--no-renames", "--untracked-files=no")
     return [root / entry[3:] for entry in status.split("\0") if entry]
+
+
+def _query_git(root: Path, *args: str) -> str:
+    """Run a Git command that changes nothing, also in a clone that belongs to another user.
+
+    Git refuses such a clone because its configuration could run commands. A build runs the code of the clone anyway,
+    and root commonly builds the clone of an ordinary user.
+    """
+    return _git(root, "-c", f"safe.directory={root.resolve()}", "--no-optional-locks", *args)
 
 
 def _git(root: Path, *args: str) -> str:

@@ -134,6 +134,18 @@ def test_tree_without_history_ignores_an_enclosing_repository(repository: Reposi
     assert str(build_version(tree)) == "0.2.0.dev0+unknown"
 
 
+def test_clone_of_another_user_gives_the_same_version(repository: Repository, monkeypatch: pytest.MonkeyPatch) -> None:
+    version = repository.edit(NOON + 60)
+    monkeypatch.setenv("GIT_TEST_ASSUME_DIFFERENT_OWNER", "1")
+    assert build_version(repository.root) == version
+
+
+def test_archive_keeps_its_version_in_a_repository_without_commits(repository: Repository) -> None:
+    archive = Repository(repository.export("archive"))
+    archive.git("init")
+    assert build_version(archive.root) == build_version(repository.root)
+
+
 def test_clone_can_be_built_without_git(repository: Repository, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", "")
     assert str(build_version(repository.root)) == "0.2.0.dev0+unknown"
