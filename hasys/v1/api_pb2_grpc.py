@@ -982,7 +982,7 @@ class Nodes:
 
 
 class MaintenanceStub:
-    """Manages cluster membership, backups and sites. Only administrators may call it.
+    """Manages cluster membership, backups and sites. Every call except ListMembers requires an administrator.
     """
 
     def __init__(self, channel):
@@ -1029,7 +1029,7 @@ class MaintenanceStub:
 
 
 class MaintenanceServicer:
-    """Manages cluster membership, backups and sites. Only administrators may call it.
+    """Manages cluster membership, backups and sites. Every call except ListMembers requires an administrator.
     """
 
     def ListMembers(self, request, context):
@@ -1130,7 +1130,7 @@ def add_MaintenanceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class Maintenance:
-    """Manages cluster membership, backups and sites. Only administrators may call it.
+    """Manages cluster membership, backups and sites. Every call except ListMembers requires an administrator.
     """
 
     @staticmethod

@@ -345,7 +345,7 @@ class NodesServicer(metaclass=_abc_1.ABCMeta):
 def add_NodesServicer_to_server(servicer: NodesServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
 
 class MaintenanceStub:
-    """Manages cluster membership, backups and sites. Only administrators may call it."""
+    """Manages cluster membership, backups and sites. Every call except ListMembers requires an administrator."""
 
     @_typing.overload
     def __new__(cls, channel: _grpc.Channel) -> _Self: ...
@@ -372,7 +372,7 @@ class MaintenanceStub:
 
 @_typing.type_check_only
 class MaintenanceAsyncStub(MaintenanceStub):
-    """Manages cluster membership, backups and sites. Only administrators may call it."""
+    """Manages cluster membership, backups and sites. Every call except ListMembers requires an administrator."""
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     ListMembers: _aio.UnaryUnaryMultiCallable[_api_pb2.ListMembersRequest, _api_pb2.ListMembersResponse]  # type: ignore[assignment]
@@ -395,7 +395,7 @@ class MaintenanceAsyncStub(MaintenanceStub):
     """Switches the cluster over to another site, once no group runs and the data has arrived there."""
 
 class MaintenanceServicer(metaclass=_abc_1.ABCMeta):
-    """Manages cluster membership, backups and sites. Only administrators may call it."""
+    """Manages cluster membership, backups and sites. Every call except ListMembers requires an administrator."""
 
     @_abc_1.abstractmethod
     def ListMembers(

@@ -29,3 +29,8 @@ def test_every_move_on_decisions_page_ends_grants_of_old_holder() -> None:
     assert len(re.findall(r"\*\*n2\*\*, epoch 4", page)) == len(
         re.findall(r"\*\*n2\*\*, epoch 4; n1 (?:stops it gracefully first|receives no more grants)", page)
     )
+
+
+def test_every_rpc_has_a_description() -> None:
+    services = (ROOT / "docs/reference/rpcs.md").read_text("utf-8").partition("## Messages and enums")[0]
+    assert [row for row in services.splitlines() if row.endswith("|  |")] == []
