@@ -18,8 +18,8 @@ ROOT = Path(__file__).resolve().parents[2]
 CONFIG = ROOT / "mkdocs.yml"
 HELP_DIR = ROOT / "hasys/manager/help"
 _COMPRESSED_SUFFIXES = {".html", ".js", ".css", ".json", ".svg"}
-_STATIC_HOST_FILES = {"404.html", "sitemap.xml", "sitemap.xml.gz"}
-"""The files that only a static web host uses."""
+_STATIC_HOST_FILES = {"404.html", "sitemap.xml", "sitemap.xml.gz", "search_index.js"}
+"""The files that only a static web host uses, or a browser that opens the site's directory."""
 
 
 def pack(site: Path, destination: Path) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import html
+import json
 import logging
 import posixpath
 import re
@@ -19,6 +20,7 @@ from xml.etree.ElementTree import Element
 from markdown import Extension, Markdown
 from markdown.treeprocessors import Treeprocessor
 from mkdocs.config.defaults import MkDocsConfig
+from mkdocs.plugins import event_priority
 from mkdocs.structure.files import File, Files, InclusionLevel
 from mkdocs.structure.pages import Page
 from mkdocs.utils import get_relative_url, write_file
@@ -31,6 +33,7 @@ _PROMPT = re.compile(r"([a-z][\w-]*)# (.*)")
 _INLINE_SCRIPT = re.compile(r"<script>(.*?)</script>", re.S)
 _UNUSED_THEME_FILE = re.compile(r"assets/(.*\.map|javascripts/lunr/.*|images/favicon\.png)")
 _MARK = Path(__file__).resolve().parents[2] / "web/public/mark.svg"
+_SEARCH_QUERIES = Path(__file__).with_name("search_queries.js")
 
 
 class RepositoryLinks(Extension, Treeprocessor):
@@ -146,8 +149,9 @@ def on_page_markdown(markdown: str, page: Page, config: MkDocsConfig, files: Fil
     config.mdx_configs.setdefault("toc", {})["slugify"] = forge_slugifier()
     if path == "development/proofs.md":  # It lists the names of hundreds of tests, which match almost any word.
         page.meta["search"] = {"exclude": True}
-    elif path.startswith(("development/", "examples/", _ROOT_PAGE_PREFIX)):
-        page.meta["search"] = {"boost": 0.1}  # Most readers are administrators.
+    elif path.startswith(("development/", "examples/", "reference/rpcs.md", _ROOT_PAGE_PREFIX)):
+        # Most readers are administrators. A match in a title counts 1,000 times, so a higher value has little effect.
+        page.meta["search"] = {"boost": 0.0005}
 
 
 def on_page_context(context: dict[str, Any], page: Page, config: MkDocsConfig, nav: object) -> None:
@@ -164,6 +168,21 @@ def on_post_page(output: str, page: Page, config: MkDocsConfig) -> str:
         return f'<script src="{get_relative_url(path, page.url)}"></script>'
 
     return _INLINE_SCRIPT.sub(move_to_file, output)
+
+
+@event_priority(-100)  # The search plugin writes the index in the same event.
+def on_post_build(config: MkDocsConfig) -> None:
+    """Extend the search worker, and write the script with which the search works without a web server.
+
+    The theme's own offline plugin loads a script from another host.
+    """
+    site = Path(config.site_dir)
+    (worker,) = site.glob("assets/javascripts/workers/search.*.js")
+    source = _SEARCH_QUERIES.read_text("utf-8") + worker.read_text("utf-8")
+    worker.write_text(source, "utf-8")
+    index = (site / "search/search_index.json").read_text("utf-8")
+    script = f"var __index = {index};\nvar __searchWorker = {json.dumps(source)};\n"
+    (site / "search/search_index.js").write_text(script, "utf-8")
 
 
 def _links(config: MkDocsConfig) -> RepositoryLinks:

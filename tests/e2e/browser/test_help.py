@@ -6,12 +6,15 @@ import gzip
 import json
 import os
 import re
+import shutil
 import subprocess
 import sys
+import unicodedata
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
-from playwright.sync_api import BrowserContext, Page, expect
+from playwright.sync_api import Browser, BrowserContext, Page, Route, expect
 
 from tests import ROOT
 from tests.e2e.browser.conftest import UI_TIMEOUT_MS
@@ -70,6 +73,52 @@ def test_search_finds_english_and_korean_words(page: Page, help_url: str) -> Non
         search.press("End")  # The theme searches on a key event, and Playwright sends none for Hangul.
         among_first_five = f".md-search-result__item:nth-child(-n+5) > a[href*='/help/{expected}.html']"
         expect(page.locator(among_first_five).first).to_be_visible()
+
+
+def assert_found(page: Page, words: str, expected: str) -> None:
+    """Search for ``words``, and check that one of the first three results is the page ``expected``."""
+    search = page.get_by_role("textbox", name="Search")
+    search.clear()
+    search.press("End")
+    expect(page.locator(".md-search-result__item")).to_have_count(0)
+    search.fill(words)
+    search.press("End")
+    among_first_three = f".md-search-result__item:nth-child(-n+3) > a[href*='/{expected}.html']"
+    expect(page.locator(among_first_three).first, words).to_be_visible()
+
+
+def test_search_finds_pasted_text_and_prefers_pages_for_administrators(page: Page, help_url: str) -> None:
+    page.goto(help_url)
+    for words, expected in {
+        "--accept-loss": "reference/commands",
+        "node.yaml": "reference/settings",
+        "split-brain": "guides/quorum-loss",
+        "asynchronous": "guides/disaster-recovery",
+        "STONITH": "guides/fencing",
+        "과반수": "ko/troubleshooting",  # The heading has a particle after the word.
+        unicodedata.normalize("NFD", "절체"): "ko/daily-operation",
+    }.items():
+        assert_found(page, words, expected)
+
+
+def test_search_works_below_the_prefix_of_a_reverse_proxy(page: Page, help_url: str) -> None:
+    def forward(route: Route) -> None:
+        assert "/ops/" in route.request.url
+        upstream = route.request.url.replace("/ops/", "/", 1)
+        route.fulfill(response=route.fetch(url=upstream, headers={"X-Forwarded-Prefix": "/ops"}))
+
+    page.context.route("**/*", forward)
+    page.goto(help_url.replace("/help", "/ops/help/guides/fencing.html"))
+    assert_found(page, "uninstall", "ops/help/guides/uninstall")
+
+
+def test_search_works_in_a_copy_of_the_site_without_a_web_server(browser: Browser, tmp_path: Path) -> None:
+    site = shutil.copytree(ROOT / "out/site", tmp_path / "hasys 안내서")
+    expect.set_options(timeout=UI_TIMEOUT_MS)
+    with browser.new_context(offline=True, viewport={"width": 1440, "height": 900}) as context:
+        page = context.new_page()
+        page.goto((site / "guides/fencing.html").as_uri())
+        assert_found(page, "--accept-loss", "reference/commands")
 
 
 def test_copy_button_copies_commands_without_prompt(page: Page, help_url: str) -> None:
