@@ -94,7 +94,9 @@ def _install_git_url(home: Path, _: Path) -> Installation:
     """Install the current commit. Uncommitted changes are not part of it."""
     repository = home / "repository"
     _run("git", "clone", "--quiet", ROOT, repository)
-    installation = _install_with_pip(home, f"hasys[manager] @ git+{repository.as_uri()}", build_version(repository))
+    # Debian 12's pip rejects a requirement whose URL has no host.
+    requirement = f"hasys[manager] @ git+file://localhost{repository}"
+    installation = _install_with_pip(home, requirement, build_version(repository))
     shutil.rmtree(repository)
     return installation
 
