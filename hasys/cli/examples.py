@@ -133,7 +133,7 @@ EXAMPLES: dict[str, list[str]] = {
     "health run": ["hasys health run --config /etc/hasys/shop/n1/node.yaml"],
     "telemetry run": ["hasys telemetry run --config /etc/hasys/shop/n1/node.yaml"],
     "command-files": ["hasys command-files --directory /var/spool/hasys-commands --node n1"],
-    "docs": ["hasys docs protect-a-service", "hasys docs examples/web.yaml > web.yaml"],
+    "docs": ["hasys docs protect-a-service", "hasys docs RPO", "hasys docs examples/web.yaml > web.yaml"],
     "completion": ["hasys completion bash > /etc/bash_completion.d/hasys"],
     "version": ["hasys version"],
 }

@@ -9,7 +9,9 @@ from shutil import get_terminal_size
 import click
 
 from hasys.cli.commands.docs_former_names import FORMER_PAGE_NAMES
+from hasys.cli.commands.docs_search import PageMatch, search_pages
 from hasys.cli.output.markdown import reflow_markdown
+from hasys.cli.output_translation import translate
 from hasys.model.coded_messages import msg
 from hasys.model.errors import NotFound
 
@@ -17,6 +19,7 @@ PACKAGE_DIR = Path(__file__).parents[2]
 _DIRECTORIES = {"": PACKAGE_DIR / "pages", "examples/": PACKAGE_DIR / "examples"}
 _SUFFIXES = (".md", ".yaml", ".json")
 _SEARCH_PATH = ("guides", "tutorial", "concepts", "reference")
+_HEADINGS_PER_PAGE = 3
 
 
 def list_pages() -> list[str]:
@@ -48,6 +51,36 @@ def resolve_page(name: str) -> str | None:
     return matches.pop() if len(matches) == 1 else None
 
 
+def _page_path(name: str) -> Path:
+    prefix = "examples/" if name.startswith("examples/") else ""
+    path = _DIRECTORIES[prefix] / name.removeprefix(prefix)
+    return path if path.suffix in _SUFFIXES[1:] else path.with_name(f"{path.name}.md")
+
+
+def _search_manual(term: str) -> list[PageMatch]:
+    """Return the pages that contain ``term``, or none if it has the form of a page's path.
+
+    A mistyped path must fail, because scripts redirect pages and examples into files.
+    """
+    paths = {name: _page_path(name) for name in list_pages()}
+    directories = ("docs/", *{name.partition("/")[0] + "/" for name in paths if "/" in name})
+    if term.startswith(directories) or term.endswith(".md"):
+        return []
+    return search_pages({name: path.read_text("utf-8") for name, path in paths.items() if path.suffix == ".md"}, term)
+
+
+def _format_matches(term: str, matches: list[PageMatch]) -> str:
+    introduction = msg(
+        "cli_docs.search_results",
+        "no page is named {term!r}, but these pages mention it; print one with 'hasys docs PAGE'",
+        term=term,
+    )
+    lines = [translate(introduction), ""]
+    for match in matches:
+        lines += [match.page, *(f"    {heading}" for heading in match.headings[:_HEADINGS_PER_PAGE])]
+    return "\n".join(lines) + "\n"
+
+
 def _complete_page(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
     return [name for name in list_pages() if name.startswith(incomplete)]
 
@@ -58,24 +91,27 @@ def _complete_page(ctx: click.Context, parameter: click.Parameter, incomplete: s
 def docs(page: str, listed: bool) -> None:
     """Print a page of the manual or an example.
 
-    Without PAGE, prints the table of contents.
+    Without PAGE, prints the table of contents. If no page is named PAGE, lists the pages and sections that contain
+    that word, best match first.
     """
     if listed:
         click.echo("\n".join(list_pages()))
         return
     name = resolve_page(page.removeprefix("docs/").removesuffix(".md").strip("/"))
-    if name is None:
+    if name is not None:
+        path = _page_path(name)
+        text = path.read_text("utf-8")
+        if sys.stdout.isatty() and path.suffix == ".md":
+            text = reflow_markdown(text, get_terminal_size().columns)
+    elif matches := _search_manual(page):
+        text = _format_matches(page, matches)
+    else:
         raise NotFound(
             msg(
                 "cli_docs.page_not_found", "page {page!r} not found; list the pages with 'hasys docs --list'", page=page
             )
         )
-    prefix = "examples/" if name.startswith("examples/") else ""
-    path = _DIRECTORIES[prefix] / name.removeprefix(prefix)
-    text = (path if path.suffix in _SUFFIXES[1:] else path.with_name(f"{path.name}.md")).read_text("utf-8")
     if sys.stdout.isatty():
-        click.echo_via_pager(
-            reflow_markdown(text, get_terminal_size().columns) if path.suffix not in _SUFFIXES[1:] else text
-        )
+        click.echo_via_pager(text)
     else:
         click.echo(text, nl=False)

@@ -79,3 +79,24 @@ def test_no_message_refers_to_a_repository_path(directory: str) -> None:
         for text in source_strings()
         if re.search(rf"(?<![\w/]){directory}[a-z]", text) and "hasys docs" not in text
     ] == []
+
+
+@pytest.mark.parametrize(
+    ("word", "page"),
+    [
+        ("RPO", "concepts/glossary"),
+        ("stonith", "concepts/glossary"),
+        ("rollback", "guides/upgrade"),
+        ("과반수", "ko/troubleshooting"),
+    ],
+)
+def test_word_that_names_no_page_lists_the_pages_that_contain_it(hasys: Run, word: str, page: str) -> None:
+    result = hasys("docs", word)
+    assert result.exit_code == 0
+    assert page in result.stdout.splitlines()
+
+
+@pytest.mark.parametrize("name", ["xyzzyq", "", " ", "examples/web", "guides/upgr", "ode.md"])
+def test_absent_word_or_mistyped_page_is_refused_without_output(hasys: Run, name: str) -> None:
+    result = hasys("docs", name)
+    assert (result.exit_code, result.stdout) == (1, "")
