@@ -49,7 +49,9 @@ class Hasys:
         """Run a command and return its exit status, its output and its error message."""
         context = self._module.params.get("context")
         command = [str(self.path), *(["--context", context] if context else []), *args]
-        status, output, stderr = self._module.run_command(command, data=stdin, environ_update={"HASYS_LANG": "en"})
+        # Without input, the command would inherit the terminal of Ansible's SSH session and hang at a prompt.
+        data = stdin or "\n"
+        status, output, stderr = self._module.run_command(command, data=data, environ_update={"HASYS_LANG": "en"})
         return status, output, stderr.strip().replace("hasys: ", "", 1)
 
     def find_local_member(self, cluster: str) -> dict[str, Any] | None:
