@@ -264,20 +264,40 @@ class PossibleHolders:
     def possible_holders(self, group: str, now: float) -> frozenset[str]:
         """Return the nodes that may still hold the group by a grant of this leader or of an earlier one.
 
-        Until the grants of earlier leaders have expired, that is every node. After that, it still includes the recorded
-        former holders on which resources may linger.
+        Until the grants of earlier leaders have expired, that is every node except one that has completed the group's
+        stop. After that, it still includes the recorded former holders on which resources may linger.
         """
         if self._proof is None:
             return self._all_nodes
         if self.freed_by is not ReassignmentCondition.EXPIRY:
             return frozenset(node for node in self._guards if not self._is_group_absent_on(node, group))
-        if now < self._earlier_expiry(0.0):
-            return self._all_nodes
+        if now >= self._earlier_expiry(0.0):
+            return self._known_holders(group, now)
+        stopped_on = self._node_that_completed_stop(group)
+        if stopped_on and stopped_on not in self._known_holders(group, now):
+            return self._all_nodes - {stopped_on}
+        return self._all_nodes
+
+    def _node_that_completed_stop(self, group: str) -> str:
+        """Return the only recorded holder of an unassigned group if it has released the group, or else "".
+
+        No leader has assigned a later epoch to that node, so no earlier grant lets it run the group again.
+        """
+        assignment = self._assignments.groups.get(group)
+        if assignment is None or assignment.node or assignment.earlier:
+            return ""
+        node = assignment.previous_node
+        return node if self._is_released_or_fenced(node, group, assignment) else ""
+
+    def _known_holders(self, group: str, now: float) -> frozenset[str]:
+        """Return the nodes that may hold the group according to this leader's grants, the reports and the records."""
         records = self._grant_records.get(group, {})
         overriding = {
             node for node, guard in self._claimants.items() if self._has_unbounded_override(node, guard, group)
         }
-        overrunning = {node for node, seconds in self._former_holders(group) if now < self._earlier_expiry(seconds)}
+        overrunning = {
+            node for node, seconds in self._former_holders(group) if seconds and now < self._earlier_expiry(seconds)
+        }
         granted = {
             node
             for (node, boot), record in records.items()

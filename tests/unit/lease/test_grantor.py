@@ -158,6 +158,34 @@ def test_release_does_not_shorten_wait_for_earlier_leaders() -> None:
     assert granted(leader.receive("n2", LATE + 0.1)) == []
 
 
+def new_leader_stopping_web(**changes: object) -> LeaderHarness:
+    """Return a leader that is stopping ``web`` on n1 while the grants of earlier leaders are still valid."""
+    leader = make_leader(web=assigned_to("", 2, previous_node="n1", previous_epoch=1, **changes))
+    leader.silent_since = LATE
+    leader.receive("n1", LATE + 0.1, held={"web": 1})
+    return leader
+
+
+def test_release_completes_stop_before_grants_of_earlier_leaders_expire() -> None:
+    leader = new_leader_stopping_web()
+    assert "n1" in leader.grantor.possible_holders("web", LATE + 0.1)
+    leader.receive("n1", LATE + 0.2, released={"web": 1})
+    assert leader.grantor.possible_holders("web", LATE + 0.2) == {"n2", "n3"}
+
+    leader.assign(web=assigned_to("n2", 3))
+    assert granted(leader.receive("n2", LATE + 0.3)) == [], "the next start still waits for the earlier leaders"
+
+
+def test_release_does_not_complete_stop_while_something_may_remain() -> None:
+    leader = new_leader_stopping_web()
+    leader.receive("n1", LATE + 0.2, released={"web": 1}, lingering={"web": True})
+    assert "n1" in leader.grantor.possible_holders("web", LATE + 0.2)
+
+    leader = new_leader_stopping_web(earlier=(("n2", 0),))
+    leader.receive("n1", LATE + 0.2, released={"web": 1})
+    assert leader.grantor.possible_holders("web", LATE + 0.2) == {"n1", "n2", "n3"}
+
+
 def test_next_holder_waits_until_last_grant_of_revoked_holder_expires() -> None:
     leader = make_leader(web=assigned_to("n1"))
     leader.receive("n1", LATE)
