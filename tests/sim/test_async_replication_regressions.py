@@ -114,3 +114,46 @@ def test_16_writes_at_remote_site_do_not_wait_for_former_primary_site() -> None:
         world.nodes[name].process.suspended_until = world.clock.now + 60
     assert world.write("f", "far away")
     assert set(world.members()) == {REMOTE_NODE}
+
+
+def move_to_remote_site(world: ScriptedTwoSiteWorld) -> None:
+    """Move the group gracefully to the remote site, without writing anything there."""
+    world.placement_enabled = False
+    primary = world.primary_node().primary
+    assert primary is not None
+    primary.stop(lambda: None, REMOTE_NODE)
+    world.run(10)
+    world.primary_site_node = REMOTE_NODE
+    world.move_group(REMOTE_NODE)
+
+
+def test_idle_replicas_know_their_lag_after_site_switchover() -> None:
+    world = ScriptedTwoSiteWorld()
+    move_to_remote_site(world)
+    checked_before = world.idle_check_count
+    world.run(30)
+    for name in ("n1", "n2"):
+        metadata = world.nodes[name].metadata_dir.current.metadata
+        assert world.time_ns() - metadata.until < 10e9
+        assert metadata.clock == REMOTE_NODE
+    assert world.idle_check_count > checked_before
+
+
+def test_reported_time_precedes_a_write_that_is_lost_after_site_switchover() -> None:
+    world = ScriptedTwoSiteWorld()
+    move_to_remote_site(world)
+    world.run(30)
+    world.cut_off("n1", "n2")
+    written_at = world.time_ns()
+    assert world.write("f", "lost")
+    world.run(30)
+    assert world.read_text("f", "n1") == "first"
+    assert 0 < world.nodes["n1"].metadata_dir.current.metadata.until <= written_at
+
+
+def test_idle_replica_names_the_clock_of_the_new_primary_after_failover() -> None:
+    world = ScriptedTwoSiteWorld()
+    world.run(30)
+    world.move_group("n2")
+    world.run(30)
+    assert world.remote_node.metadata_dir.current.metadata.clock == "n2"

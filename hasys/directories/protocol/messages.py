@@ -246,7 +246,7 @@ class CommitBatch:
 
 @dataclass(frozen=True, slots=True)
 class Unchanged:
-    """Nothing has changed between the last batch and this time."""
+    """Nothing has changed between the replica's last checkpoint and this time."""
 
     time: int
 

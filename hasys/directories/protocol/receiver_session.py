@@ -246,9 +246,16 @@ class ReceiverSession:
             self.close(NO_SPOOL_SPACE_REASON)
 
     def _advance_replicated_until(self, time: int) -> None:
+        """Record that the primary had this replica's state at ``time``, by the primary's clock.
+
+        This does not require an earlier batch, which a replica lacks after a site switchover. The primary sends
+        ``Unchanged`` only if neither replica has changed since a checkpoint that is durable on this one.
+        """
         metadata = self._replica.metadata_store.metadata
-        if metadata.until:
-            self._replica.metadata_store.write(replace(metadata, until=time), lambda: None)
+        if not metadata.joining:
+            self._replica.metadata_store.write(
+                replace(metadata, until=time, clock=metadata.copies.writer), lambda: None
+            )
 
     def _handle_control(self, number: int, message: ToReceiver) -> None:
         """Handle a message that is neither a change nor part of a batch."""

@@ -24,6 +24,9 @@ class TwoSiteWorld(World):
     def __init__(self, seed: int, count: int = 0) -> None:
         self.snapshots: dict[bytes, tuple[State, Branch, int]] = {}
         """For each checkpoint, the state of the primary's replica when it was taken and its position in the history."""
+        self.idle_states: dict[tuple[str, int], tuple[str, State]] = {}
+        """For each replica and each time that ``Unchanged`` announced to it, the primary and that primary's state."""
+        self.idle_check_count = 0
         self.was_consistent = False
         self.primary_site_node = "n1"
         super().__init__(seed, count, remote_names=(REMOTE_NODE,))
@@ -34,11 +37,32 @@ class TwoSiteWorld(World):
     def on_primary_created(self, node: Node, primary: Primary) -> None:
         replicas = primary._replicas
         replicas.start_batch_checkpoint = partial(self._record_checkpoint, node, replicas.start_batch_checkpoint)  # type: ignore[method-assign]
+        primary.tick = partial(self._tick_and_check_reported_times, node, primary)  # type: ignore[method-assign]
 
     def _record_checkpoint(self, node: Node, take_checkpoint: object) -> Checkpoint:
         checkpoint: Checkpoint = take_checkpoint()  # type: ignore[operator]
         self.snapshots[checkpoint.name] = cells(node.disk.tree), self.branches[node.process], self.history.index
         return checkpoint
+
+    def _tick_and_check_reported_times(self, node: Node, primary: Primary, now: float) -> None:
+        """Record the primary's state whenever it sends ``Unchanged``, and check what the replicas have stored."""
+        Primary.tick(primary, now)
+        for name in self.other_site_nodes(node.name):
+            self._check_reported_time(self.nodes[name])
+            sender = primary.async_sender(name)
+            if sender is not None and sender._unchanged_sent_at == now:
+                self.idle_states[name, self.time_ns()] = node.name, cells(node.disk.tree)
+
+    def _check_reported_time(self, node: Node) -> None:
+        """Check that a replica has all that the primary had at the time that ``hasys site recover`` would report."""
+        metadata = node.metadata_dir.current.metadata
+        async_receiver = node.receiver and node.receiver.async_receiver
+        if not node.up or not async_receiver or async_receiver.is_applying or metadata.joining:
+            return
+        if (idle_state := self.idle_states.pop((node.name, metadata.until), None)) is not None:
+            self.idle_check_count += 1
+            if (metadata.clock, cells(node.disk.tree)) != idle_state:
+                raise Violation(f"{node.name} reports a time at which {metadata.clock!r} had another state")
 
     @property
     def remote_node(self) -> Node:
