@@ -127,10 +127,11 @@ def run_checks(path: Path | None) -> Iterable[Finding]:
         "node settings",
         msg(
             "cli_doctor.config_summary",
-            "{node} of {cluster}, {count} members",
+            "{node} of {cluster}, {count} member{en_s}",
             node=config.name,
             cluster=config.cluster,
             count=len(config.members),
+            en_s="s" * (len(config.members) != 1),
         ),
     )
     yield from _run_node_checks(config)

@@ -208,9 +208,10 @@ def _print_summary(plan: ClusterPlan, out: Path) -> None:
     echo(
         msg(
             "cli_init.summary",
-            "cluster {cluster}: {count} members, {voters} voting; written to {path}",
+            "cluster {cluster}: {count} member{en_s}, {voters} voting; written to {path}",
             cluster=plan.cluster,
             count=len(plan.members),
+            en_s="s" * (len(plan.members) != 1),
             voters=len(plan.voters),
             path=out,
         )

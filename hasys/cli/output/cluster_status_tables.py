@@ -131,7 +131,9 @@ def _cluster_summary(cluster: api.ClusterView) -> SummaryLine:
             )
         ]
     items += [
-        _translated_text(msg("status_view.voters", "{count} voters", count=cluster.voters)),
+        _translated_text(
+            msg("status_view.voters", "{count} voter{en_s}", count=cluster.voters, en_s="s" * (cluster.voters != 1))
+        ),
         _translated_text(msg("status_view.profile", "profile {profile}", profile=cluster.profile)),
     ]
     if cluster.policy:

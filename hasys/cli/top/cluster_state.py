@@ -192,10 +192,11 @@ def format_headline(snapshot: ClusterSnapshot, response_age: float) -> str:
     policy = ("  " + msg("status_view.policy", "policy {policy}", policy=cluster.policy)) if cluster.policy else ""
     return msg(
         "top.headline",
-        "{cluster}  {leader}  quorum  {voters} voters  profile {profile}{policy}",
+        "{cluster}  {leader}  quorum  {voters} voter{en_s}  profile {profile}{policy}",
         cluster=cluster.name,
         leader=leader,
         voters=cluster.voters,
+        en_s="s" * (cluster.voters != 1),
         profile=cluster.profile,
         policy=policy,
     )

@@ -43,7 +43,7 @@ def test_every_problem_comes_with_a_fix(hasys: Run, cluster_dir: Path) -> None:
 def test_members_own_config_is_checked_by_default(hasys: Run, cluster_dir: Path) -> None:
     shutil.copytree(cluster_dir / "n1", node_paths.CLUSTERS_DIR / "demo" / "n1")
     findings = json.loads(hasys("doctor", "-o", "json").stdout)
-    assert english("cli_doctor.config_summary", node="n1", cluster="demo", count=3) in [
+    assert english("cli_doctor.config_summary", node="n1", cluster="demo", count=3, en_s="s") in [
         finding["found"] for finding in findings
     ]
 

@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import pytest
 from google.protobuf.duration_pb2 import Duration
+from rich.console import Console
 
 from hasys.api.schema.kinds import wrap
+from hasys.cli.output.cluster_status_tables import _cluster_summary
+from hasys.cli.output.printing import render_to_text
 from hasys.cli.top.actions import KEY_ACTIONS, ActionPrompt, prompt_for_key
 from hasys.cli.top.cluster_state import MAX_EVENTS, ClusterSnapshot, Subject, build_rows, format_headline
 from hasys.cli.top.details import render_details
@@ -234,3 +237,11 @@ def test_node_that_is_not_ready_is_offered_last() -> None:
 )
 def test_inapplicable_key_returns_explanation(key: str, subject: Subject | None) -> None:
     assert isinstance(prompt_for_key(example_snapshot(), key, subject), str)
+
+
+@pytest.mark.parametrize(("count", "expected"), [(1, " 1 voter "), (2, " 2 voters ")])
+def test_headlines_of_status_and_top_use_the_singular_for_one_voter(count: int, expected: str) -> None:
+    status = example_view()
+    status.cluster.voters = count
+    assert expected in format_headline(ClusterSnapshot(status), 1.0)
+    assert expected in render_to_text(Console(width=200), _cluster_summary(status.cluster))
