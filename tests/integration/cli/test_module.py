@@ -312,3 +312,8 @@ def test_service_gets_separate_address_at_remote_site_and_stores_it(
         "db-ip-busan": ("198.51.100.9/24", ["dr1"]),
     }
     assert objects[0].group.spec.module.answers["site-address"] == "busan=198.51.100.9/24"
+
+
+def test_show_does_not_list_a_conditional_parameter_as_required(hasys: Run) -> None:
+    rows = {row[0]: row for line in hasys("module", "show", "mariadb").stdout.splitlines() if (row := line.split())}
+    assert (rows["address"][2], rows["cloud-servers"][2]) == ("required", "conditional")

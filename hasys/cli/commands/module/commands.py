@@ -80,10 +80,11 @@ def show(name: str) -> None:
     for parameter in definition.parameters:
         condition = ", ".join(f"{name}={required}" for name, required in parameter.when.items())
         kind = "|".join(parameter.choices) or parameter.type
+        necessity = "conditional" if condition else "required"
         default = (
             "auto-detected"
             if parameter.find and not parameter.optional
-            else parameter.default or ("-" if parameter.optional else "required")
+            else parameter.default or ("-" if parameter.optional else necessity)
         )
         meaning = localized(parameter.title)
         if condition:
