@@ -38,3 +38,8 @@ test('every text key in the code exists', () => {
   }
   expect(missing).toEqual([])
 })
+
+test('the description of undrain mentions that groups with failback move back', () => {
+  expect(en['action.undrainDescription']).toContain('failback')
+  expect(ko['action.undrainDescription']).toContain('자동 복귀')
+})
