@@ -162,4 +162,11 @@ class ConnectionAcceptor:
         if now - self._last_logged_at < REFUSAL_LOG_SECONDS:
             return
         self._last_logged_at = now
-        log.warning("connection from %s refused: %s (%d so far)", source, error, self.refusals)
+        log.warning("connection from %s refused: %s (%d so far)", source, _describe_error(error), self.refusals)
+
+
+def _describe_error(error: Exception) -> str:
+    """Return the reason for a refusal, which is never empty."""
+    # asyncio raises ConnectionResetError without a message if the connection ends during the TLS handshake.
+    fallback = "the peer closed the connection" if isinstance(error, ConnectionResetError) else type(error).__name__
+    return str(error) or fallback

@@ -440,3 +440,17 @@ def test_pysyncobj_import_does_not_break_inet_ntop() -> None:
     import pysyncobj.tcp_connection  # noqa: F401  # the import replaces inet_ntop
 
     assert socket.inet_ntop(socket.AF_INET6, bytes(15) + b"\x01") == "::1"
+
+
+@pytest.mark.parametrize(
+    ("error", "reason"),
+    [
+        (ConnectionResetError(), "the peer closed the connection"),
+        (TimeoutError(), "TimeoutError"),
+        (OSError("bad certificate"), "bad certificate"),
+    ],
+)
+async def test_refusal_is_logged_with_a_reason(error: OSError, reason: str, caplog: pytest.LogCaptureFixture) -> None:
+    unused = cast(Any, None)
+    ConnectionAcceptor(unused, unused, unused).record_refusal("127.0.0.1", error)
+    assert f"connection from 127.0.0.1 refused: {reason} (1 so far)" in caplog.messages
