@@ -5,15 +5,18 @@ from __future__ import annotations
 import asyncio
 import shutil
 from contextlib import suppress
+from dataclasses import replace
 
 from hasys.config import NodeConfig
 from hasys.model.coded_messages import msg
-from hasys.model.errors import Refused
+from hasys.model.errors import HasysError, Refused
 from hasys.node.systemd_unit_installer import remove_drop_ins, remove_service
 from hasys.util.quarantine import Quarantine
 from hasys.util.role_lock import RoleLock
 from hasys.workflows.members import evacuate_and_remove
 from hasys.workflows.progress import ProgressCallback
+
+MEMBERSHIP_QUERY_SECONDS = 3.0
 
 
 def check_quarantine_empty(config: NodeConfig) -> None:
@@ -28,6 +31,24 @@ def check_quarantine_empty(config: NodeConfig) -> None:
                 names=", ".join(entry.id for entry in entries),
             )
         )
+
+
+async def was_removed(config: NodeConfig, timeout: float = MEMBERSHIP_QUERY_SECONDS) -> bool:
+    """Return whether the cluster reports that this node is no longer a member. Without a response, return False."""
+    from hasys.api.client import Client
+    from hasys.api.client.context import from_node_config, targets_of
+    from hasys.api.schema.errors import NotAMember
+
+    # The server of a removed node only reports that it is unavailable, so the other voters are queried.
+    servers = targets_of(member for member in config.voters if member.name != config.name)
+    if not servers:
+        return False
+    try:
+        async with asyncio.timeout(timeout), Client(replace(from_node_config(config), servers=servers)) as client:
+            await client.list("Cluster", timeout=timeout)  # A server denies every request of a removed node.
+    except (HasysError, OSError) as e:
+        return isinstance(e, NotAMember)
+    return False
 
 
 def leave_cluster(config: NodeConfig, on_progress: ProgressCallback) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
 
 import click
@@ -10,6 +11,7 @@ from hasys.cli.commands.install import install
 from hasys.cli.output_translation import echo, translate
 from hasys.model.coded_messages import msg
 from hasys.node.config_discovery import load_local_config
+from hasys.node.leave import was_removed
 from hasys.node.systemd_unit_installer import UNIT_DIR
 
 
@@ -29,7 +31,15 @@ def uninstall(ctx: click.Context, path: Path | None, yes: bool, unit_dir: Path) 
     'hasys leave' instead. For all steps, see 'hasys docs uninstall'.
     """
     config = load_local_config(path)
-    if not yes:
+    if asyncio.run(was_removed(config)):
+        question = msg(
+            "cli_uninstall.confirm_removed",
+            "{node} is no longer a member of cluster {cluster}. It will stop, and its units will be removed. Continue",
+            node=config.name,
+            cluster=config.cluster,
+        )
+        next_steps = msg("cli_uninstall.remove_program", "to remove the program, see 'hasys docs uninstall'")
+    else:
         question = msg(
             "cli_uninstall.confirm",
             "{node} will stop, and cluster {cluster} will count it as down. If the other members have no majority, "
@@ -37,13 +47,13 @@ def uninstall(ctx: click.Context, path: Path | None, yes: bool, unit_dir: Path) 
             node=config.name,
             cluster=config.cluster,
         )
-        click.confirm(translate(question, err=True), abort=True, err=True)
-    ctx.invoke(install, path=config.path, remove=True, unit_dir=unit_dir)
-    echo(
-        msg(
+        next_steps = msg(
             "cli_uninstall.next_steps",
             "to end its membership, run 'hasys member remove {node}' on another server; to remove the program, see "
             "'hasys docs uninstall'",
             node=config.name,
         )
-    )
+    if not yes:
+        click.confirm(translate(question, err=True), abort=True, err=True)
+    ctx.invoke(install, path=config.path, remove=True, unit_dir=unit_dir)
+    echo(next_steps)

@@ -10,10 +10,12 @@ import grpc
 import pytest
 
 from hasys.api.schema.errors import Denied
+from hasys.node.leave import was_removed
 from hasys.v1 import api_pb2, store_pb2
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
 from tests.support.api.cluster import Cluster, running_cluster
+from tests.support.api.pki import node_config
 from tests.support.messages import english, pattern
 
 pytestmark = pytest.mark.anyio
@@ -108,3 +110,23 @@ async def test_client_fails_over_from_removed_member(cluster: Cluster) -> None:
     client = await cluster.client("admin", "admin", "n3", "n2")
     assert len((await client.list("Node", stale=True)).objects) == 3
     assert (await anext(client.watch(["Node"]))).changes
+
+
+@pytest.mark.parametrize("is_running", [True, False])
+async def test_member_can_find_out_that_it_was_removed(cluster: Cluster, tmp_path: Path, is_running: bool) -> None:
+    config = node_config(tmp_path, "n3", cluster.specs, cluster.authority.issue("n3", "node"))
+    assert not await was_removed(config, TIMEOUT_SECONDS)
+    remove_member(cluster, "n3")
+    cluster.members["n3"].engine.simulate_removal()
+    if not is_running:
+        await cluster.members["n3"].stop()
+    assert await was_removed(config, TIMEOUT_SECONDS)
+
+
+async def test_removal_is_not_assumed_without_a_response(cluster: Cluster, tmp_path: Path) -> None:
+    config = node_config(tmp_path, "n3", cluster.specs, cluster.authority.issue("n3", "node"))
+    for member in cluster.members.values():
+        await member.stop()
+    assert not await was_removed(config, 0.1)
+    config.key.unlink()
+    assert not await was_removed(config, 0.1)

@@ -6,6 +6,7 @@ import json
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -23,6 +24,7 @@ def test_uninstall_removes_only_the_units_and_only_if_confirmed(
     is_removed: bool,
 ) -> None:  # fmt: skip
     monkeypatch.setattr("hasys.node.systemd.is_running", lambda: False)
+    monkeypatch.setattr("hasys.cli.commands.uninstall.was_removed", AsyncMock(return_value=False))
     monkeypatch.setenv(CONFIG_VARIABLE, str(cluster_dir / "n1/node.yaml"))
     unit = tmp_path / "hasys-demo-n1.service"
     unit.touch()
@@ -30,6 +32,20 @@ def test_uninstall_removes_only_the_units_and_only_if_confirmed(
     result = hasys("uninstall", "--unit-dir", tmp_path, *options, text=answer)
     assert (result.exit_code, unit.exists()) == ((0, False) if is_removed else (1, True)), result.output
     assert sorted(cluster_dir.rglob("*")) == files
+
+
+@pytest.mark.parametrize("is_member", [True, False])
+def test_uninstall_mentions_majority_and_membership_only_on_a_member(
+    hasys: Run, cluster_dir: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_member: bool
+) -> None:
+    monkeypatch.setattr("hasys.node.systemd.is_running", lambda: False)
+    monkeypatch.setattr("hasys.cli.commands.uninstall.was_removed", AsyncMock(return_value=not is_member))
+    (tmp_path / "hasys-demo-n1.service").touch()
+    result = hasys("uninstall", "--config", cluster_dir / "n1/node.yaml", "--unit-dir", tmp_path, text="y\n")
+    assert result.exit_code == 0, result.output
+    assert has_message(result.stderr, "cli_uninstall.confirm") == is_member
+    assert has_message(result.stderr, "cli_uninstall.confirm_removed") != is_member
+    assert has_message(result.stdout, "cli_uninstall.next_steps") == is_member
 
 
 @pytest.mark.parametrize("dry_run", [True, False])
