@@ -165,7 +165,7 @@ def _render_yaml(heading: str, content: Mapping[str, object]) -> str:
     return f"# {heading}\n" + yaml.safe_dump(content, sort_keys=False, default_flow_style=None, width=120)
 
 
-def start_command_without_systemd(member: Member, out: Path = Path()) -> str:
+def start_command_without_systemd(member: Member, out: Path) -> str:
     """Return the command that starts a member without systemd, given that its directory is below ``out``."""
     verb = "witness" if member.role == "Witness" else "node"
     return f"hasys {verb} run --config {out / member.name / 'node.yaml'}"

@@ -13,6 +13,7 @@ from pathlib import Path
 import click
 
 from hasys.api.join.token import JOIN_PORT
+from hasys.cli.copy_instructions import print_copy_instructions
 from hasys.cli.join_token_output import JOIN_PORT_OPTION, print_tokens
 from hasys.cli.output_translation import echo, translate, warn
 from hasys.config import ALONE_ALLOWED, ARBITER, POLICIES, SAFE
@@ -26,11 +27,7 @@ from hasys.node.bootstrap import (
     require_local_member,
     start_service_and_invite_members,
 )
-from hasys.node.cluster_config_directory_writer import (
-    check_directories_absent,
-    start_command_without_systemd,
-    write_cluster_directories,
-)
+from hasys.node.cluster_config_directory_writer import check_directories_absent, write_cluster_directories
 from hasys.node.etcd_settings import ETCD_PROFILE, access_from_options, check_etcd_compatibility
 from hasys.node.init_validation import ClusterPlan, assign_sites, parse_member, plan_cluster
 from hasys.util.files import PUBLIC_MODE, create_and_sync_file
@@ -195,7 +192,7 @@ def init(
         if tokens := start_service_and_invite_members(plan, out, local_member, door_port, echo, warn):
             print_tokens(tokens)
     else:
-        _print_copy_instructions(plan, out)
+        _print_next_steps(plan, out)
     if first_group:
         echo(msg("cli_init.then_apply", "  then: hasys apply -f {path} --wait", path=out / first_group.filename))
 
@@ -236,17 +233,9 @@ def _print_summary(plan: ClusterPlan, out: Path) -> None:
         )
 
 
-def _print_copy_instructions(plan: ClusterPlan, out: Path) -> None:
+def _print_next_steps(plan: ClusterPlan, out: Path) -> None:
     for member in plan.members:
-        echo(
-            msg(
-                "cli_init.copy_directory",
-                "  on {node}: copy {path}/, then: {command}",
-                node=member.name,
-                path=out / member.name,
-                command=start_command_without_systemd(member),
-            )
-        )
+        print_copy_instructions(member, plan.cluster, out)
     echo(
         msg(
             "cli_init.use_context",

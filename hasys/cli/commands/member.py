@@ -15,6 +15,7 @@ from hasys.api.schema.prose_fields import get_prose
 from hasys.cli import cluster_connection
 from hasys.cli.cluster_connection import timeout_option
 from hasys.cli.cluster_context_selection import context_option, context_path, current_cluster_dir
+from hasys.cli.copy_instructions import print_copy_instructions
 from hasys.cli.join_token_output import print_tokens
 from hasys.cli.name_completion import NODE
 from hasys.cli.output.printing import format_role_and_site, output_option, print_json, print_table
@@ -24,7 +25,6 @@ from hasys.config.member_conversion import member_from_proto
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused, Unavailable
 from hasys.node import paths as node_paths
-from hasys.node.cluster_config_directory_writer import start_command_without_systemd
 from hasys.node.init_validation import check_dns_label, parse_member
 from hasys.node.join_server_launcher import invite_members, load_local_member
 from hasys.node.member_machine_verification import load_local_members
@@ -309,15 +309,9 @@ def _print_join_instructions(new: NewMember) -> None:
     if new.uses_token:
         print_tokens(invite_members(new.out, [name]))
     else:
-        echo(
-            msg(
-                "cli_member.copy_directory",
-                "copy {path}/ to {node} and start it there: {command}",
-                path=new.out / name,
-                node=name,
-                command=start_command_without_systemd(new.member),
-            )
-        )
+        from hasys.api.client import load_context
+
+        print_copy_instructions(new.member, load_context(context_path()).cluster, new.out)
 
 
 def _print_membership(response: api.ChangeMemberResponse) -> None:

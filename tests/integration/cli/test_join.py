@@ -16,6 +16,7 @@ from hasys.api.client import load_context
 from hasys.config import node_yaml_parser as node_config
 from hasys.node import invitations as node_invitations
 from hasys.node import join
+from hasys.node import paths as node_paths
 from hasys.node.certificate_renewal import read_validity
 from hasys.node.pki import common_name, organizational_unit, read_certificate
 from hasys.util.files import exclusive_lock
@@ -274,6 +275,15 @@ def test_init_without_local_address_writes_nothing_to_etc(hasys: Run, tmp_path: 
     result = hasys("init", "--cluster", "shop", "--node=n1=240.0.0.1", "--node=n2=240.0.0.2")
     assert (result.exit_code, has_message(result.stderr, "init.no_local_address")) == (1, True)
     assert not (tmp_path / "etc").exists()
+
+
+def test_init_with_out_prints_start_commands_with_and_without_systemd(hasys: Run, tmp_path: Path) -> None:
+    members = "--node=n1=127.0.0.1:21411", "--node=n2=127.0.0.1:21421", "--witness=w=127.0.0.1:21431"
+    output = hasys("init", "--cluster", "shop", *members, "--out", tmp_path / "out").stdout
+    for name, verb in (("n1", "node"), ("w", "witness")):
+        config = node_paths.CLUSTERS_DIR / "shop" / name / "node.yaml"
+        assert f"hasys install --config {config} --start" in output
+        assert f"hasys {verb} run --config {config}" in output
 
 
 def test_init_checks_join_port_before_writing(hasys: Run, joinable: JoinableCluster, tmp_path: Path) -> None:

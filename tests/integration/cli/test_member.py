@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -66,7 +67,8 @@ def test_replace_adds_no_member_while_a_group_lists_the_old_one(cluster: RealClu
 
 def test_voters_are_added_one_at_a_time_and_removed_voter_logs_its_removal(cluster: RealCluster) -> None:
     output = cluster.run_ok(*cluster.add_args("n4"))
-    assert "hasys node run --config n4/node.yaml" in output
+    assert re.search(r"hasys install --config \S+/n4/node.yaml --start", output)
+    assert re.search(r"hasys node run --config \S+/n4/node.yaml", output)
     assert cluster.states()["n4"] == "Joining"
     assert has_message(cluster.run_refused(*cluster.add_args("n5")), "raft.learner_behind", names="n4")
     assert not (cluster.directory / "n5").exists(), "a refused change leaves no folder"
