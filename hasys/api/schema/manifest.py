@@ -170,7 +170,11 @@ class _Parser:
         try:
             for document in yaml_tree.parse(text):
                 if not (isinstance(document, Scalar) and _is_null(document)):
+                    fault_count = len(self.faults)
                     yield from self._parse_document(document)
+                    if len(self.faults) > fault_count:  # In a valid document, such characters may be intended.
+                        for line, message in dict(yaml_tree.find_misplaced_spaces(document)).items():
+                            self.add_fault(line, "", message)
         except YamlSyntaxError as e:
             self.add_fault(e.line, "", e.message)
 

@@ -32,6 +32,9 @@ _INVISIBLE_CHARS = {
 }
 """Characters that look like spaces but that YAML does not treat as spaces."""
 
+_MISPLACED_SPACE = re.compile(r"\A(?:-|[\w./-]+:)?([\u00a0\u3000])|([\u00a0\u3000])\Z")
+"""Matches such a character where the author meant a separator: around a scalar, or after ``key:`` or ``-``."""
+
 _LOADER = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 _TEXT_TAG = "tag:yaml.org,2002:str"
 
@@ -135,6 +138,28 @@ def _stray_character_hint(text: str, line: int) -> str:
         if description
         else ""
     )
+
+
+def find_misplaced_spaces(document: YamlValue) -> Iterator[tuple[int, str]]:
+    """Yield the line and a message for each key or unquoted value with an invisible character in place of a space.
+
+    YAML reads such a character as part of the text, so the document parses, but not as its author sees it.
+    """
+    pending = [document]
+    while pending:
+        value = pending.pop()
+        if isinstance(value, YamlMapping):
+            pending += [Scalar(line, key, plain=True) for key, line in value.lines.items()]
+            pending += value.entries.values()
+        elif isinstance(value, YamlList):
+            pending += value.items
+        elif value.plain and (match := _MISPLACED_SPACE.search(value.text)):
+            message = msg(
+                "yaml.misplaced_space",
+                "this line contains {description}, which YAML reads as text: replace it with a plain space",
+                description=_INVISIBLE_CHARS[match[1] or match[2]],
+            )
+            yield value.line, message
 
 
 def _parse_documents(text: str) -> Iterator[YamlValue]:

@@ -12,12 +12,12 @@ from hypothesis import strategies as st
 
 from hasys.api.schema.errors import Fault
 from hasys.api.schema.field_rules import fill_defaults
-from hasys.api.schema.kinds import KINDS, Ref
+from hasys.api.schema.kinds import API_VERSION, KINDS, Ref
 from hasys.api.schema.manifest import load, to_json, to_yaml
 from hasys.model.errors import Refused
 from hasys.v1 import objects_pb2 as pb
 from tests.proofs import proves
-from tests.support.messages import english, pattern
+from tests.support.messages import english, has_message, pattern
 
 EXAMPLE_MANIFEST = """\
 apiVersion: hasys/v1
@@ -265,6 +265,35 @@ def test_fault_is_reported_with_file_line_field_and_fix(text: str, expected: str
 )
 def test_error_names_invisible_characters_and_code_fences_in_pasted_text(text: str, fix: str) -> None:
     assert faults(text)[-1].endswith(fix)
+
+
+@pytest.mark.parametrize(("space", "code"), [("\u00a0", "yaml.no_break_space"), ("\u3000", "yaml.full_width_space")])
+@pytest.mark.parametrize(
+    ("body", "line"),
+    [
+        ("kind_: Group\nmetadata: {name: web}", 2),
+        ("kind: Group_\nmetadata: {name: web}", 2),
+        ("kind: Group\nmetadata:\n  name:_web", 4),
+        ("kind: Group\nmetadata:\n  name_: web", 4),
+        ("kind: Group\nmetadata:\n  name: _web", 4),
+        ("kind: Group\nmetadata:\n__name: web", 4),
+        ("kind: Group\nmetadata: {name:_web}", 3),
+        ("kind: Group\nmetadata: {name: web}\nspec:\n  nodes:\n    -_n1", 6),
+    ],
+)
+def test_error_names_an_invisible_character_that_yaml_accepts(body: str, line: int, space: str, code: str) -> None:
+    text = f"apiVersion: {API_VERSION}\n" + body.replace("_", space)
+    assert [
+        fault
+        for fault in faults(text)
+        if fault.startswith(f"m.yaml:{line}: ")
+        and has_message(fault, "yaml.misplaced_space", description=english(code))
+    ]
+
+
+def test_no_break_space_within_text_is_not_blamed_for_another_fault() -> None:
+    text = f"apiVersion: {API_VERSION}\nkind: Grup\nmetadata: {{name: a\u00a0b, group: '\u00a0'}}"
+    assert len(faults(text)) == 1
 
 
 @pytest.mark.parametrize(
