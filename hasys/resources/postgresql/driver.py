@@ -99,7 +99,10 @@ class PostgreSQLDriver(Driver):
         self._handle.on_change = lambda: self._report_replica_status(replica)
         self._policy.used = 0
         while True:
-            self.set_state(State.STARTING, self.condition.message)
+            if self.condition.state is State.RUNNING:  # The spec changed in place, and the server keeps serving.
+                self._report_replica_status(replica)
+            else:
+                self.set_state(State.STARTING, self.condition.message)
             await self.context.wait_for_permit()
             self._paths.save_record()
             started_at = anyio.current_time()

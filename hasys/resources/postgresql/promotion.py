@@ -134,6 +134,7 @@ class PrimaryRole:
         timeline = await server.session.query_value(_TIMELINE_QUERY)
         if (record.primary, record.epoch, record.line) == (self._context.node, self._store.epoch, timeline):
             self._context.set_state(ReplicaState.PRIMARY, timeline=timeline)
+            self._context.on_change()  # A driver that replaced another one needs the status even if it is unchanged.
             return True
         await server.stop(STOP_TIMEOUT_SECONDS)
         return False

@@ -64,7 +64,8 @@ class ReplicatedDirectoryDriver(Driver):
         )
 
     async def run(self) -> None:
-        self.set_state(State.STARTING, self.condition.message)
+        if self.condition.state is not State.RUNNING:  # After a spec change in place, the directory keeps serving.
+            self.set_state(State.STARTING, self.condition.message)
         await self.context.wait_for_permit()
         self._paths.save_record()
         instance = self.context.instance

@@ -174,3 +174,19 @@ def test_j4_primary_with_a_hung_disk_fails_over_and_rejoins_when_it_recovers() -
             machine.run("fsfreeze", "-u", "/var/lib/postgresql")
         cluster.wait_redundant("db", timeout=RECOVERY_SECONDS)
         assert not harness.acknowledged_rows() - harness.read_rows()
+
+
+@pytest.mark.timeout(600)
+@pytest.mark.skipif(not (BIN_DIR / "initdb").exists(), reason="needs PostgreSQL: make databases")
+def test_adding_a_client_network_leaves_the_group_running() -> None:
+    with replicated_database() as harness:
+        cluster = harness.cluster
+        active = cluster.wait_redundant("db", timeout=RECOVERY_SECONDS)
+        interruptions = cluster.hasys("events", "db").count("GroupInterrupted")
+        manifest = cluster.lab.record.data / "db.yaml"
+        manifest.write_text(manifest.read_text().replace("clients: [", "clients: [198.51.100.0/24, "))
+        assert "configured" in cluster.hasys("apply", "-f", str(manifest), "--wait", timeout=RECOVERY_SECONDS)
+        harness.wait_for_writes()
+        assert cluster.wait_redundant("db", timeout=RECOVERY_SECONDS) == active
+        assert group_of(cluster.status(), "db")["phase"] == "Running"
+        assert cluster.hasys("events", "db").count("GroupInterrupted") == interruptions

@@ -209,3 +209,23 @@ async def test_standby_follows_until_deleted_group_has_stopped(tmp_path):
             agent.put(deleted, deleting(database()))
             await anyio.sleep(1)
             assert ("stop db" in agent.take_log()) == (not holder)
+
+
+async def test_primary_stays_running_when_its_spec_changes_in_place(tmp_path):
+    """The replica's status does not change, so the new driver receives no notification from it."""
+    async with running_agent(tmp_path) as agent:
+        agent.put(node("n2"), assigned_group(primary="n1"), database())
+        agent.permit("web", 1)
+        await anyio.sleep(1)
+        managed = agent.replicas.get_or_create_replica(database())
+        (await managed.get_replica()).status = ReplicaStatus(ReplicaState.PRIMARY)
+        managed.on_change()
+        await anyio.sleep(1)
+        before = len(agent.store.reported_states("db"))
+        changed = database()
+        changed.metadata.generation = 2
+        changed.spec.clients.append("198.51.100.0/24")
+        agent.put(changed)
+        await anyio.sleep(1)
+        assert set(agent.store.reported_states("db")[before:]) == {"Running"}
+        assert "stop db" not in agent.take_log()
