@@ -44,7 +44,7 @@ def move(site: str, stop_time: float, yes: bool, timeout: float) -> None:
     """
     plan = run_with_client(lambda cluster: plan_site_switchover(cluster, site))
     site_name = plan.leader.site or FIRST_SITE_LABEL
-    for line in _describe_plan(plan):
+    for line in _describe_plan(plan, site):
         echo(line, err=True)
     echo(
         msg(
@@ -64,7 +64,8 @@ def move(site: str, stop_time: float, yes: bool, timeout: float) -> None:
     echo(msg("cli_site_move.done", "the cluster has moved to {site}", site=site_name))
 
 
-def _describe_plan(plan: SiteSwitchoverPlan) -> Iterator[str]:
+def _describe_plan(plan: SiteSwitchoverPlan, site: str) -> Iterator[str]:
+    """Yield the lines that describe what happens to each group. ``site`` is the site or node that the user named."""
     site_nodes = {node.name for node in plan.status.nodes if node.site == plan.leader.site}
     for group in plan.status.groups:
         destinations = (
@@ -94,6 +95,20 @@ def _describe_plan(plan: SiteSwitchoverPlan) -> Iterator[str]:
                     names=names,
                 )
             )
+            candidates = site_nodes & set(group.nodes)
+            if group.name in plan.destinations and len(candidates) > 1 and site not in destinations:
+                yield msg(
+                    "cli_site_move.destination_rule",
+                    "    {node} is chosen by this order: usable nodes with in-sync replicas first, then priority",
+                    node=names,
+                )
+                if site in candidates:
+                    yield msg(
+                        "cli_site_move.named_node_selects_site",
+                        "    {node} only selects the site; after the move, run 'hasys switchover {group} --to {node}'",
+                        node=site,
+                        group=group.name,
+                    )
         else:
             yield msg(
                 "cli_site_move.group_stays",

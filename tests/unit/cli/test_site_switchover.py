@@ -8,13 +8,14 @@ from typing import cast
 import pytest
 
 from hasys.cli.cluster_connection import ClusterClient
+from hasys.cli.commands.site_move import _describe_plan
 from hasys.model.errors import Refused
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 from hasys.workflows import site_switchover
 from tests.proofs import proves
 from tests.support.cli import virtual_time
-from tests.support.messages import pattern
+from tests.support.messages import has_message, pattern
 
 pytestmark = proves("A25")
 REPLICA_BEHIND = "db: dr1: its replica is behind"
@@ -84,3 +85,18 @@ def test_groups_restart_before_stop_timeout_when_stop_leaves_replica_behind() ->
     with pytest.raises(Refused, match=pattern("site_switchover.rolled_back")):
         run_site_move(leader)
     assert leader.operations == [("Stop", "db", 0.0), ("Start", "db", pytest.approx(10.0, abs=0.5))]
+
+
+@pytest.mark.parametrize(
+    ("site", "destination", "explains_rule", "suggests_switchover"),
+    [("n1", "n2", True, True), ("seoul", "n2", True, False), ("n1", "n1", False, False)],
+)
+def test_plan_explains_a_destination_that_the_user_did_not_name(
+    site: str, destination: str, explains_rule: bool, suggests_switchover: bool
+) -> None:
+    nodes = [api.NodeView(name=name, site="seoul") for name in ("n1", "n2")]
+    group = api.GroupView(name="db", active="dr1", nodes={"dr1": "Active", "n1": "Standby", "n2": "Standby"})
+    status = api.StatusResponse(nodes=nodes, groups=[group])
+    output = "\n".join(_describe_plan(site_switchover.SiteSwitchoverPlan(status, nodes[0], {"db": destination}), site))
+    assert has_message(output, "cli_site_move.destination_rule") == explains_rule
+    assert ("hasys switchover db --to n1" in output) == suggests_switchover
