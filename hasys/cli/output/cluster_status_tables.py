@@ -13,7 +13,13 @@ from hasys.api.schema.json_output import (
 from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import format_duration, format_elapsed, format_time, nanoseconds
 from hasys.cli.output.drill_report import DRILL_OVERDUE_MESSAGE, format_drill_summary
-from hasys.cli.output.printing import TimeFormatter, format_role_and_site, make_table, styled_state
+from hasys.cli.output.printing import (
+    TimeFormatter,
+    displayed_state_and_node,
+    format_role_and_site,
+    make_table,
+    styled_state,
+)
 from hasys.cli.output.tables import SummaryLine
 from hasys.cli.output_translation import translate
 from hasys.model.coded_messages import concat, join_texts, msg
@@ -216,9 +222,10 @@ def _group_rows(group: api.GroupView, time_formatter: TimeFormatter) -> Iterable
     last = len(group.resources) + len(group.monitors) - 1
     for i, resource in enumerate(group.resources):
         branch = "└" if i == last else "├"
+        state, node = displayed_state_and_node(resource.state, resource.node, get_prose(resource, "message"))
         yield [
-            Text(f" {branch} {resource.kind}/{resource.name}"), styled_state(resource.state),
-            Text(resource.node or "-"), Text(""), Text(""), Text(""),
+            Text(f" {branch} {resource.kind}/{resource.name}"), styled_state(state),
+            Text(node or "-"), Text(""), Text(""), Text(""),
             _translated_text(get_prose(resource, "message")),
         ]  # fmt: skip
     for i, monitor in enumerate(group.monitors, start=len(group.resources)):

@@ -12,7 +12,7 @@ from hasys.api.schema.kinds.base import Column
 from hasys.api.schema.monitor_validation import monitor_type
 from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import format_duration, format_elapsed, format_time
-from hasys.cli.output.printing import TimeFormatter
+from hasys.cli.output.printing import TimeFormatter, displayed_state_and_node
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb
@@ -47,8 +47,12 @@ def format_age(created: Timestamp, now: datetime) -> str:
     return f"{minutes}m{total % 60}s" if minutes else f"{total}s"
 
 
+def _state_and_node(resource: Any) -> tuple[str, str]:
+    return displayed_state_and_node(resource.status.state, resource.status.node, get_prose(resource.status, "message"))
+
+
 def _format_state(message: Any) -> str:
-    return "Deleting" if message.metadata.HasField("deleting") else str(message.status.state or "Stopped")
+    return "Deleting" if message.metadata.HasField("deleting") else _state_and_node(message)[0] or "Stopped"
 
 
 def _format_failover_mode(group: pb.Group) -> str:
@@ -83,7 +87,7 @@ def _format_monitor_messages(monitor: pb.Monitor) -> str:
 _NAME = Column("NAME", lambda o: o.metadata.name)
 _GROUP = Column("GROUP", lambda o: o.metadata.group)
 _RESOURCE_STATUS = (
-    Column("NODE", lambda o: o.status.node),
+    Column("NODE", lambda o: _state_and_node(o)[1]),
     Column("STATE", _format_state),
     Column("AFTER", lambda o: ",".join(o.spec.after), wide=True),
     Column("MESSAGE", lambda o: get_prose(o.status, "message"), wide=True),

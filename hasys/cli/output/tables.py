@@ -156,7 +156,10 @@ class TableLayout:
         longest = max(range(1, last + 1), key=lambda index: self._text_widths[index], default=last)
         if self._text_widths[last]:
             return last
-        return longest if self._text_widths[longest] >= MIN_MESSAGE_WIDTH else None
+        if self._text_widths[longest] >= MIN_MESSAGE_WIDTH:
+            return longest
+        # The heading of an empty last column must not take space from the columns that have content.
+        return last if last and self._widths[last].total() == 1 else None
 
 
 class Table:

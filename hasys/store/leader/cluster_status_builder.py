@@ -165,7 +165,7 @@ class StatusBuilder:
     def _node_status(self, node: pb.Node, view: ClusterView | None, facts: Mapping[str, NodeFacts]) -> api.NodeView:
         name = node.metadata.name
         result = api.NodeView(
-            name=name, role=pb.NodeSpec.Role.Name(node.spec.role), addresses=node.spec.addresses, site=node.spec.site
+            name=name, role=effective_role(node.spec), addresses=node.spec.addresses, site=node.spec.site
         )
         if node.status.HasField("certificate_ends"):
             result.certificate_ends.CopyFrom(node.status.certificate_ends)
@@ -401,6 +401,11 @@ def _resource_status(obj: pb.Object, assignment: pb.Assignment) -> api.ResourceV
     else:
         result.node, result.state = assignment.node, "Unknown"
     return result
+
+
+def effective_role(spec: pb.NodeSpec) -> str:
+    """Return a node's current role. A voter whose site is no longer the primary site has no vote, so it observes."""
+    return "Observer" if spec.copies and spec.role == pb.NodeSpec.Voter else pb.NodeSpec.Role.Name(spec.role)
 
 
 def _add_database_replicas(result: api.ResourceView, replicas: Mapping[str, pb.CopyStatus], view: ClusterView) -> None:
