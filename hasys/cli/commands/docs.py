@@ -20,6 +20,7 @@ _DIRECTORIES = {"": PACKAGE_DIR / "pages", "examples/": PACKAGE_DIR / "examples"
 _SUFFIXES = (".md", ".yaml", ".json")
 _SEARCH_PATH = ("guides", "tutorial", "concepts", "reference")
 _HEADINGS_PER_PAGE = 3
+_PAGES_PER_HINT = 3
 
 
 def list_pages() -> list[str]:
@@ -81,6 +82,23 @@ def _format_matches(term: str, matches: list[PageMatch]) -> str:
     return "\n".join(lines) + "\n"
 
 
+def _former_name_hint(requested: str, page: str) -> str:
+    """Return the lines that point to other pages if a word led to ``page`` only as its former name, or else ""."""
+    if "/" in requested or requested in page.split("/"):
+        return ""
+    lines = [msg("cli_docs.former_name", "{term!r} is a former name of the page {page}", term=requested, page=page)]
+    if requested == "health":
+        lines.append(
+            msg(
+                "cli_docs.health_hint",
+                "for the cluster's health, run 'hasys status'; for health checks, run 'hasys docs guides/monitors'",
+            )
+        )
+    elif others := [match.page for match in _search_manual(requested) if match.page != page][:_PAGES_PER_HINT]:
+        lines.append(msg("cli_docs.see_also", "see also: {pages}", pages=", ".join(others)))
+    return "".join(f"{translate(line, err=True)}\n" for line in lines)
+
+
 def _complete_page(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
     return [name for name in list_pages() if name.startswith(incomplete)]
 
@@ -97,7 +115,9 @@ def docs(page: str, listed: bool) -> None:
     if listed:
         click.echo("\n".join(list_pages()))
         return
-    name = resolve_page(page.removeprefix("docs/").removesuffix(".md").strip("/"))
+    requested = page.removeprefix("docs/").removesuffix(".md").strip("/")
+    name = resolve_page(requested)
+    hint = "" if name is None else _former_name_hint(requested, name)
     if name is not None:
         path = _page_path(name)
         text = path.read_text("utf-8")
@@ -112,6 +132,7 @@ def docs(page: str, listed: bool) -> None:
             )
         )
     if sys.stdout.isatty():
-        click.echo_via_pager(text)
+        click.echo_via_pager(f"{hint}\n{text}" if hint else text)  # The pager would hide standard error.
     else:
+        click.echo(hint, nl=False, err=True)
         click.echo(text, nl=False)

@@ -100,3 +100,12 @@ def test_word_that_names_no_page_lists_the_pages_that_contain_it(hasys: Run, wor
 def test_absent_word_or_mistyped_page_is_refused_without_output(hasys: Run, name: str) -> None:
     result = hasys("docs", name)
     assert (result.exit_code, result.stdout) == (1, "")
+
+
+def test_former_name_prints_its_page_with_a_hint_to_other_pages(hasys: Run) -> None:
+    result = hasys("docs", "health")
+    assert result.stdout == (ROOT / "docs/guides/external-load-balancers.md").read_text("utf-8")
+    assert "guides/monitors" in result.stderr
+    assert "hasys status" in result.stderr
+    assert "guides/backup" in hasys("docs", "store").stderr
+    assert hasys("docs", "two-nodes").stderr == ""
