@@ -31,7 +31,9 @@ from hasys.node.doctor.uid_gid_consistency import check_file_owners
 from hasys.node.member_machine_verification import load_local_members
 from hasys.util.quarantine import Quarantine
 
-_STATE_LABELS = {GOOD: ("ok", "green"), WARN: ("look", "yellow"), BAD: ("BAD", "bold red")}
+_STATE_LABELS = {GOOD: ("ok", "green"), WARN: ("warning", "yellow"), BAD: ("BAD", "bold red")}
+_CHECK_LABELS = {"ways to others": "connectivity", "authority": "CA certificate"}
+"""The names that users see for the checks whose names in JSON are not standard terms."""
 
 
 @click.command()
@@ -47,20 +49,20 @@ def doctor(path: Path | None, output: str) -> None:
     """Check this machine for problems and suggest fixes.
 
     With --config, the configuration of that node is checked as well. The command changes nothing. It fails if a problem
-    would keep hasys from working; findings marked "look" are warnings.
+    would keep hasys from working; warnings do not make it fail.
     """
     findings = list(run_checks(path or _local_config_path()))
     if output == "json":
         print_json([{"check": f.check, "state": f.state, "found": f.detail, "mend": f.fix} for f in findings])
     else:
         rows: list[list[str | Text]] = [
-            [_state_label(f), Text(translate(f.check)), Text(translate(f.detail))] for f in findings
+            [_state_label(f), Text(_check_label(f.check)), Text(translate(f.detail))] for f in findings
         ]
         print_table(("", "CHECK", "FOUND"), rows)
         for finding in findings:
             if finding.fix:
                 print_renderables(
-                    [Text(f"{_state_label(finding)}: {translate(finding.check)}: {translate(finding.fix)}")]
+                    [Text(f"{_state_label(finding)}: {_check_label(finding.check)}: {translate(finding.fix)}")]
                 )
     failed = [f.check for f in findings if f.state == BAD]
     if failed:
@@ -70,9 +72,13 @@ def doctor(path: Path | None, output: str) -> None:
                 "{count} of {total} checks failed: {names}",
                 count=len(failed),
                 total=len(findings),
-                names=", ".join(translate(check, err=True) for check in failed),
+                names=", ".join(_check_label(check, err=True) for check in failed),
             )
         )
+
+
+def _check_label(check: str, *, err: bool = False) -> str:
+    return translate(_CHECK_LABELS.get(check, check), err=err)
 
 
 def _state_label(finding: Finding) -> Text:
