@@ -10,7 +10,7 @@ from hasys.api.schema.kinds import Resource, kind_name, unwrap_resource
 from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import format_duration, format_elapsed, format_time, nanoseconds
 from hasys.cli.output.cluster_status_tables import PROCESS_COLUMNS, format_named_state, process_row
-from hasys.cli.output.printing import format_role_and_site
+from hasys.cli.output.printing import displayed_state_and_node, format_role_and_site
 from hasys.cli.output_translation import translate
 from hasys.cli.top.cluster_state import ClusterSnapshot, Subject
 from hasys.model.coded_messages import concat, join_texts, msg
@@ -134,13 +134,22 @@ def _step_cells(name: str, steps: dict[str, Resource], views: dict[str, api.Reso
     view = views.get(name, api.ResourceView(name=name))
     step = steps.get(name)
     if step is None:
-        return (f"  {view.kind}/{name}", view.state, view.node or "-", "-", "-", get_prose(view, "message"))
+        state, node = displayed_state_and_node(view.state, view.node, get_prose(view, "message"))
+        return (f"  {view.kind}/{name}", state, node or "-", "-", "-", get_prose(view, "message"))
     status = step.status
     exit_code = str(status.exit_code) if status.exited else "-"
-    state, node = view.state or status.state or "Stopped", view.node or status.node or "-"
+    message = get_prose(view, "message") or get_prose(status, "message")
+    state, node = displayed_state_and_node(view.state or status.state or "Stopped", view.node or status.node, message)
     restarts = msg("top.restart_count", " (restarted {restarts}x)", restarts=status.restarts) if status.restarts else ""
-    message = (get_prose(view, "message") or get_prose(status, "message")) + restarts
-    return (f"  {kind_name(step)}/{name}", state, node, ",".join(step.spec.after) or "-", exit_code, message.strip())
+    message += restarts
+    return (
+        f"  {kind_name(step)}/{name}",
+        state,
+        node or "-",
+        ",".join(step.spec.after) or "-",
+        exit_code,
+        message.strip(),
+    )
 
 
 def _step_output_tail_lines(text: str) -> Iterator[str]:

@@ -8,6 +8,7 @@ from hasys.api.schema.prose_fields import set_prose
 from hasys.cli.output.cluster_status_tables import render_status
 from hasys.cli.output.columns import build_table
 from hasys.cli.output.printing import format_role_and_site, render_to_text
+from hasys.cli.top.details import _step_cells
 from hasys.model.coded_messages import msg
 from hasys.store.leader.cluster_status_builder import effective_role
 from hasys.v1 import api_pb2 as api
@@ -45,3 +46,10 @@ def test_resource_of_other_nodes_is_not_shown_as_running() -> None:
     set_prose(address.status, message=ONLY_ON_DR1)
     headings, (row,) = build_table("VirtualIP", [address], wide=False)
     assert (row[headings.index("STATE")], row[headings.index("NODE")]) == ("Stopped", "-")
+
+
+def test_top_does_not_show_a_resource_of_other_nodes_as_running() -> None:
+    view = api.ResourceView(kind="VirtualIP", name="busan", state="Running", node="n1")
+    set_prose(view, message=ONLY_ON_DR1)
+    for steps in ({}, {"busan": pb.VirtualIP()}):
+        assert _step_cells("busan", steps, {"busan": view})[1:3] == ("Stopped", "-")
