@@ -7,6 +7,7 @@ import re
 import shlex
 import shutil
 from collections.abc import Mapping, Sequence
+from ipaddress import ip_address, ip_network
 
 from hasys.lab.cluster import group_of, is_ready, runs
 from hasys.lab.feed import Status
@@ -56,8 +57,10 @@ class Servers:
         can contain a replicated directory.
         """
         layers = self.images.with_hasys(software) if installed else self.images.without_hasys(software)
-        routes = "".join(f"\n  up ip route replace {network} dev eth0" for network in _NETWORKS)
         for name in names:
+            # The kernel's route to the machine's own network must stay, because modules detect that network by it.
+            others = [network for network in _NETWORKS if ip_address(addresses[name]) not in ip_network(network)]
+            routes = "".join(f"\n  up ip route replace {network} dev eth0" for network in others)
             device = (shared_devices or {}).get(name, "")
             address = f"{addresses[name]}/24{routes}"
             self.machines[name] = BareMachine(
