@@ -36,7 +36,8 @@ def _wait_until_released(servers: Servers, *names: str) -> None:
 
 
 @pytest.mark.page("guides/postgresql.md")
-def test_postgresql(servers: Servers, page: Reader) -> None:
+@pytest.mark.parametrize("method", ["module", "manifest"])
+def test_postgresql(servers: Servers, page: Reader, method: str) -> None:
     servers.boot("n1", software=["postgresql"])
     servers.create_cluster()
     n1, n2 = servers["n1"], servers["n2"]
@@ -46,7 +47,15 @@ def test_postgresql(servers: Servers, page: Reader) -> None:
 
     page.run_through("n2# apt install")
     _configure(servers, "n2")
-    page.run_through("hasys new postgresql")
+    install_module = next(step.text for step in page.remaining if "hasys module install" in step.label)
+    if method == "module":
+        page.skip("hasys new postgresql", "the page offers it as an alternative")
+        page.run_through("hasys module install")
+        n1.run(f"{LOCAL_PSQL} -c \"alter role postgres password 'secret'\"")
+        n1.run("umask 077 && echo '*:*:*:postgres:secret' >.pgpass")  # Replaces the prompt of psql.
+    else:
+        page.skip("hasys module install", "the page offers it as an alternative")
+        page.run_through("hasys new postgresql")
     assert _orders(servers) == ["keyboard"]
     servers.wait_redundant("db")
     page.run_through("--to n2")
@@ -67,6 +76,13 @@ def test_postgresql(servers: Servers, page: Reader) -> None:
 
     servers.wait_redundant("db")
     _restore_to_point_in_time(servers, page)
+    if method == "module":
+        page.skip("hasys apply", "the page says to install the module again")
+        result = servers.type("n1", install_module)
+        assert result.status == 0, result.output
+    else:
+        n1.run("grep 'firstCopy: n1' db.yaml")
+        page.run_through("hasys apply")
     assert _orders(servers) == ["keyboard", "monitor", "mouse"]
     servers.wait_redundant("db")
     expect_phrases(page, run_inline(servers, "n2", "hasys quarantine list"), "db/")
@@ -101,5 +117,3 @@ def _restore_to_point_in_time(servers: Servers, page: Reader) -> None:
     servers.wait_success("n1", f"{LOCAL_PSQL} -c 'select pg_get_wal_replay_pause_state()' | grep -x paused")
     n1.run(f"{LOCAL_PSQL} -c 'select pg_wal_replay_resume()'")
     servers.wait_success("n1", f"{LOCAL_PSQL} -c 'select pg_is_in_recovery()' | grep -x f")
-    n1.run("grep 'firstCopy: n1' db.yaml")
-    page.run_through("hasys apply")
