@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -23,6 +24,10 @@ DOWN, ENTER = "\x1b[B", "\r"
 """The keys as a terminal sends them."""
 
 
+def _node_states(hasys: Run) -> set[str]:
+    return {node["state"] for node in json.loads(hasys("status", "-o", "json").stdout)["nodes"]}
+
+
 @pytest.fixture
 def store(hasys: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     """Run the store of n1, the only voter, with the group web. Neither n1's guard nor the observer n2 is running."""
@@ -39,6 +44,8 @@ def store(hasys: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterat
                     20,
                     "the store to take the group",
                 )
+                # Until the new leader has waited for a keep-alive, it would accept a forced failover to n2.
+                until(lambda: _node_states(hasys) == {"Lost"}, 20, "the leader to declare both nodes lost")
                 yield
             finally:
                 process.kill()
