@@ -7,6 +7,7 @@ import signal
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from click.testing import Result
@@ -61,6 +62,7 @@ def membership(monkeypatch: pytest.MonkeyPatch) -> FakeMembership:
 
     fake = FakeMembership()
     monkeypatch.setattr("hasys.cli.cluster_connection.connect", lambda: fake)
+    monkeypatch.setattr("hasys.api.client.load_context", lambda path: SimpleNamespace(cluster="demo"))
     monkeypatch.setattr(member, "_create_member_dir", create_member_dir)
     return fake
 
