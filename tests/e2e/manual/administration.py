@@ -29,7 +29,7 @@ def refusal(servers: Servers, machine: str, command: str) -> str:
 def set_editor(servers: Servers, script: str) -> None:
     """Select a shell script as root's text editor on n1. Its argument is the file."""
     servers.write("n1", "editor", f"#!/bin/sh\nset -e\n{script}\n")
-    servers["n1"].run("chmod +x editor && echo SELECTED_EDITOR=/root/editor >.selected_editor")
+    servers["n1"].run("chmod +x editor && ln -sf /root/editor /etc/alternatives/editor")
 
 
 def create_page(servers: Servers, machine: str) -> None:
