@@ -41,9 +41,8 @@ class Host:
         """Run a command. The demo's manager listens on all interfaces, so it gets a network with only a loopback."""
         argv, environment = ["bash", "-c", f"exec {command}"], dict(os.environ)
         if command.startswith("make "):  # make downloads packages, and must use the clone's own code.
-            environment = {
-                name: value for name, value in environment.items() if not name.startswith(("PYTHON", "MAKE"))
-            }
+            inherited = ("PYTHON", "MAKE", "ARGS")
+            environment = {name: value for name, value in environment.items() if not name.startswith(inherited)}
         else:
             # A test suite that runs as a background job would otherwise make the demo ignore Ctrl-C.
             argv = [*_LOOPBACK_ONLY, "env", "--default-signal=INT", *argv]
