@@ -73,6 +73,8 @@ def test_dns_names(servers: Servers, page: Reader) -> None:
     page.run_until("rndc reload")
     servers.write("ns", "/etc/bind/named.conf.local", read_block("guides/dns-names.md", "update-policy"))
     page.run_through("dig")
+    # hasys doctor reads the agent's disk cache, which is written up to a second after a change.
+    servers.wait_success("n2", "grep -qF shop.example.com /etc/hasys/shop/n2/data/last-known")
     run_inline(page, "n2# hasys doctor", "shop.example.com")
     run_inline(page, "n1# hasys switchover web --to n2")
     print(servers.wait_success("n1", f"{DIG} _hasys.shop.example.com TXT | grep 'hasys: history=0 epoch=.* node=n2'"))
