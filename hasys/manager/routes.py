@@ -193,7 +193,8 @@ class Routes:
                 raise
 
     # ------------------------------------------------------------ static files
-    async def _serve_static_file(self, request: Request) -> Response:
+    # The file handlers are not coroutines, so that Starlette runs their reads and digests in a worker thread.
+    def _serve_static_file(self, request: Request) -> Response:
         """Serve a file of the build, or index.html for any other path.
 
         Assets can be cached indefinitely, because their names change with their content.
@@ -215,7 +216,7 @@ class Routes:
         )
         return HTMLResponse(text, headers={**SECURITY_HEADERS, "Cache-Control": "no-cache"})
 
-    async def _serve_help(self, request: Request) -> Response:
+    def _serve_help(self, request: Request) -> Response:
         """Serve a file of the manual. It needs no login, because it also explains how to reset a password."""
         if not self.help_dir.is_dir():
             return PlainTextResponse("the online help has not been built; run 'make docs'\n", 503, SECURITY_HEADERS)
