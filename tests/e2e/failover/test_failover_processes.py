@@ -12,6 +12,7 @@ import subprocess
 import time
 from pathlib import Path
 
+import psutil
 import pytest
 
 from hasys.lab.cluster import group_of
@@ -75,8 +76,12 @@ def test_store_has_raised_priority_also_with_autogroup_scheduling(scenario: Scen
 
 @proves("L2")
 def test_killed_guard_causes_no_failover(scenario: Scenario) -> None:
+    stolen_before = psutil.cpu_times().steal
     fault_time = kill_and_wait_for_restart(scenario, "guard")
-    assert scenario.env.watch.last_answer(VIP, scenario.standby, fault_time) is None
+    stolen = psutil.cpu_times().steal - stolen_before
+    assert scenario.env.watch.last_answer(VIP, scenario.standby, fault_time) is None, (
+        f"the group moved: {scenario.move_events()}; the hypervisor withheld the CPUs for {stolen:.2f} s"
+    )
     scenario.env.assert_outage_at_most(fault_time, MAX_OUTAGE_SECONDS)
 
 
