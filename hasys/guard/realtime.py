@@ -22,6 +22,7 @@ def apply_realtime_protections() -> list[str]:
     Automatic garbage collection is disabled too. Return a message for each protection that failed. Call this once,
     after all imports.
     """
+    memory_lock.map_loaded_bytecode()  # After a crash, the next guard must load it before the lease expires.
     failures = []
     for step, consequence in (
         (memory_lock.lock, msg("guard.memory_not_locked", "memory not locked")),

@@ -8,10 +8,12 @@ from __future__ import annotations
 import ctypes
 import errno
 import gc
+import mmap
 import os
 import resource
+import sys
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 from hasys.linux.procfs import has_capability
 
@@ -34,6 +36,21 @@ def lock(*, on_fault: bool = False) -> None:
     if libc.mlockall(_MCL_CURRENT | _MCL_FUTURE | (_MCL_ONFAULT if on_fault else 0)):
         code = ctypes.get_errno()
         raise OSError(code, os.strerror(code))
+
+
+def map_loaded_bytecode() -> None:
+    """Map the bytecode file of every loaded module, so that :func:`lock` keeps these files in the page cache.
+
+    Python closes such a file after the import, and the kernel eventually evicts it. A process that replaces this one
+    would then wait for the disk once per module. The mappings last until the process exits. A file that cannot be
+    mapped is skipped, because it only makes the next start slower.
+    """
+    libc = ctypes.CDLL(None)  # The mmap module would keep one descriptor open for each file.
+    libc.mmap.argtypes = (ctypes.c_void_p, ctypes.c_size_t, ctypes.c_int, ctypes.c_int, ctypes.c_int, ctypes.c_long)
+    for module in list(sys.modules.values()):
+        if path := getattr(module, "__cached__", None):
+            with suppress(OSError), open(path, "rb", buffering=0) as file:
+                libc.mmap(None, os.fstat(file.fileno()).st_size, mmap.PROT_READ, mmap.MAP_SHARED, file.fileno(), 0)
 
 
 @contextmanager

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import os
 import shutil
 import socket
@@ -11,7 +12,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import yaml.scanner
 
+import hasys.guard.core
+import hasys.lease.holder
 from tests.proofs import proves
 from tests.support.lab.guard_rig import ENTRIES, KILL, NODE4, TTL, VIP4, VIP6, GuardRig, GuardSession, pinging, until
 from tests.support.messages import has_message, starts_with_message
@@ -48,6 +52,25 @@ def serve_with_process(rig: GuardRig, guard: GuardSession) -> Path:
     rig.add_addresses()
     rig.spawn_in_cgroup(path)
     return path
+
+
+def is_cached_after_eviction(path: str) -> bool:
+    """Ask the kernel to evict a file from the page cache, and return whether it can still be read without the disk."""
+    with open(path, "rb") as file:
+        os.fsync(file.fileno())  # The kernel does not evict dirty pages.
+        os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+        size = os.fstat(file.fileno()).st_size
+        try:
+            return os.preadv(file.fileno(), [bytearray(size)], 0, os.RWF_NOWAIT) == size
+        except BlockingIOError:
+            return False
+
+
+@proves("L2")
+def test_running_guard_keeps_the_bytecode_for_its_restart_in_memory(rig: GuardRig) -> None:
+    rig.start_guard()
+    modules = (dataclasses, yaml.scanner, hasys.guard.core, hasys.lease.holder)
+    assert [module.__name__ for module in modules if not is_cached_after_eviction(module.__cached__)] == []
 
 
 def test_revoked_group_is_fenced_agent_first_and_release_is_reported(rig: GuardRig) -> None:
