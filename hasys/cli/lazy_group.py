@@ -98,6 +98,10 @@ class LazyGroup(click.Group):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
+        if ctx.resilient_parsing:  # Shell completion must neither print the help nor fail on a typo.
+            if args[0] == "help" and len(args) > 1:
+                args = args[1:]
+            return super().resolve_command(ctx, args)
         if args[0] == "help" and args[0] not in self.table:
             if len(args) == 1:
                 click.echo(ctx.get_help())

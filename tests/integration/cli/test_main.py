@@ -131,13 +131,30 @@ def test_completion_prints_a_script_for_each_shell(hasys: Run, shell: str) -> No
     assert "_HASYS_COMPLETE" in result.output
 
 
-@pytest.mark.parametrize(("typed", "word"), [("hasys sw", "switchover"), ("hasys get virt", "virtualips")])
+@pytest.mark.parametrize(
+    ("typed", "word"),
+    [
+        ("hasys sw", "switchover"), ("hasys get virt", "virtualips"), ("hasys help sw", "switchover"),
+        ("hasys help member rem", "remove"),
+    ],
+)  # fmt: skip
 def test_completion_knows_commands_and_kinds(typed: str, word: str) -> None:
     position = str(typed.count(" "))
     environment = {**os.environ, "_HASYS_COMPLETE": "bash_complete", "COMP_WORDS": typed, "COMP_CWORD": position}
     command = [sys.executable, "-m", "hasys"]
     process = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
-    assert word in process.stdout
+    assert f"plain,{word}" in process.stdout.split()
+
+
+@pytest.mark.parametrize("words", ["statsu", "help", "help statsu", "member lst", "check --bogus", "--bogus"])
+def test_completion_after_a_typo_or_help_prints_only_completions(words: str) -> None:
+    typed = f"hasys {words} --h"
+    position = str(typed.count(" "))
+    environment = {**os.environ, "_HASYS_COMPLETE": "bash_complete", "COMP_WORDS": typed, "COMP_CWORD": position}
+    command = [sys.executable, "-m", "hasys"]
+    process = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
+    assert (process.returncode, process.stderr) == (0, "")
+    assert process.stdout.split() in ([], ["plain,--help"])
 
 
 def test_context_option_is_accepted_before_or_after_command(hasys: Run, tmp_path: Path) -> None:
