@@ -195,3 +195,18 @@ def test_wheel_has_the_same_version_from_a_clone_and_from_the_sdist(repository: 
             assert archive.read(versioning.VERSION_FILE).decode() == f'__version__ = "{version}"\n'
     _build(repository.root, "build_editable", tmp_path)
     assert build_version(repository.root) == version, "a build must not change the source"
+
+
+@pytest.mark.slow
+def test_wheel_omits_bytecode_left_among_the_data_files(repository: Repository, tmp_path: Path) -> None:
+    """Bytecode from a test run would make the wheel of a working tree differ from that of a fresh clone."""
+    for name in ("pyproject.toml", "README.md", "LICENSE"):  # The real settings decide which files are packaged.
+        shutil.copy(ROOT / name, repository.root)
+    script = "hasys/modules/library/parts/cloud/scripts/address.py"
+    bytecode = "hasys/modules/library/parts/cloud/scripts/__pycache__/address.cpython-311.pyc"
+    for name in (bytecode, script):
+        (repository.root / name).parent.mkdir(parents=True, exist_ok=True)
+        (repository.root / name).touch()
+    with zipfile.ZipFile(_build(repository.root, "build_wheel", tmp_path)) as wheel:
+        assert script in wheel.namelist()
+        assert bytecode not in wheel.namelist()
