@@ -43,8 +43,13 @@ class FakeWorkerHandle:
         await anyio.lowlevel.checkpoint()
 
 
-async def reported_conditions(worker: FakeWorkerHandle, tmp_path: Path) -> list[tuple[State, str]]:
-    """Run a driver with this worker and return the conditions that it reports to the reconciler."""
+async def reported_conditions(
+    worker: FakeWorkerHandle, tmp_path: Path, *, previous_state: State | None = None
+) -> list[tuple[State, str]]:
+    """Run a driver with this worker and return the conditions that it reports to the reconciler.
+
+    With ``previous_state``, the driver first takes over from a driver in that state, as it does after a spec change.
+    """
     conditions: list[tuple[State, str]] = []
     instance = ResourceInstance("n1", "shop", "data", 3)
     context = DriverContext(
@@ -55,6 +60,12 @@ async def reported_conditions(worker: FakeWorkerHandle, tmp_path: Path) -> list[
     )
     paths = ServicePaths(instance, Cgroup(tmp_path), Cgroup(tmp_path), RuntimeRecords(tmp_path), OutputFiles(tmp_path))
     driver = ReplicatedDirectoryDriver(context, pb.ReplicatedDirectorySpec(path="/srv"), paths, worker)
+    if previous_state is not None:
+        previous_context = DriverContext(instance, anyio.lowlevel.checkpoint, lambda: None, lambda *_: None)
+        previous = ReplicatedDirectoryDriver(previous_context, pb.ReplicatedDirectorySpec(path="/srv"), paths, worker)
+        previous.set_state(previous_state)
+        assert driver.can_take_over(previous)
+        driver.take_over(previous)
     await driver.run()
     return conditions
 
@@ -72,3 +83,9 @@ async def test_directory_added_after_group_start_is_not_running_until_restart(tm
     conditions = await reported_conditions(FakeWorkerHandle(WorkerState(Role.WRITING), mounted=False), tmp_path)
     assert State.RUNNING not in [state for state, _ in conditions]
     assert has_message(conditions[1][1], "replicated_directory.restart_required", group="shop")
+
+
+async def test_directory_stays_running_when_its_spec_changes_in_place(tmp_path: Path) -> None:
+    worker = FakeWorkerHandle(WorkerState(Role.WRITING))
+    conditions = await reported_conditions(worker, tmp_path, previous_state=State.RUNNING)
+    assert conditions == [(State.FAILED, "its disk failed")], "the state must not change until the worker exits"
