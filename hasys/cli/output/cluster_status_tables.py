@@ -7,6 +7,7 @@ from collections.abc import Iterable, Sequence
 from rich.console import Group as Stack
 from rich.text import Text
 
+from hasys.api.schema.displayed_status import displayed_state_and_node
 from hasys.api.schema.json_output import (
     format_failover_bound,
 )
@@ -15,7 +16,6 @@ from hasys.api.schema.protobuf_time_conversion import format_duration, format_el
 from hasys.cli.output.drill_report import DRILL_OVERDUE_MESSAGE, format_drill_summary
 from hasys.cli.output.printing import (
     TimeFormatter,
-    displayed_state_and_node,
     format_role_and_site,
     make_table,
     styled_state,

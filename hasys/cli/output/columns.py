@@ -7,12 +7,13 @@ from typing import Any
 
 from google.protobuf.timestamp_pb2 import Timestamp
 
+from hasys.api.schema.displayed_status import displayed_state_and_node
 from hasys.api.schema.kinds import RESOURCES
 from hasys.api.schema.kinds.base import Column
 from hasys.api.schema.monitor_validation import monitor_type
 from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import format_duration, format_elapsed, format_time
-from hasys.cli.output.printing import TimeFormatter, displayed_state_and_node
+from hasys.cli.output.printing import TimeFormatter
 from hasys.model.coded_messages import concat, join_texts, msg
 from hasys.v1 import monitors_pb2 as mpb
 from hasys.v1 import objects_pb2 as pb

@@ -15,11 +15,12 @@ from rich.cells import cell_len
 from rich.console import Console, RenderableType
 from rich.text import Text
 
+from hasys.api.schema.displayed_status import effective_role
 from hasys.api.schema.protobuf_time_conversion import format_time
 from hasys.cli.cluster_context_selection import CommandFunction
 from hasys.cli.output.tables import MESSAGE_INDENT, Table, TableLayout, wrap_text
 from hasys.cli.output_translation import translate
-from hasys.model.coded_messages import iter_coded_messages, msg
+from hasys.model.coded_messages import msg
 from hasys.v1.api_pb2 import MemberView, NodeView
 
 TimeFormatter: TypeAlias = Callable[[Timestamp], str]
@@ -56,19 +57,8 @@ def styled_state(state: str, *, english: bool = False) -> Text:
 
 def format_role_and_site(member: MemberView | NodeView) -> str:
     """Return a member's current role, followed by its site if it has one."""
-    has_lost_vote = isinstance(member, MemberView) and member.copies and member.role == "Voter"
-    role = "Observer" if has_lost_vote else member.role
+    role = effective_role(member) if isinstance(member, MemberView) else member.role
     return msg("status_view.role_at_site", "{role} at {site}", role=role, site=member.site) if member.site else role
-
-
-def displayed_state_and_node(state: str, node: str, message: str) -> tuple[str, str]:
-    """Return the state and node to show for a resource, given what its agent reported.
-
-    An agent reports a resource that is restricted to other nodes as Running, so that the group can start without it.
-    """
-    if state == "Running" and any(text.code == "resource.only_on_nodes" for text in iter_coded_messages(message)):
-        return "Stopped", ""
-    return state, node
 
 
 def make_time_formatter(*, exact: bool = False) -> TimeFormatter:

@@ -6,11 +6,12 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from rich.cells import cell_len, set_cell_size
 
+from hasys.api.schema.displayed_status import displayed_state_and_node
 from hasys.api.schema.kinds import Resource, kind_name, unwrap_resource
 from hasys.api.schema.prose_fields import get_prose
 from hasys.api.schema.protobuf_time_conversion import format_duration, format_elapsed, format_time, nanoseconds
 from hasys.cli.output.cluster_status_tables import PROCESS_COLUMNS, format_named_state, process_row
-from hasys.cli.output.printing import displayed_state_and_node, format_role_and_site
+from hasys.cli.output.printing import format_role_and_site
 from hasys.cli.output_translation import translate
 from hasys.cli.top.cluster_state import ClusterSnapshot, Subject
 from hasys.model.coded_messages import concat, join_texts, msg

@@ -10,6 +10,7 @@ from google.protobuf.duration_pb2 import Duration
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from hasys.api.schema import protobuf_time_conversion
+from hasys.api.schema.displayed_status import effective_role
 from hasys.api.schema.kinds import RESOURCE_KINDS, kind_name, unwrap_resource
 from hasys.api.schema.monitor_validation import monitor_type
 from hasys.api.schema.prose_fields import get_prose, set_prose
@@ -401,11 +402,6 @@ def _resource_status(obj: pb.Object, assignment: pb.Assignment) -> api.ResourceV
     else:
         result.node, result.state = assignment.node, "Unknown"
     return result
-
-
-def effective_role(spec: pb.NodeSpec) -> str:
-    """Return a node's current role. A voter whose site is no longer the primary site has no vote, so it observes."""
-    return "Observer" if spec.copies and spec.role == pb.NodeSpec.Voter else pb.NodeSpec.Role.Name(spec.role)
 
 
 def _add_database_replicas(result: api.ResourceView, replicas: Mapping[str, pb.CopyStatus], view: ClusterView) -> None:

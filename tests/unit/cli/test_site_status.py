@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from rich.console import Console
 
+from hasys.api.schema.displayed_status import effective_role
 from hasys.api.schema.prose_fields import set_prose
 from hasys.cli.output.cluster_status_tables import render_status
 from hasys.cli.output.columns import build_table
 from hasys.cli.output.printing import format_role_and_site, render_to_text
 from hasys.cli.top.details import _step_cells
 from hasys.model.coded_messages import msg
-from hasys.store.leader.cluster_status_builder import effective_role
 from hasys.v1 import api_pb2 as api
 from hasys.v1 import objects_pb2 as pb
 
@@ -25,6 +25,8 @@ def test_voter_that_lost_its_vote_in_a_site_move_is_an_observer() -> None:
     assert effective_role(pb.NodeSpec(role=pb.NodeSpec.Voter, copies=True)) == "Observer"
     assert effective_role(pb.NodeSpec(role=pb.NodeSpec.Voter, site="busan")) == "Voter"
     assert effective_role(pb.NodeSpec(role=pb.NodeSpec.Witness, copies=True)) == "Witness"
+    assert effective_role(api.MemberView(role="Voter", copies=True)) == "Observer"
+    assert effective_role(api.MemberView(role="Witness", copies=True)) == "Witness"
     assert format_role_and_site(api.MemberView(role="Voter", site="busan", copies=True)) == "Observer at busan"
 
 
@@ -53,3 +55,10 @@ def test_top_does_not_show_a_resource_of_other_nodes_as_running() -> None:
     set_prose(view, message=ONLY_ON_DR1)
     for steps in ({}, {"busan": pb.VirtualIP()}):
         assert _step_cells("busan", steps, {"busan": view})[1:3] == ("Stopped", "-")
+
+
+def test_top_shows_no_node_for_a_resource_that_the_leader_reports_as_stopped() -> None:
+    view = api.ResourceView(kind="VirtualIP", name="busan", state="Stopped")
+    set_prose(view, message=ONLY_ON_DR1)
+    stored = pb.VirtualIP(status=pb.ResourceStatus(state="Running", node="n1"))
+    assert _step_cells("busan", {"busan": stored}, {"busan": view})[1:3] == ("Stopped", "-")
