@@ -266,12 +266,17 @@ def is_ready(status: Status) -> bool:
 
 
 def runs(status: Status, group: str, active: str | None = None) -> bool:
-    """Return whether a group and all its resources run (on ``active``, if given). Raises :class:`KeyError`."""
+    """Return whether a group and all its resources run (on ``active``, if given). Raises :class:`KeyError`.
+
+    A virtual IP that is restricted to other nodes is Stopped and has no node. It is ignored.
+    """
     view = group_of(status, group)
     node = view.get("active")
     is_on_expected_node = bool(node) and active in (None, node)
     return view["phase"] == "Running" and is_on_expected_node and all(
-        r["state"] == "Running" and r["node"] == node for r in view["resources"]
+        (r["state"] == "Running" and r["node"] == node)
+        or (r["state"] == "Stopped" and r.get("kind") == "VirtualIP" and not r.get("node"))
+        for r in view["resources"]
     )  # fmt: skip
 
 

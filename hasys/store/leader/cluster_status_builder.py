@@ -10,7 +10,7 @@ from google.protobuf.duration_pb2 import Duration
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from hasys.api.schema import protobuf_time_conversion
-from hasys.api.schema.displayed_status import effective_role
+from hasys.api.schema.displayed_status import displayed_state_and_node, effective_role
 from hasys.api.schema.kinds import RESOURCE_KINDS, kind_name, unwrap_resource
 from hasys.api.schema.monitor_validation import monitor_type
 from hasys.api.schema.prose_fields import get_prose, set_prose
@@ -396,8 +396,9 @@ def _resource_status(obj: pb.Object, assignment: pb.Assignment) -> api.ResourceV
     if not assignment.node and not assignment.previous_node:
         result.state = "Stopped"
     elif is_current:
-        result.node, result.state = status.node, status.state or "Unknown"
-        set_prose(result, message=get_prose(status, "message"))
+        message = get_prose(status, "message")
+        result.state, result.node = displayed_state_and_node(status.state or "Unknown", status.node, message)
+        set_prose(result, message=message)
         result.servers.update(status.servers)
     else:
         result.node, result.state = assignment.node, "Unknown"

@@ -162,7 +162,8 @@ def test_a25_site_switchover_is_rolled_back_when_group_does_not_stop_in_time(lab
     cluster = start_two_sites(lab)
     ignores_term = {"run": {"command": ["sh", "-c", "trap '' TERM; while :; do sleep 1; done"], "stopTimeout": "10s"}}
     cluster.apply(application_manifest((), "deaf", extra=ignores_term))
-    cluster.wait(lambda s: _resource_states(s) == ["Running"] * 4, 20, "its program to run")
+    states = ["Running", "Running", "Running", "Stopped"]  # The virtual IP of the remote site is stopped.
+    cluster.wait(lambda s: sorted(_resource_states(s)) == states, 20, "its program to run")
     with pytest.raises(
         CommandFailed,
         match=pattern(
