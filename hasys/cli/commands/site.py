@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator
-from datetime import timedelta
 from pathlib import Path
 
 import click
@@ -16,8 +15,8 @@ from hasys.cli.commands.site_move import move
 from hasys.cli.output_translation import echo, translate
 from hasys.config import NodeConfig
 from hasys.model.coded_messages import concat, msg
+from hasys.model.timing import format_seconds
 from hasys.node.site_takeover import execute_takeover, load_recovering_member, plan_takeover
-from hasys.v1 import api_pb2 as api
 from hasys.workflows.site_recovery import (
     check_takeover_allowed,
     find_yielding_site,
@@ -75,7 +74,7 @@ def recover(path: Path | None, others_are_off: bool, yes: bool, timeout: float) 
     plan = plan_takeover(context_path, config, others_are_off=others_are_off)
     site_name = config.me.site or msg("cli_site.this_site", "this site")
     group_forecasts = forecast_takeover(plan.state, config)
-    for line in _takeover_warning(plan.status, plan.state.next_generation_starter, config, plan.unreachable_seconds):
+    for line in _takeover_warning(plan.state.next_generation_starter, config, plan.unreachable_seconds):
         echo(line, err=True)
     if plan.others_have_quorum:
         echo(_KEEP_OFF_WARNING, err=True)
@@ -202,9 +201,7 @@ site.add_command(move)
 site.add_command(checklist)
 
 
-def _takeover_warning(
-    status: api.StatusResponse, successor: str, config: NodeConfig, unreachable_seconds: float
-) -> Iterator[str]:
+def _takeover_warning(successor: str, config: NodeConfig, unreachable_seconds: float) -> Iterator[str]:
     if successor:
         yield msg(
             "cli_site.switchover_pending",
@@ -213,14 +210,16 @@ def _takeover_warning(
             successor=successor,
         )
         return
-    last_contact = status.cluster.time.ToDatetime() - timedelta(seconds=unreachable_seconds)
+    # Replicas lag, so the loss begins before the last contact. Only the forecast of each group names a time.
+    resolution = 60 if unreachable_seconds >= 60 else 1
     yield msg(
         "cli_site.last_contact",
-        "{node} has had no contact with the other sites since at least {time:%Y-%m-%d %H:%M:%S} UTC, by its own clock.",
+        "{node} has had no contact with the other sites for at least {elapsed}.",
         node=config.name,
-        time=last_contact,
+        elapsed=format_seconds(unreachable_seconds // resolution * resolution),
     )
     yield msg(
         "cli_site.takeover_loss_warning",
-        "All changes made there since then will be lost. If the other sites are still serving, both sites will serve.",
+        "Changes that were not replicated here will be lost. If the other sites are still serving, "
+        "both sites will serve.",
     )

@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 from types import SimpleNamespace
 from typing import cast
 
 import pytest
+from click.testing import CliRunner
 
+from hasys.cli.commands import site
 from hasys.cli.output import site_takeover_forecast
 from hasys.cli.output.site_takeover_forecast import LocalReplicaState, TakeoverForecast, forecast_takeover
 from hasys.config import NodeConfig
 from hasys.directories.storage.local_replica import ReplicaLag
+from hasys.node.site_takeover import TakeoverPlan
+from hasys.v1 import api_pb2 as api
 from tests.proofs import proves
 from tests.support.messages import english, has_message, is_message, starts_with_message
 from tests.support.store.two_sites import TwoSites
@@ -79,3 +84,18 @@ def test_group_does_not_start_on_directory_modified_outside_hasys(monkeypatch: p
         "takeover_forecast.does_not_start", cause=english("takeover_forecast.replica_modified")
     )
     assert not result.local_is_usable
+
+
+def test_recover_prints_only_the_loss_time_of_the_replica(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A replica lags, so it also lacks writes from before the last contact between the sites."""
+    sites = TwoSites("n1", "n2", "dr1")
+    sites.add_directory("n1", "n2", dr1=20)
+    status = api.StatusResponse(cluster=api.ClusterView(time={"seconds": 700}))
+    plan = TakeoverPlan(status, sites.machine, unreachable_seconds=600.0, others_have_quorum=False)
+    monkeypatch.setattr(site_takeover_forecast, "read_lag", lambda *_: ReplicaLag(60, "n1"))
+    monkeypatch.setattr(site, "load_recovering_member", lambda _: DR1)
+    monkeypatch.setattr(site, "require_context_path", lambda: Path("/unused"))
+    monkeypatch.setattr(site, "plan_takeover", lambda *_, **__: plan)
+    monkeypatch.setattr(site, "execute_takeover", lambda *_: None)
+    result = CliRunner().invoke(site.recover, ["--yes"], catch_exceptions=False)
+    assert re.findall(r"\d\d:\d\d:\d\d", result.output) == ["00:01:00"]
