@@ -13,10 +13,22 @@ pytestmark = [pytest.mark.lab, pytest.mark.long]
 PRIMARY_SITE = ("n1", "n2", "w")
 PRIMARY_URL, REMOTE_URL = "http://192.0.2.100:8080/", "http://198.51.100.100:8080/"
 FILES = "/srv/files"
+MODULE_SECTION = "Add a remote site to a group from a module"
+EXISTING_DATA = """
+create database shop; create table shop.orders (item varchar(20)); insert into shop.orders values ('keyboard');
+create user app identified by 'secret'; grant all on shop.* to app
+"""
+ADD_DR1_EDITOR = r"""
+import pathlib, re, sys
+file = pathlib.Path(sys.argv[1])
+file.write_text(re.sub(r"\n  nodes:\n(  [- ] .*\n)+", r"\g<0>  - {name: dr1}\n", file.read_text()))
+"""
+"""An editor that appends dr1 to the nodes of a group."""
 
 
 @pytest.mark.page("guides/disaster-recovery.md")
 def test_disaster_recovery(servers: Servers, page: Reader) -> None:
+    page.remaining = [step for step in page.remaining if step.heading != MODULE_SECTION]  # It has its own test.
     servers.boot("n1", "n2", "dr1", native_directories=[FILES])
     servers.create_cluster()
     servers.create_web()
@@ -31,6 +43,33 @@ def test_disaster_recovery(servers: Servers, page: Reader) -> None:
     _restart_primary_site_without_wan_link(servers, page)
     _lose_remote_site_during_move(servers, page)
     _remove_site(servers, page)
+
+
+@pytest.mark.page("guides/disaster-recovery.md", "Add a remote site to a group from a module")
+def test_group_from_a_module(servers: Servers, page: Reader) -> None:
+    def query(address: str, statement: str) -> list[str]:
+        return servers["n2"].run(f'mariadb -h {address} -u app -psecret -N shop -e "{statement}"').output.split()
+
+    primary, remote = "192.0.2.125", "198.51.100.125"
+    servers.boot("n1", "n2", software=["mariadb-server"], native_directories=["/var/lib"])
+    servers.boot("dr1", native_directories=["/var/lib"])
+    servers.create_cluster()
+    servers["n1"].run(f'mariadb -e "{EXISTING_DATA}"')
+    servers.follow("guides/protect-a-service.md", "Install the module")
+    servers.wait_redundant("crm")
+
+    page.run_through("systemctl disable")
+    Reader(servers, "guides/disaster-recovery.md", ["Add a remote site"]).run_through("hasys join")
+    servers.write("n1", "/root/editor.py", ADD_DR1_EDITOR)
+    run_inline(servers, "n1", "EDITOR='python3 /root/editor.py' hasys edit group crm")
+    page.run_rest()
+    _wait_until_all_ready(servers, "n1")
+    _wait_for_replicas(servers, "n1", "n2 InStep", "dr1 Following")
+
+    query(primary, "insert into orders values ('mouse')")
+    run_inline(servers, "n1", "hasys switchover crm --to dr1")
+    assert query(remote, "select item from orders order by item") == ["keyboard", "mouse"]
+    assert servers["n2"].run(f"ping -c 1 -W 1 {primary}", check=False).status != 0
 
 
 def _wait_until_all_ready(servers: Servers, machine: str) -> None:

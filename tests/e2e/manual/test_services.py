@@ -8,6 +8,7 @@ from tests.e2e.manual.servers import Servers
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
+DATA_DIRECTORIES = ("/var/lib", "/var/www", "/srv/myapp")
 EXISTING_DATA = """
 create database shop; create table shop.orders (item varchar(20)); insert into shop.orders values ('keyboard');
 create user app identified by 'secret'; grant all on shop.* to app
@@ -31,8 +32,8 @@ spec: {path: /var/lib/uploads}
 @pytest.fixture(autouse=True)
 def mariadb_on_n1(servers: Servers) -> None:
     """Create a cluster in which only n1 has MariaDB, with a table and a user."""
-    servers.boot("n1", software=["mariadb-server"], native_directories=["/var/lib", "/srv/myapp"])
-    servers.boot("n2", native_directories=["/var/lib", "/srv/myapp"])
+    servers.boot("n1", software=["mariadb-server"], native_directories=DATA_DIRECTORIES)
+    servers.boot("n2", native_directories=DATA_DIRECTORIES)
     servers.create_cluster()
     servers["n1"].run(f'mariadb -e "{EXISTING_DATA}"')
 
@@ -61,6 +62,8 @@ def test_protect_a_service(servers: Servers, page: Reader) -> None:
     page.run_through("--to n1")
     assert _orders(servers, address) == ["keyboard", "mouse"]
 
+    _protect_web_server(servers, page)
+
     for name in ("n1", "n2"):
         servers.write(name, "/etc/systemd/system/myapp.service", MYAPP_UNIT)
     servers["n1"].run("echo 'my page' >/srv/myapp/index.html && systemctl enable --now myapp")
@@ -79,6 +82,21 @@ def test_protect_a_service(servers: Servers, page: Reader) -> None:
     assert _orders(servers, "192.0.2.11") == ["keyboard", "mouse"]
     assert servers["n2"].run(f"ping -c 1 -W 1 {address}", check=False).status != 0
     assert servers["n1"].run("systemctl show --value -p Restart mariadb").output.strip() != "no"
+
+
+def _protect_web_server(servers: Servers, page: Reader) -> None:
+    url = "http://192.0.2.126/"
+    run_inline(servers, "n1", "apt install -y nginx")
+    servers.write("n1", "/var/www/html/index.html", "written before the installation")
+    page.run_through("hasys module install website")
+    assert servers.get(url) == "written before the installation"
+
+    servers.wait_redundant("www")
+    servers.write("n1", "/var/www/html/news.html", "written after the installation")
+    run_inline(servers, "n1", "hasys switchover www --to n2")
+    servers.wait_page(url, "written before the installation")
+    assert servers.get(f"{url}news.html") == "written after the installation"
+    assert servers.get("http://192.0.2.11/") == ""
 
 
 @pytest.mark.page("guides/directories.md")
