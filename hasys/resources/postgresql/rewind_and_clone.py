@@ -16,6 +16,7 @@ from hasys.resources.postgresql import (
     config_preservation,
     control_data,
     data_directories,
+    divergence,
     former_primary_wal_archiver,
     log_preservation,
     remote_primary_queries,
@@ -32,6 +33,8 @@ from hasys.resources.postgresql.replica_context import ReplicaContext
 from hasys.resources.postgresql.server import TOOL_TIMEOUT_SECONDS
 
 _WAL_FILES = re.compile(r"\.?[0-9A-F]{8}.*|archive_status|summaries|xlogtemp\..*|RECOVERY(XLOG|HISTORY)")
+WAL_REMOVED_MESSAGE = msg("postgresql.clone_reason_wal_removed", "the primary has already removed the required WAL")
+_RECOVERY_START = re.compile(r"^START WAL LOCATION: (\S+)", re.MULTILINE)
 _REWIND_STARTED = re.compile(r"need to copy|kB \(\d+%\) copied")
 """Output without which pg_rewind cannot have changed any file.
 
@@ -77,10 +80,33 @@ async def rewind(context: ReplicaContext, peer: Peer, primary: UpstreamState) ->
     await context.cluster.threads.run(restore_local_files, context.cluster)
     if not error:
         await context.cluster.threads.run(former_primary_wal_archiver.mark_inherited_wal_archived, context.cluster)
+        if await context.cluster.threads.run(_lacks_segment_of_fork, context.cluster, primary):
+            return WAL_REMOVED_MESSAGE
     elif not _REWIND_STARTED.search(context.server.tool_output):
         await context.cluster.threads.run(control_data.write_standby_signal, context.cluster)
         await context.cluster.threads.run(control_data.write_marker, context.cluster, fallback_marker)
     return error
+
+
+def _lacks_segment_of_fork(cluster: PostgresCluster, primary: UpstreamState) -> bool:
+    """Return whether the recovery after a rewind crosses a timeline switch without the new timeline's segment.
+
+    pg_rewind copies the primary's WAL, and keeps this replica's own segments since the last common checkpoint. If the
+    primary has removed the segment in which the timelines fork, PostgreSQL reads the old timeline's segment instead.
+    It then replays the changes that the rewind was meant to remove.
+    """
+    try:
+        start = _RECOVERY_START.search((cluster.data / "backup_label").read_text())
+    except FileNotFoundError:  # pg_rewind found nothing to remove.
+        return False
+    size = primary.segment_size
+    present = {(segment.timeline, segment.start // size) for segment in divergence.list_segments(cluster, size)}
+    for fork in primary.forks.values():
+        # A segment with several forks is read from the newest timeline that begins in it.
+        timeline = min((t for t, end in primary.forks.items() if end // size > fork // size), default=primary.timeline)
+        if start and fork >= control_data.parse_lsn(start[1]) and (timeline, fork // size) not in present:
+            return True
+    return False
 
 
 def restore_local_files(cluster: PostgresCluster) -> None:

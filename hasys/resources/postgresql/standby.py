@@ -303,12 +303,12 @@ class StandbyRole:
         return marker.note is ReplicaMarkerKind.NONE and not self._context.settings.persistent_file.exists()
 
     def _clone_reason(self, control: control_data.ControlData | None, kind: ReplicaMarkerKind) -> str:
+        if self._wal_removed:
+            return rewind_and_clone.WAL_REMOVED_MESSAGE
         if kind in (ReplicaMarkerKind.COPYING, ReplicaMarkerKind.REWINDING):
             return msg("postgresql.clone_reason_interrupted", "an earlier base backup or pg_rewind was interrupted")
         if control is None:
             return msg("postgresql.clone_reason_no_data", "this node has no data of the cluster")
-        if self._wal_removed:
-            return msg("postgresql.clone_reason_wal_removed", "the primary has already removed the required WAL")
         return msg("postgresql.clone_reason_opened", "the data was opened outside hasys")
 
     async def _request_permission_to_modify(self, peer: Peer, primary: UpstreamState) -> bool:

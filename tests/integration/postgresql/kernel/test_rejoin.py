@@ -181,6 +181,30 @@ async def test_a_former_primary_is_cloned_if_the_wal_that_follows_its_rewind_is_
     assert await former.rows() == []
 
 
+async def test_a_rewound_replica_does_not_replay_its_own_wal_past_the_fork(env: Environment) -> None:
+    """The primary has removed only the segment with the fork, which pg_rewind keeps from the old timeline."""
+    former, sync_standby = env.primary, env.sync_standby
+    await former.query("select pg_switch_wal()")
+    await former.query("checkpoint")
+    await former.query("insert into r values (1)")
+    for node in (sync_standby, env.async_standby):
+        await node.power_off()
+    BackgroundWrite(former, 2)
+    await env.wait_until(lambda: bool(former.send_signal(0, "waiting for")))
+    await former.query("select pg_switch_wal()")
+    await former.power_off()
+    await env.promote(sync_standby)
+    fork_segment = await sync_standby.query_value("select pg_walfile_name(pg_switch_wal())")
+    await sync_standby.query("insert into r values (3)")
+    await sync_standby.query("checkpoint")
+    for file in (sync_standby.data / "pg_wal").glob(f"*{fork_segment[8:]}*"):
+        file.unlink()
+    await former.start_standby()
+    await env.wait_until(lambda: former.state in STREAMING)
+    assert ReplicaState.COPYING in former.states
+    assert await former.rows() == [1, 3]
+
+
 @pytest.mark.deep
 async def test_shared_archive_accepts_the_wal_of_every_primary(env: Environment) -> None:
     archive = env.directory / "archive"
