@@ -13,11 +13,12 @@ from hasys.model.cluster_view import ClusterView, Group
 from hasys.model.network_faults import SEVERE_LEVEL, FaultLevel, InterfaceFault, InterfaceLossPolicy
 from hasys.placement.node_conditions import condition_of, last_contact
 
-SETTLE_SECONDS = {FaultLevel.LINK: 0.05, FaultLevel.SILENT: 1.0, FaultLevel.GATEWAY: 1.0}
+SETTLE_SECONDS = {FaultLevel.LINK: 0.25, FaultLevel.SILENT: 1.0, FaultLevel.GATEWAY: 1.0}
 """The delay between a node's report of a fault and the move, for each level of fault.
 
-If the fault affects all nodes, the others report it within this time. A link that goes down is reported immediately,
-whereas each node detects missing responses by counting, at a different time.
+If the fault affects all nodes, the others report it within this time. A link that goes down is reported as soon as the
+agent is scheduled, which takes a tenth of a second on a busy node. Each node detects missing responses by counting,
+at a different time.
 """
 
 

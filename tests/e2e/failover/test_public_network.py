@@ -23,7 +23,7 @@ pytestmark = pytest.mark.lab
 LINK_DOWN_FAILOVER_SECONDS = 4.0 if USE_ETCD else 1.2
 """The bound for a failover after a link goes down, which is below the TTL and all timeouts.
 
-The loss of a link is reported immediately, and 0.1 to 0.3 s are typical. With etcd, the TTL is 5 s, and each etcd
+The loss of a link is reported immediately, and 0.3 to 0.5 s are typical. With etcd, the TTL is 5 s, and each etcd
 address on the lost network can delay a write by 1.4 s.
 """
 SILENT_LOSS_FAILOVER_SECONDS = 4.0

@@ -1,4 +1,4 @@
-"""Test that an Active that reaches no other node gives its group only to a node that is known to be alive."""
+"""Test when and where a network fault on the Active moves its group."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from hasys.model.cluster_view import Candidate, ClusterView, Group, Node, NodeOb
 from hasys.model.network_faults import FaultLevel, InterfaceFault
 from hasys.model.placement_records import Assignment, GroupRecord, NodeRecord
 from hasys.model.timing import PROFILES
-from hasys.placement.network_fault_failover import find_better_nodes
+from hasys.placement.network_fault_failover import find_better_nodes, peer_fault_report_deadline
 
 FAULT_AT = 100.0
 
@@ -38,3 +38,13 @@ def test_unreachable_peers_fault_moves_group_only_to_node_seen_since(fault_level
         PROFILES["wan"], leader_since=0.0, silent_since=0.0, now=FAULT_AT + 1, nodes=nodes, groups={"web": group}
     )
     assert find_better_nodes(group, fault, ["n2"], view) == expected
+
+
+def test_peers_have_time_to_report_a_switch_failure_that_the_active_reported_first():
+    """Busy nodes report the same loss of carrier 0.1 s apart. The wait must still be shorter than a lease."""
+    fault = InterfaceFault("eth0", FaultLevel.LINK, "no carrier")
+    node = Node("n1", Role.VOTER, NodeRecord(), seen=NodeObservation(networks=(fault,), networks_since=FAULT_AT))
+    group = Group("web", (Candidate("n1", 100),), record=GroupRecord(assignment=Assignment("n1", 1)))
+    timing = PROFILES["fast"]
+    view = ClusterView(timing, leader_since=0.0, silent_since=0.0, now=FAULT_AT, nodes={"n1": node}, groups={})
+    assert 0.2 < peer_fault_report_deadline(group, fault, view) - FAULT_AT < timing.ttl
