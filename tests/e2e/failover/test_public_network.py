@@ -159,7 +159,7 @@ def test_interface_set_down_and_up_manually_moves_group_once(scenario: Scenario)
 def test_flapping_link_moves_group_once(scenario: Scenario) -> None:
     for _ in range(4):
         set_public_cables(scenario, scenario.active, plugged=False)
-        pause(0.3)
+        pause(0.5)  # Longer than the wait for reports of the same fault from other nodes.
         set_public_cables(scenario, scenario.active, plugged=True)
         pause(0.2)
     scenario.env.wait_holder(scenario.standby)
