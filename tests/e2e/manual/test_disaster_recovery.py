@@ -32,8 +32,6 @@ def test_disaster_recovery(servers: Servers, page: Reader) -> None:
     servers.boot("n1", "n2", "dr1", native_directories=[FILES])
     servers.create_cluster()
     servers.create_web()
-    for name in ("n1", "n2", "dr1"):
-        servers.write(name, "/srv/index.html", f"Hello from {name}")
 
     _add_site(servers, page)
     _move_as_planned(servers, page)
