@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import json
 import os
 import secrets
@@ -22,6 +23,8 @@ READY_TIMEOUT_SECONDS = 15.0
 TRIM_TIMEOUT_SECONDS = 120.0
 """The time within which each store must have written its memory samples, even on a busy machine."""
 MEMORY_SAMPLER = Path(__file__).with_name("inside.py")
+_SUBNET_NUMBERS = itertools.count(secrets.randbelow(256))
+"""The clusters of one process get different subnets. The start is random, so that several processes can run at once."""
 
 
 def _hasys_argv(*args: str) -> list[str]:
@@ -63,8 +66,7 @@ class LoopbackCluster:
         """If set, each process runs under cProfile and writes ``NAME.prof`` to this directory when it exits."""
         self._sample_memory = sample_memory
         """Whether each process can report a breakdown of its memory. See :meth:`memory_samples`."""
-        self._subnet = f"127.77.{secrets.randbelow(256)}"
-        """The subnet is random, so that several clusters can run at the same time."""
+        self._subnet = f"127.77.{next(_SUBNET_NUMBERS) % 256}"
         self.context = self._directory / "client" / "client.yaml"
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
 
