@@ -3,6 +3,7 @@
   const SETUP = 0;
   const QUERY = 2;
   const PHRASE_BOOST = 1e6; // A match in a title counts 1,000 times as much as a match in the text.
+  const OPTION_REFERENCE = "reference/commands.html";
   const sections = new Map();
   let phrases = [];
 
@@ -21,6 +22,10 @@
       for (const result of results) {
         const found = phrases.filter((phrase) => phrase.test(sections.get(result.ref)));
         result.score *= PHRASE_BOOST ** found.length;
+        // Many pages mention an option, and the order among them changes with any edit. One page defines it.
+        const definesOption =
+          result.ref.startsWith(OPTION_REFERENCE) && found.some((phrase) => phrase.source.startsWith("--"));
+        if (definesOption) result.score *= PHRASE_BOOST;
       }
       return results;
     };
