@@ -22,6 +22,8 @@ BASE_LEVEL = 1
 
 _OPERATION_LEVELS = {"Fence": 2, "RestartProcess": 2, "Stop": 6, "Start": 6, "Cancel": 8, "Restart": 10}
 
+ROUTINE_OPERATIONS = 20
+"""The cluster supports maintenance mode, the comparison of nodes and the other features that levels.md lists."""
 DEGRADED_RESOURCES = 19
 """A running resource can report that it is degraded."""
 DESTINATIONS = 18
@@ -55,7 +57,7 @@ GROUPS_IN_USE = 3
 PROBES = 3
 """Guards probe whether the stores receive their datagrams (:mod:`hasys.lease.connectivity_probe`)."""
 
-HIGHEST_FEATURE_LEVEL = DEGRADED_RESOURCES
+HIGHEST_FEATURE_LEVEL = ROUTINE_OPERATIONS
 """The highest level of a feature or an operation type in this module."""
 
 
