@@ -8,6 +8,7 @@ from typing import Protocol
 import anyio
 
 from hasys.api.schema.kinds import Resource
+from hasys.api.schema.virtual_ip_interfaces import applies_to_node
 from hasys.linux.netlink import Link
 from hasys.model.coded_messages import msg
 from hasys.resources.postgresql.interfaces import ReplicaStatus
@@ -62,6 +63,11 @@ class AgentState:
     def virtual_ips(self, group: str) -> Mapping[str, str]:
         """Return the addresses of a group's virtual IPs, by resource name."""
         return {n: address_of(r.spec) for n, r in self._resources(group).items() if isinstance(r, pb.VirtualIP)}
+
+    def virtual_ips_of_node(self, group: str, node: str) -> list[str]:
+        """Return the addresses that a group has when it runs on ``node``. A remote site can have its own addresses."""
+        specs = (r.spec for _, r in sorted(self._resources(group).items()) if isinstance(r, pb.VirtualIP))
+        return [address_of(spec) for spec in specs if applies_to_node(spec, node)]
 
     def replicated_volumes(self, group: str) -> Mapping[str, tuple[str, str]]:
         """Return the DRBD resource name and the device of each replicated volume of a group, by resource name."""

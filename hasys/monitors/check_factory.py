@@ -33,6 +33,7 @@ from hasys.monitors.monitor_state_machine import EvaluationPolicy, FailureAction
 from hasys.monitors.process_table import ProcessTable
 from hasys.monitors.task import CheckSchedule
 from hasys.monitors.threads import MAX_THREADS, SerialThreadRunner
+from hasys.monitors.virtual_ip_service_check import VirtualIPServiceCheck
 from hasys.v1 import monitors_pb2 as mpb
 
 
@@ -48,11 +49,22 @@ class CheckFactory:
 
         Raises ``ValueError`` or ``OSError`` if the check cannot be created.
         """
+        if not spec.at_virtual_ip:
+            return self._create_at_address(spec, context, "")
+        return VirtualIPServiceCheck(
+            spec,
+            lambda: context.agent.virtual_ips_of_node(context.group, context.node),
+            lambda address: self._create_at_address(spec, context, address),
+        )
+
+    def _create_at_address(self, spec: mpb.MonitorSpec, context: CheckContext, address: str) -> Check:
+        """Create a check. An ``address`` replaces the host that the spec names."""
         agent, runner, timeout = context.agent, context.runner, seconds(spec.timeout)
+        environment = {**context.environment, "HASYS_ADDRESS": address} if address else context.environment
 
         def create_resolver(host: str) -> HostResolver:
             """Return a resolver that may use half of the timeout. The other half is left for the server."""
-            return HostResolver(host, SerialThreadRunner(self._limiter), timeout / 2)
+            return HostResolver(address or host, SerialThreadRunner(self._limiter), timeout / 2)
 
         factories: dict[str, Callable[[Any], Check]] = {
             "process": lambda s: process.ProcessCheck(s, self.process_table),
@@ -70,7 +82,7 @@ class CheckFactory:
                 s, create_resolver(http.url_host(s.url)), SerialThreadRunner(self._limiter), timeout
             ),
             "ip": lambda s: network_interface_check.AddressAssignedCheck(s, agent),
-            "script": lambda s: script.ScriptCheck(s, runner, context.environment),
+            "script": lambda s: script.ScriptCheck(s, runner, environment),
             "group": lambda s: group_phase_check.GroupCheck(s, agent, context.node),
             "service": lambda s: systemd_unit.ServiceCheck(s, runner),
             "hasys": lambda s: hasys_processes.StoreAndGuardCheck(s, agent),

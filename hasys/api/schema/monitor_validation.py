@@ -18,6 +18,8 @@ MONITOR_TYPES = {
     if field.descriptor.number < _FIRST_SETTING_FIELD
 }  # fmt: skip
 """The types of monitor, as a mapping from the protobuf field name to the name in manifests."""
+LOOPBACK_ADDRESS = "127.0.0.1"
+"""The default host of a TCP monitor."""
 MAX_PATTERN_CHARS = 1_000
 """The maximum length of a process name or command line pattern."""
 
@@ -38,6 +40,8 @@ def check(spec: mpb.MonitorSpec) -> Iterator[Problem]:
     """Yield the cross-field problems of a spec whose individual fields are valid."""
     yield from _check_action(spec)
     kind = monitor_type(spec)
+    if spec.at_virtual_ip:
+        yield from _check_at_virtual_ip(spec, kind)
     path = f"spec.{kind}"
     match kind:
         case "process":
@@ -154,7 +158,7 @@ def _check_action(spec: mpb.MonitorSpec) -> Iterator[Problem]:
                 where=where,
             ),
         )
-    if where != "Active" and spec.HasField("virtual_ip"):
+    if where != "Active" and (spec.HasField("virtual_ip") or spec.at_virtual_ip):
         yield (
             "spec.on",
             msg(
@@ -172,6 +176,16 @@ def _check_action(spec: mpb.MonitorSpec) -> Iterator[Problem]:
         yield (
             "spec.action",
             msg("validation.stop_on_standby", "the group does not run on a Standby, so there is nothing to stop"),
+        )
+
+
+def _check_at_virtual_ip(spec: mpb.MonitorSpec, kind: str) -> Iterator[Problem]:
+    if kind not in ("tcp", "http", "script"):
+        yield "spec.atVirtualIP", msg("validation.at_virtual_ip_type", "applies only to tcp, http and script monitors")
+    if spec.tcp.host not in ("", LOOPBACK_ADDRESS):
+        yield (
+            "spec.tcp.host",
+            msg("validation.at_virtual_ip_host", "cannot be combined with atVirtualIP: remove one of the two"),
         )
 
 
