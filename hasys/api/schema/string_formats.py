@@ -14,6 +14,7 @@ from collections.abc import Callable, Mapping
 from hasys.model import cgroup_path_validation
 from hasys.model.coded_messages import msg
 from hasys.model.data_rate_and_size_units import parse_rate
+from hasys.model.protected_paths import check_replicable_path
 from hasys.v1 import rules_pb2
 
 MAX_USER_NAME_CHARS = 256
@@ -171,6 +172,11 @@ def check_absolute_path(text: str) -> str:
     return msg("format.absolute_path", "{text} is not an absolute path: it must begin with '/'", text=_quote(text))
 
 
+def is_system_path(path: str) -> bool:
+    """Return whether a disk that is mounted at this path would hide files of the operating system."""
+    return path in _SYSTEM_PATHS or path.startswith(_SYSTEM_TREES)
+
+
 def check_mount_point(text: str) -> str:
     """Mount point that does not hide a system directory."""
     if not _PATH.fullmatch(text) or _DOTS & set(text.split("/")):
@@ -179,7 +185,7 @@ def check_mount_point(text: str) -> str:
             "{text} is not a valid absolute path: use only letters, digits and ._+@- separated by single '/'",
             text=_quote(text),
         )
-    if text in _SYSTEM_PATHS or text.startswith(_SYSTEM_TREES):
+    if is_system_path(text):
         return msg(
             "format.system_path", "{text} is a system path: mount under /srv, /mnt or /var/lib, for example", text=text
         )
@@ -187,16 +193,18 @@ def check_mount_point(text: str) -> str:
 
 
 def check_directory(text: str) -> str:
-    """Absolute path of a data directory; names may contain spaces and letters of any script."""
+    """Absolute path of a directory that is safe to replicate; names may contain spaces and letters of any script."""
+    if text == "/":
+        return check_replicable_path(text)
     first, *names = text.split("/")
     plain = text.isprintable() and "\\" not in text and len(text) <= _MAX_DIRECTORY_CHARS
-    if first or not plain or any(name in ("", ".", "..") or name != name.strip() for name in names):
+    if first or not names or not plain or any(name in ("", ".", "..") or name != name.strip() for name in names):
         return msg(
             "format.directory",
             "{text} is not a valid directory path: use a path such as /srv/files, without a trailing '/'",
             text=_quote(text),
         )
-    return check_mount_point("/".join([first, *("x" if not _PATH.fullmatch(f"/{name}") else name for name in names)]))
+    return check_replicable_path(text)
 
 
 def check_relative_path(text: str) -> str:

@@ -115,9 +115,10 @@ class OpenReplica:
         directories = sorted(settings.directories, key=lambda entry: entry.name)
         if not directories:
             raise Refused(msg("directory_replica.no_directories", "the group has no replicated directory"))
+        own_paths = (settings.data_dir, settings.key, str(run_dir), sys.prefix, os.path.dirname(__file__))
         for directory in directories:
             standby_read_only_mount.unmount(directory.path, fail_if_busy=True, keep_view=True)
-            standby_read_only_mount.check_replicable(directory.path)
+            standby_read_only_mount.check_replicable(directory.path, own_paths)
         self._marker_file = marker_file(Path(settings.data_dir), settings.group)
         marker = _read_marker(self._marker_file)
         directories.sort(

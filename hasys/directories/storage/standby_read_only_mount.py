@@ -10,7 +10,7 @@ from __future__ import annotations
 import ctypes
 import os
 import stat
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from struct import pack
 
@@ -20,6 +20,7 @@ from hasys.model import mount_table
 from hasys.model.coded_messages import msg
 from hasys.model.errors import Refused
 from hasys.model.mount_table import Mount
+from hasys.model.protected_paths import check_replicable_path, is_within
 
 _READONLY, _NOSUID, _NODEV, _NOEXEC, _REMOUNT, _BIND = 1, 2, 4, 8, 32, 4096
 _DETACH, _NOFOLLOW = 2, 8
@@ -153,8 +154,11 @@ def unmount_in_namespace(path: str) -> None:
         fuse.call_libc("umount2", os.fsencode(path), _DETACH | _NOFOLLOW)
 
 
-def check_replicable(path: str) -> None:
-    """Raise :class:`Refused` if the path cannot be replicated."""
+def check_replicable(path: str, own_paths: Iterable[str] = ()) -> None:
+    """Raise :class:`Refused` if the path cannot be replicated.
+
+    ``own_paths`` are the files and directories of hasys on this node, which the directory must not contain.
+    """
     try:
         status = os.lstat(path)
     except OSError as e:
@@ -166,6 +170,14 @@ def check_replicable(path: str) -> None:
                 output=e.strerror,
             )
         ) from None
+    if stat.S_ISREG(status.st_mode):
+        raise Refused(
+            msg(
+                "directory_replica.is_a_file",
+                "{path} is a file; replicate it with a ConfigFile, which 'hasys new directory {path}' writes",
+                path=path,
+            )
+        )
     if not stat.S_ISDIR(status.st_mode):
         raise Refused(
             msg(
@@ -174,6 +186,7 @@ def check_replicable(path: str) -> None:
                 path=path,
             )
         )
+    _check_real_location(path, own_paths)
     if (top := mount_table.mount_at(fuse.mount_table(), path)) is not None and top.type in ("tmpfs", "ramfs"):
         raise Refused(
             msg(
@@ -193,6 +206,33 @@ def check_replicable(path: str) -> None:
                 path=path,
             )
         )
+
+
+def _check_real_location(path: str, own_paths: Iterable[str]) -> None:
+    """Raise :class:`Refused` if the path leads through a symbolic link, or contains one of ``own_paths``."""
+    # The mount table lists resolved paths, and the cluster has validated only the text of this one.
+    if (real_path := os.path.realpath(path)) != path:
+        raise Refused(
+            msg(
+                "directory_replica.symbolic_link",
+                "{path} leads through a symbolic link to {real_path}: {advice}",
+                path=path,
+                real_path=real_path,
+                advice=check_replicable_path(real_path)
+                or msg("directory_replica.use_real_path", "specify that path instead"),
+            )
+        )
+    for own_path in own_paths:
+        if is_within(os.path.realpath(own_path), path) or is_within(own_path, path):
+            raise Refused(
+                msg(
+                    "directory_replica.contains_hasys",
+                    "{path} cannot be replicated, because hasys keeps its own files in {own_path}; specify another "
+                    "directory",
+                    path=path,
+                    own_path=own_path,
+                )
+            )
 
 
 def _find_hasys_mount(path: str, include_writable: bool = False) -> Mount | None:

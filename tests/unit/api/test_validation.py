@@ -520,7 +520,7 @@ def test_directory_path_allows_spaces_and_unicode_but_no_unsafe_paths(log: Comma
         assert faulty_fields([directory(path)], log.machine) == []
     for path in (
         "/etc",
-        "/etc/영상",
+        "/etc/ssh/영상",
         "/srv/",
         "/srv//x",
         "srv",

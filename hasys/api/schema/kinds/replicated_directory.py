@@ -6,6 +6,8 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from hasys.api.schema.kinds.base import Column, Ref, ResourceKind
+from hasys.api.schema.string_formats import is_system_path
+from hasys.model import cluster_level
 from hasys.model.coded_messages import msg
 from hasys.v1 import objects_pb2 as pb
 
@@ -17,6 +19,13 @@ if TYPE_CHECKING:
 def _check_against_state(ref: Ref, directory: pb.ReplicatedDirectory, state: PendingState) -> Iterator[Problem]:
     yield from state.check_no_mount_conflict(ref, directory, "spec.path")
     yield from state.check_node_in_group(ref, directory.spec.first_copy, "spec.firstCopy")
+
+
+def _required_cluster_level(directory: pb.ReplicatedDirectory) -> tuple[str, int] | None:
+    if is_system_path(directory.spec.path):
+        feature = msg("feature.directory_path", "replicating {path}", path=directory.spec.path)
+        return feature, cluster_level.ROUTINE_OPERATIONS
+    return None
 
 
 def _format_replicas(directory: pb.ReplicatedDirectory) -> str:
@@ -47,6 +56,7 @@ KIND = ResourceKind[pb.ReplicatedDirectory](
     aliases=("directory", "directories", "dir", "dirs"),
     message=pb.ReplicatedDirectory,
     level=9,
+    feature_level=_required_cluster_level,
     check_in_state=_check_against_state,
     farm_obstacle=msg("validation.farm_directory", "every node would write to it"),
     mount_point=lambda directory: directory.spec.path,

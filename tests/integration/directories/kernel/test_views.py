@@ -125,6 +125,22 @@ def test_symlink_missing_directory_and_nested_mount_are_refused_with_a_reason(tm
     standby_read_only_mount.check_replicable(str(tmp_path))
 
 
+def test_file_symlinked_parent_and_directory_of_hasys_are_refused_with_a_reason(tmp_path: Path) -> None:
+    (tmp_path / "real/data").mkdir(parents=True)
+    (tmp_path / "real/file").touch()
+    (tmp_path / "link").symlink_to("real")
+    (tmp_path / "var").symlink_to("/var")
+    with pytest.raises(Refused, match=pattern("directory_replica.is_a_file")):
+        standby_read_only_mount.check_replicable(f"{tmp_path}/real/file")
+    with pytest.raises(Refused, match=pattern("directory_replica.use_real_path")):
+        standby_read_only_mount.check_replicable(f"{tmp_path}/link/data")
+    with pytest.raises(Refused, match=pattern("protected_path.shared", path="/var/lib")):
+        standby_read_only_mount.check_replicable(f"{tmp_path}/var/lib")
+    with pytest.raises(Refused, match=pattern("directory_replica.contains_hasys")):
+        standby_read_only_mount.check_replicable(f"{tmp_path}/real", [f"{tmp_path}/link/data"])
+    standby_read_only_mount.check_replicable(f"{tmp_path}/real", [f"{tmp_path}/real-estate"])
+
+
 def test_operator_mount_on_top_of_the_view_is_preserved(tmp_path: Path) -> None:
     standby_read_only_mount.mount_view(str(tmp_path), hidden=False)
     subprocess.run(["mount", "-t", "tmpfs", "own", tmp_path], check=True)

@@ -1,0 +1,59 @@
+"""Tests for the paths that a ReplicatedDirectory accepts."""
+
+from __future__ import annotations
+
+import pytest
+
+from hasys.api.schema.kinds.replicated_directory import KIND
+from hasys.api.schema.string_formats import check_directory
+from hasys.model.cluster_level import ROUTINE_OPERATIONS
+from hasys.v1 import objects_pb2 as pb
+from tests.support.messages import has_message
+
+
+def required_level(path: str, *exclude: str) -> int:
+    feature = KIND.feature_level(pb.ReplicatedDirectory(spec=pb.ReplicatedDirectorySpec(path=path, exclude=exclude)))
+    return KIND.level if feature is None else feature[1]
+
+
+@pytest.mark.parametrize(
+    "path",
+    ["/etc/mysql", "/etc/sshguard", "/etc/ssl/shop", "/usr/local/app", "/usr/share/nginx", "/usr/lib/cgi-bin", "/home"],
+)
+def test_safe_system_path_is_accepted_once_every_member_supports_it(path: str) -> None:
+    assert check_directory(path) == ""
+    assert required_level(path) == ROUTINE_OPERATIONS
+
+
+@pytest.mark.parametrize(
+    "path", ["/srv", "/opt/app", "/home/kim", "/root/app", "/var/lib/hasys-manager", "/srv/자료 1"]
+)
+def test_data_path_needs_no_newer_cluster_level(path: str) -> None:
+    assert check_directory(path) == ""
+    assert required_level(path) == KIND.level
+
+
+@pytest.mark.parametrize(
+    ("path", "code"),
+    [
+        ("/", "protected_path.shared"),
+        ("/etc", "protected_path.shared"),
+        ("/usr/local", "protected_path.shared"),
+        ("/proc/1", "protected_path.volatile"),
+        ("/var/run/app", "protected_path.volatile"),
+        ("/boot", "protected_path.boot"),
+        ("/etc/systemd/system", "protected_path.boot"),
+        ("/etc/ssh", "protected_path.identity"),
+        ("/etc/ssl", "protected_path.contains"),
+        ("/etc/pam.d", "protected_path.login"),
+        ("/usr/lib/python3", "protected_path.system_software"),
+        ("/var/lib/dpkg", "protected_path.packages"),
+        ("/etc/hasys/n1", "protected_path.hasys"),
+        ("/root/.config", "protected_path.hasys"),
+        ("/etc/mysql/../ssh", "format.directory"),
+        ("/etc//ssh", "format.directory"),
+        ("", "format.directory"),
+    ],
+)
+def test_unsafe_path_is_refused_with_its_reason(path: str, code: str) -> None:
+    assert has_message(check_directory(path), code)
